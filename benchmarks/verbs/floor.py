@@ -23,11 +23,11 @@ def bare(statement: Statement) -> str:
     return NAMED.sub(r":\1", statement.sql).replace("%%", "%")
 
 
-ENQUEUE = bare(enqueue.Enqueue.ENQUEUE)
-ENQUEUE_MANY = bare(enqueue.Enqueue.ENQUEUE_MANY)
-CLAIM = bare(claim.Claim.CLAIM)
-COMPLETE = bare(settle.Settle.COMPLETE)
-WRITE_RECEIPTS = bare(settle.Settle.WRITE_RECEIPTS)
+ENQUEUE = bare(enqueue.SQLiteEnqueue.ENQUEUE)
+ENQUEUE_MANY = bare(enqueue.SQLiteEnqueue.ENQUEUE_MANY)
+CLAIM = bare(claim.SQLiteClaim.CLAIM)
+COMPLETE = bare(settle.SQLiteSettle.COMPLETE)
+WRITE_RECEIPTS = bare(settle.SQLiteSettle.WRITE_RECEIPTS)
 
 BINARY = "application/octet-stream"
 

@@ -10,9 +10,8 @@ from django.db import connections
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
-from ..store import for_connection
 from ..store.base.rows import ServerFacts
-from ..store.postgresql.storage import Storage
+from ..store.database.storage import PostgreSQLStorage
 from ..transactions.doorbell.postgresql import Listener
 from ..transactions.schema_check import uses_psycopg2
 from . import checked_connection, queried_connection, without_opening_pool
@@ -120,7 +119,7 @@ def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[Check
     if connection is None:
         return []
     try:
-        facts = Storage(for_connection(connection)).facts()
+        facts = PostgreSQLStorage(connection).facts()
     except OperationalError:
         return []  # check_database reports the error
     return [

@@ -15,8 +15,7 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..libsql import is_libsql
 from ..sqlite3.driver import has_wal_reset_bug
-from ..store import for_connection
-from ..store.sqlite.storage import Storage
+from ..store.database.storage import SQLiteStorage
 from ..transactions.doorbell import database_path
 from ..utils.platforms import system
 from . import checked_connection, libsql, queried_connection
@@ -82,7 +81,7 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
     if connection is None:
         return []
     try:
-        facts = Storage(for_connection(connection)).facts()
+        facts = SQLiteStorage(connection).facts()
     except OperationalError:
         return []  # check_database reports the error
     if is_libsql(connection):

@@ -1,13 +1,18 @@
-"""SQL and invariants. `common` declares the operations, and each database has a package."""
+"""SQL and invariants, by subject. `for_connection(connection).claim` is the subject "claim".
+
+A subject is a file with the shared class, followed by the classes for SQLite and PostgreSQL. A
+large subject is a folder with a file for each of the three. `stores.py` lists the subjects,
+`base/` has the parts that they share, and `database/` is about the database as a whole.
+
+A method performs one complete operation. The verbs choose the transaction and the time.
+"""
 
 from collections.abc import Callable
 
 from ..exceptions import UnsupportedDatabase
 from .base.connection_state import state_of
 from .base.statement import Connection
-from .common import Store
-from .postgresql import PostgreSQLStore
-from .sqlite import SQLiteStore
+from .stores import PostgreSQLStore, SQLiteStore, Store
 
 __all__ = ["VENDORS", "for_connection"]
 

@@ -8,7 +8,7 @@ from weakref import WeakSet
 from django.db import Error, connections
 
 from ..store.base.connection_state import state_of
-from ..store.postgresql.transactions import has_session_state
+from ..store.database.transactions import has_session_state
 
 
 def track_cursors(connection: Any, **_: Any) -> None:

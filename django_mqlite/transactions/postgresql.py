@@ -19,7 +19,7 @@ from django.dispatch import receiver
 from .. import timing
 from ..migrations._lock_waits import sqlstate_of
 from ..store.base.connection_state import state_of
-from ..store.postgresql.transactions import (
+from ..store.database.transactions import (
     extend_idle,
     limit_idle,
     limit_waits,

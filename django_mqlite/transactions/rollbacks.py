@@ -21,7 +21,7 @@ from .. import timing
 from ..libsql import is_libsql
 from ..store import for_connection
 from ..store.base.connection_state import state_of
-from ..store.postgresql.transactions import limit_wait_for_commit, sample_time
+from ..store.database.transactions import limit_wait_for_commit, sample_time
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints

@@ -14,7 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..store import for_connection
-from ..store.sqlite.transactions import begin
+from ..store.database.transactions import begin
 from .django_internals import DirectAtomic
 
 if TYPE_CHECKING:

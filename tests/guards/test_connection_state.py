@@ -98,7 +98,7 @@ def test_source_uses_no_other_attribute_of_a_connection():
         for name in loose_attributes(tree_of(path))
     }
 
-    assert loose == {("connection_state.py", "mqlite_state")}
+    assert loose == {("store/base/connection_state.py", "mqlite_state")}
 
 
 @pytest.mark.parametrize(

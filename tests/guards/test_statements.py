@@ -1,6 +1,7 @@
 """Statements are whole literals, each is used, and each names its columns."""
 
 import ast
+import inspect
 import re
 from collections.abc import Iterable
 from functools import cache
@@ -9,21 +10,29 @@ from typing import get_args
 
 import pytest
 
-from django_mqlite.store import VENDORS, common, postgresql, sqlite
+from django_mqlite.store import VENDORS
+from django_mqlite.store.base.statement import Template
+from django_mqlite.store.stores import Store
 from tests.support.source import PACKAGE, python_files, tree_of
-from tests.support.statements import statements
+from tests.support.statements import owners, statements
 
 STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store", PACKAGE / "celery" / "store.py")
 
-each_store = pytest.mark.parametrize("store", [sqlite, postgresql], ids=["sqlite", "postgresql"])
+each_store = pytest.mark.parametrize("store", VENDORS)
 
 
-@cache
-def names_read(path: Path) -> set[str]:
-    """Return the variables and attributes that the code of this file reads."""
+SUBJECTS = {
+    name: (get_args(declared) or [declared])[0]  # a subject may be optional
+    for name, declared in Store.__annotations__.items()
+    if name != "connection"
+}
+
+
+def names_read(tree: ast.AST) -> set[str]:
+    """Return the variables and attributes that this code reads."""
     return {
         node.id if isinstance(node, ast.Name) else node.attr
-        for node in ast.walk(tree_of(path))
+        for node in ast.walk(tree)
         if isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load)
     }
 
@@ -35,12 +44,28 @@ def test_statements_were_found(store):
 
 @each_store
 def test_statement_is_used(store):
-    def is_used(subject: str, name: str) -> bool:
-        paths = [Path(*package.__path__, f"{subject}.py") for package in (common, store)]
-        paths.append(Path(*common.__path__, "meta.py"))
-        return any(name in names_read(path) for path in paths if path.exists())
+    @cache
+    def read_by(name: str) -> set[str]:
+        owner = owners(store)[name]
+        if inspect.ismodule(owner):
+            return names_read(tree_of(Path(owner.__file__)))
+        return {
+            read
+            for base in type(owner).__mro__
+            if base.__module__.startswith("django_mqlite.")
+            for node in tree_of(Path(inspect.getfile(base))).body
+            if isinstance(node, ast.ClassDef) and node.name == base.__name__
+            for read in names_read(node)
+        }
 
-    assert [name for name in statements(store) if not is_used(*name.split("."))] == []
+    names = [name.split(".") for name in statements(store)]
+
+    assert [(owner, name) for owner, name in names if name not in read_by(owner)] == []
+
+
+@each_store
+def test_templates_are_filled_in(store):
+    assert [name for name, value in statements(store).items() if isinstance(value, Template)] == []
 
 
 def chains_read(paths: Iterable[Path]) -> set[str]:
@@ -53,21 +78,24 @@ def chains_read(paths: Iterable[Path]) -> set[str]:
     }
 
 
+def subject_of(path: Path) -> str:
+    return path.parent.name if path.parent.name in SUBJECTS else path.stem
+
+
 def test_operation_of_the_store_is_used():
     used = chains_read(python_files(PACKAGE))
     used_in_subject = {
-        f"{path.stem}.{chain.removeprefix('self.')}"
+        f"{subject_of(path)}.{chain.removeprefix('self.')}"
         for path in python_files(PACKAGE / "store")
         for chain in chains_read([path])
     }
     operations = {
-        f"{path.stem}.{node.name}"
-        for path in python_files(PACKAGE / "store" / "common")
-        if path.stem in common.Store.__annotations__
-        for subject in tree_of(path).body
-        if isinstance(subject, ast.ClassDef)
+        f"{name}.{node.name}"
+        for name, declared in SUBJECTS.items()
+        for subject in tree_of(Path(inspect.getfile(declared))).body
+        if isinstance(subject, ast.ClassDef) and subject.name == declared.__name__
         for node in subject.body
-        if isinstance(node, ast.FunctionDef)
+        if isinstance(node, ast.FunctionDef) and node.name != "__init__"
     }
 
     assert len(operations) > 120
@@ -81,21 +109,22 @@ def test_public_method_of_a_database_overrides_a_declared_one(vendor):
 
     assert [
         f"{name}.{method}"
-        for name, declared in common.Store.__annotations__.items()
-        if name != "connection" and subjects[name] is not None
+        for name, declared in SUBJECTS.items()
+        if subjects[name] is not None
         for method in vars(type(subjects[name]))
         if method.islower() and not method.startswith("_")
-        if not hasattr((get_args(declared) or [declared])[0], method)  # a subject may be optional
+        if not hasattr(declared, method)
     ] == []
 
 
 def test_no_statement_is_used_outside_the_store():
     outside = [path for path in python_files(PACKAGE) if not set(STORES) & {path, *path.parents}]
     attributes = chains_read(outside)
+    classes = {"Statement", "Template"}
 
     assert "claim.claim" in attributes
-    assert attributes & {*statements(sqlite), *statements(postgresql)} == set()
-    assert [path for path in outside if "Statement" in names_read(path)] == []
+    assert attributes & {*statements("sqlite"), *statements("postgresql")} == set()
+    assert [path for path in outside if classes & names_read(tree_of(path))] == []
 
 
 @each_store
@@ -115,7 +144,9 @@ def is_literal(node: ast.expr) -> bool:
             return all(map(is_literal, parts))
         case ast.Name(id=name) | ast.FormattedValue(value=ast.Name(id=name)):
             return name.isupper()
-        case ast.Attribute(value=ast.Name(id="common" | "sql"), attr=name):
+        case ast.Attribute(
+            value=ast.Name(id="common" | "postgresql" | "sql" | "sqlite"), attr=name
+        ):
             return name.isupper()
         case ast.FormattedValue(value=ast.Attribute() as constant):
             return is_literal(constant)
@@ -125,14 +156,17 @@ def is_literal(node: ast.expr) -> bool:
 def test_statements_are_not_formatted_at_run_time():
     """Statements are put together from literals at import: values can only be bound parameters."""
     formatted = [
-        f"{path.name}:{node.lineno}"
+        f"{path.name}: {ast.unparse(node)}"
         for store in STORES
         for path in ([store] if store.is_file() else python_files(store))
         for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Name)
-        and node.func.id == "Statement"
+        and node.func.id in ("Statement", "Template")
         and not all(is_literal(argument) for argument in node.args)
     ]
 
-    assert formatted == []
+    # The exception runs when a class is created, and fills in the constants of a database.
+    assert formatted == [
+        "subject.py: Statement(string.Template(template.sql).substitute(cls.WORDS))"
+    ]

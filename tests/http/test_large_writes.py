@@ -8,7 +8,7 @@ from django.db import OperationalError, connection
 from django_mqlite.http import wire
 from django_mqlite.http.rpcs.send import SendRequest
 from django_mqlite.models import Message, Subscription
-from django_mqlite.store.enqueue.postgresql import Enqueue
+from django_mqlite.store.enqueue.postgresql import PostgreSQLEnqueue
 from django_mqlite.transactions import service_connection, write_transaction
 from tests.http.test_writer import send_all
 
@@ -39,13 +39,13 @@ def execute(sql):
 def stall(request, monkeypatch):
     """Stall the client before its INSERT, or the server once in the INSERT or in the COMMIT."""
     if request.param == "client":
-        enqueue_many = Enqueue.enqueue_many
+        enqueue_many = PostgreSQLEnqueue.enqueue_many
 
         def slow(*args, **options):
             time.sleep(STALL)  # the server's clock cannot be moved
             return enqueue_many(*args, **options)
 
-        monkeypatch.setattr(Enqueue, "enqueue_many", slow)
+        monkeypatch.setattr(PostgreSQLEnqueue, "enqueue_many", slow)
         yield
         return
     execute(f"""

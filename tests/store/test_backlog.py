@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.common import calls, explain
+from django_mqlite.store import calls, explain
 from django_mqlite.transactions import write_transaction
 from django_mqlite.verbs.inspection.explain import waiting
 from django_mqlite.verbs.inspection.explain.message import explain as why

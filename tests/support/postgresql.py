@@ -42,14 +42,14 @@ def database_settings(directory: str) -> dict[str, Any]:
 
 def pretend_durable(monkeypatch: Any) -> None:
     """Let the facts about the tests' server say that it keeps its commits."""
-    from django_mqlite.store.postgresql import storage  # noqa: PLC0415 - not for the settings
+    from django_mqlite.store.database import storage  # noqa: PLC0415 - not for the settings
 
-    read = storage.Storage.facts
+    read = storage.PostgreSQLStorage.facts
 
     def facts(self: Any) -> Any:
         return read(self)._replace(fsync=True, autovacuum=True, synchronous_commit="on")
 
-    monkeypatch.setattr(storage.Storage, "facts", facts)
+    monkeypatch.setattr(storage.PostgreSQLStorage, "facts", facts)
 
 
 def create_database(template: str = "template1") -> str:

@@ -1,29 +1,35 @@
 """Every SQL statement of the store, collected from its modules, so that none is forgotten."""
 
-import importlib
 import inspect
-import pkgutil
 import re
 from collections.abc import Iterable, Mapping
-from types import ModuleType
 
-from django_mqlite.store import VENDORS, sqlite
+from django_mqlite.store import VENDORS
+from django_mqlite.store.base import postgresql_locks
 from django_mqlite.store.base.statement import Statement
+from django_mqlite.store.database import connection_limits, sqlite_file, transactions
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
 
 
-def statements(package: ModuleType = sqlite) -> dict[str, Statement]:
+# Modules whose statements belong to no subject. `transactions` has statements for both databases.
+MODULES = {
+    "sqlite": (sqlite_file, transactions),
+    "postgresql": (connection_limits, postgresql_locks, transactions),
+}
+
+
+def owners(vendor: str) -> dict[str, object]:
+    """Return the subjects of a store and its other modules with statements, by their names."""
+    modules = {module.__name__.rpartition(".")[2]: module for module in MODULES[vendor]}
+    return modules | vars(VENDORS[vendor](None))
+
+
+def statements(vendor: str = "sqlite") -> dict[str, Statement]:
     """Return the statements of a store, shared ones included, by their names: `claim.CLAIM`."""
-    vendor = package.__name__.rpartition(".")[2]
-    modules = {
-        module.name: importlib.import_module(f"{package.__name__}.{module.name}")
-        for module in pkgutil.iter_modules(package.__path__)
-    }
-    subjects = vars(VENDORS[vendor](None))
     return {
         f"{owner_name}.{name}": statement
-        for owner_name, owner in [*modules.items(), *subjects.items()]
+        for owner_name, owner in owners(vendor).items()
         for name, statement in statements_of(owner).items()
     }
 

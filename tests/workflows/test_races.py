@@ -13,8 +13,8 @@ from django_mqlite.store.base.postgresql_locks import (
     LOCK_MESSAGES_TO_DELETE,
     LOCK_MESSAGES_TO_UPDATE,
 )
-from django_mqlite.store.dead_letters.postgresql import DeadLetters
-from django_mqlite.store.settle.postgresql import Settle
+from django_mqlite.store.dead_letters.postgresql import PostgreSQLDeadLetters
+from django_mqlite.store.settle.postgresql import PostgreSQLSettle
 from django_mqlite.testing import drain
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
@@ -99,7 +99,7 @@ def redrive(*ids):
 
 def test_last_two_children_that_see_each_other_as_open_wake_the_run():
     run = suspended(fan_out, 2)
-    children = [Paused(delivery(), after=Settle.RETAIN) for _ in range(2)]
+    children = [Paused(delivery(), after=PostgreSQLSettle.RETAIN) for _ in range(2)]
 
     assert [child.finish() for child in children] == [None, None]
 
@@ -382,7 +382,7 @@ def test_gather_does_not_end_after_a_discard():
 @pytest.mark.parametrize(("stop", "reason"), [(cancel, "Cancelled"), (None, "Discarded")])
 def test_siblings_that_are_added_while_the_batch_stops_are_discarded(stop, reason):
     run = batch([Call(split)])
-    member = Paused(delivery(), after=Settle.RETAIN)
+    member = Paused(delivery(), after=PostgreSQLSettle.RETAIN)
 
     assert stop(run) if stop else run.discard()
     sweep_once()
@@ -404,7 +404,7 @@ def test_member_that_the_sweep_has_discarded_adds_no_siblings():
 
 def test_purge_of_a_batch_waits_for_siblings_and_deletes_their_rows():
     run = batch([Call(split)])
-    member = Paused(delivery(), after=Settle.RETAIN)
+    member = Paused(delivery(), after=PostgreSQLSettle.RETAIN)
 
     operator = waiting(partial(discard_and_purge, stored(run)))
     assert member.finish() is None
@@ -492,7 +492,7 @@ def in_doubt(**options):
 
 def test_second_decision_waits_for_the_first_and_changes_nothing():
     run = in_doubt()
-    first = Paused(partial(resume, run, "done", 7), before=DeadLetters.REDRIVE)
+    first = Paused(partial(resume, run, "done", 7), before=PostgreSQLDeadLetters.REDRIVE)
 
     second = waiting(partial(resume, run, "failed"))
 

@@ -10,7 +10,7 @@ from django.db import connections
 from ...exceptions import QueueNotFound
 from ...handlers.middleware import without_middleware
 from ...models import Message
-from ...store.hand_overs import BatchedWrite, HandOver
+from ...store.settle.hand_overs import BatchedWrite, HandOver
 from ...transactions import write_transaction
 from ...transactions.outages import LARGE_WRITE
 from ...types import Completion, NewMessage

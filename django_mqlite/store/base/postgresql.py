@@ -1,4 +1,12 @@
-"""The base of the subjects on PostgreSQL, and the parts that their statements share.
+"""The base of the subjects on PostgreSQL, where many transactions write at the same time.
+
+They run at READ COMMITTED. Each statement therefore guards the rows that it writes, and takes the
+locks of postgresql_locks.py where a rule concerns rows that another transaction may be about to
+store. Many poolers reject prepared statements, so the most frequent operations call the functions
+in schema/postgresql/core.sql, whose plans the server keeps.
+
+Statements that find rows by id write their guard as `state || '' = …`. The statistics of a queue
+are often out of date, and the planner would walk a partial index that it believes to be empty.
 
 After an ANALYZE that finds few live rows, for example beside an old transaction, the planner rates
 a full index scan as cheap as one lookup. The statements therefore rule out such scans:
@@ -8,13 +16,13 @@ they do not join a large table, but read it with `= ANY (array)` or in a sub-sel
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import ClassVar
 
 from ...types import Lease
-from ..common import PartOfStore
-from . import postgresql_locks as locks
+from . import postgresql_locks
 from .rows import MessageRow
-from .subject import Subject
+from .subject import Dialect
 
 DOCUMENTS = ("properties", "errors", "result")
 
@@ -50,8 +58,22 @@ IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
 """An always-true condition that enables indexes that begin with `queue`: one lookup per queue."""
 
 
-class PostgreSQL(PartOfStore, Subject):
+class PostgreSQL(Dialect):
     """The hooks on PostgreSQL, whose statements read arrays with ANY() and unnest()."""
+
+    WORDS: ClassVar[Mapping[str, str]] = {
+        "message_columns": MESSAGE_COLUMNS,
+        "errors": ERRORS,
+        "as_json": "::json",
+        "least": "least",
+        "greatest": "greatest",
+        "json_agg": "json_agg",
+        "json_array": "json_build_array",
+        "is_distinct_from": "IS DISTINCT FROM",
+        # As in the conditions of the partial indexes.
+        "blocked": "blocked",
+        "unblocked": "NOT blocked",
+    }
 
     def array(self, values: Iterable[int | str]) -> list[int | str]:
         return list(values)
@@ -71,4 +93,4 @@ class PostgreSQL(PartOfStore, Subject):
         }
 
     def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:
-        return locks.lock_messages(self.connection, ids, now=now, to_delete=to_delete)
+        return postgresql_locks.lock_messages(self.connection, ids, now=now, to_delete=to_delete)

@@ -1,4 +1,4 @@
-"""Locks on lines, keys and rows. ARCHITECTURE.md has the order in which they are taken.
+"""Locks on lines, keys and rows. docs/internals.md has the order in which they are taken.
 
 mqlite_lock() locks an attempt id, a unique key or a line by its 64-bit hash. The first 32 names in
 a transaction get advisory locks. Because the server's lock table is small, each further name locks
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 
 from .statement import Connection, Statement
 
-# The kinds of names that mqlite_lock() locks until the end of the transaction (migration 0003).
+# The kinds of names that mqlite_lock() locks until the end of the transaction.
 ATTEMPTS = 1836149763
 UNIQUE_KEYS = 1836149762
 LINES = 1836149761

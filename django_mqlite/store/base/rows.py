@@ -140,7 +140,7 @@ class LateLease(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """The remainder of a worker's lease after a discard: see common/holds.py.
+    """The remainder of a worker's lease after a discard: see store/holds.py.
 
     `until` is its deadline, and `followers` has the ids of the messages that its end recalls.
     """

@@ -50,7 +50,7 @@ IS_RETRY = f"(delivery_count > 0 OR reply_to = '{CELERY_RETRY}')"
 """The condition that a scheduled message waits for a retry. Celery's retry() sends a new one."""
 
 TAKES_TURNS = "(fair OR max_in_flight_per_key > 0 OR key_rate_count > 0)"
-"""The condition that a queue's messages take turns: see common/turns.py."""
+"""The condition that a queue's messages take turns: see turns/common.py."""
 
 NEW_TURN = f"CASE WHEN {TAKES_TURNS} THEN 0 END"
 """The turn of a new message, given the row of its queue."""

@@ -1,12 +1,17 @@
-"""The base of the subjects on SQLite, and the columns of a message."""
+"""The base of the subjects on SQLite, which has one writer at a time.
+
+No statement may scan mqlite_messages; tests/plans checks each plan under misleading statistics.
+Statements that find rows by id use CROSS JOIN and NOT INDEXED: with outdated statistics, the
+planner would otherwise walk a partial index for each id.
+"""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import ClassVar
 
 from ...types import Lease
-from ..common import PartOfStore
 from .rows import MessageRow
-from .subject import Subject
+from .subject import Dialect
 
 MESSAGE_COLUMNS = ", ".join(MessageRow._fields)
 """The columns of a statement that returns messages."""
@@ -24,8 +29,22 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'
 """The column `errors` as an array."""
 
 
-class SQLite(PartOfStore, Subject):
+class SQLite(Dialect):
     """The hooks on SQLite, whose statements read arrays with json_each()."""
+
+    WORDS: ClassVar[Mapping[str, str]] = {
+        "message_columns": MESSAGE_COLUMNS,
+        "errors": ERRORS,
+        "as_json": "",
+        "least": "min",
+        "greatest": "max",
+        "json_agg": "json_group_array",
+        "json_array": "json_array",
+        "is_distinct_from": "IS NOT",
+        # As in the conditions of the partial indexes.
+        "blocked": "blocked = 1",
+        "unblocked": "blocked = 0",
+    }
 
     def array(self, values: Iterable[int | str]) -> str:
         return json.dumps(list(values))

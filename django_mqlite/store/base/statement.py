@@ -119,3 +119,12 @@ class Statement:
         cursor.execute(self.sql, params)
         rows: list[tuple[Any, ...]] = cursor.fetchall()
         return rows
+
+
+class Template(Statement):
+    """A shared statement with words such as `$least`, which each database spells in its own way.
+
+    `Dialect` replaces it with a Statement in each database's class, once, at import.
+    """
+
+    __slots__ = ()

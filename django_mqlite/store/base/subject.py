@@ -1,21 +1,26 @@
 """The base of each subject of a store."""
 
+import string
 from abc import abstractmethod
-from collections.abc import Iterable
-from typing import Protocol
+from collections.abc import Iterable, Mapping
+from typing import ClassVar, Protocol
 
 from ...types import Lease
-from .statement import Connection
+from .statement import Connection, Statement, Template
 
 
 class Subject(Protocol):
     """Operations that belong together, and the hooks with which both databases can share them.
 
-    For any other difference, a database overrides the whole method. Do not share SQL that differs:
-    small differences decide the query plan.
+    A statement that differs only in spelling is a Template. If the query plan depends on the
+    difference, however small, each database has the whole statement. For any other difference, a
+    database overrides the whole method.
     """
 
     connection: Connection
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
 
     @abstractmethod
     def array(self, values: Iterable[int | str]) -> object:
@@ -28,3 +33,16 @@ class Subject(Protocol):
     @abstractmethod
     def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:
         """Lock the messages and their lines; return the time after the wait, at least `now`."""
+
+
+class Dialect(Subject):
+    """The base of a database's subjects. It fills in the templates that they inherit."""
+
+    WORDS: ClassVar[Mapping[str, str]]
+    """The spelling of each `$word` of a Template."""
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name in dir(cls):
+            if isinstance(template := getattr(cls, name, None), Template):
+                setattr(cls, name, Statement(string.Template(template.sql).substitute(cls.WORDS)))

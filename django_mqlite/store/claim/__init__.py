@@ -1,1 +1,0 @@
-"""Claim messages under a lease or delete them, and repeat a claim whose response was lost."""

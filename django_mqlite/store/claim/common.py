@@ -1,7 +1,6 @@
 """Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
 
 import json
-from abc import abstractmethod
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from itertools import zip_longest
@@ -10,32 +9,28 @@ from typing import Any, Protocol
 from ...limits import UNLIMITED, QueueLimits
 from ...types import Lease
 from ..base.rows import MessageRow, in_claim_order
-from ..base.rules import ATTEMPT_LIFE_MS
-from ..base.statement import Statement
+from ..base.rules import ATTEMPT_LIFE_MS, UNFINISHED
+from ..base.statement import Connection, Statement, Template
 from ..base.subject import Subject
-from ..common.limits import Limits
+from ..limits import Limits
 from ..turns.common import Turns
 
 FIRST_NEWER_COLUMN = MessageRow._fields.index("limit_key")
 
 
 class Claim(Subject, Protocol):
-    @property
-    @abstractmethod
-    def limits(self) -> Limits: ...
-
-    @property
-    @abstractmethod
-    def turns(self) -> Turns: ...
+    limits: Limits
+    turns: Turns
 
     CLAIM: Statement
     PREFETCH: Statement
     CLAIM_DEFERRED: Statement
     CLAIM_AND_DELETE: Statement
-    HAS_LINES: Statement
     CLAIMABLE: Statement
-    CLAIMED_ROW: Statement
     REPLAY_ATTEMPT: Statement
+
+    def __init__(self, connection: Connection, limits: Limits, turns: Turns) -> None:
+        self.connection, self.limits, self.turns = connection, limits, turns
 
     def claim(  # noqa: PLR0913 - the parameters of the statement
         self,
@@ -157,6 +152,11 @@ class Claim(Subject, Protocol):
             or self.turns.may_have_turn(name, now=now)
         }
 
+    CLAIMED_ROW: Statement = Template("""
+        SELECT $message_columns FROM mqlite_messages
+         WHERE id = %(id)s AND lock_token = %(lock_token)s
+    """)
+
     def claimed_rows(self, leases: Sequence[Lease]) -> list[MessageRow]:
         """Return the messages that still have these leases, as their claim returned them."""
         rows = (self.CLAIMED_ROW.one(self.connection, **lease._asdict()) for lease in leases)
@@ -210,6 +210,13 @@ class Claim(Subject, Protocol):
             deleted=deleted,
             expires_at=now + ATTEMPT_LIFE_MS,
         )
+
+    # Served by the unique index mqlite_messages_head (queue, line).
+    HAS_LINES: Statement = Template(f"""
+        SELECT EXISTS (SELECT 1 FROM mqlite_messages
+                        WHERE queue = %(queue)s AND line IS NOT NULL AND $unblocked
+                          AND {UNFINISHED})
+    """)
 
     def has_lines(self, queue: str) -> bool:
         """Return whether an unfinished message of the queue is in a line."""

@@ -1,9 +1,13 @@
-"""Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
+"""The statements for claims on PostgreSQL.
 
-from ..base.postgresql import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
+They call mqlite_now(), mqlite_try_lock() and mqlite_lock_all(), which can be read in
+schema/postgresql/core.sql. A worker usually claims with store/round_trip.py instead.
+"""
+
+from ..base.postgresql import M_COLUMNS, PostgreSQL
 from ..base.postgresql_locks import ATTEMPTS, LINES, lock_names
 from ..base.rows import MessageRow
-from ..base.rules import IS_LARGE, IS_LIMITED, MAY_WAIT, UNFINISHED
+from ..base.rules import IS_LARGE, IS_LIMITED, MAY_WAIT
 from ..base.statement import Statement
 from . import common
 
@@ -49,7 +53,7 @@ DELETED_COLUMNS = (
 )
 
 
-class Claim(PostgreSQL, common.Claim):
+class PostgreSQLClaim(PostgreSQL, common.Claim):
     # Served by mqlite_messages_active (queue, blocked, priority DESC, id) WHERE state = 'active'.
     #
     # SKIP LOCKED passes over the messages that another claim is taking at this moment. Without it
@@ -142,13 +146,6 @@ class Claim(PostgreSQL, common.Claim):
         RETURNING {DELETED_COLUMNS}
     """)
 
-    # Served by the unique index mqlite_messages_head (queue, line).
-    HAS_LINES = Statement(f"""
-        SELECT EXISTS (SELECT 1 FROM mqlite_messages
-                        WHERE queue = %(queue)s AND line IS NOT NULL AND NOT blocked
-                          AND {UNFINISHED})
-    """)
-
     # Not EXISTS(), which the planner may turn into a join that reads the whole backlog.
     CLAIMABLE = Statement(f"""
         SELECT q.name, {IS_LIMITED}
@@ -159,11 +156,6 @@ class Claim(PostgreSQL, common.Claim):
                    AND (m.expires_at = 0 OR m.expires_at > %(now)s)
                  ORDER BY priority DESC, id
                  LIMIT 1)
-    """)
-
-    CLAIMED_ROW = Statement(f"""
-        SELECT {MESSAGE_COLUMNS} FROM mqlite_messages
-         WHERE id = %(id)s AND lock_token = %(lock_token)s
     """)
 
     # Returns only messages that still have the lease of that attempt; the others are settled or

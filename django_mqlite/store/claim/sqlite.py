@@ -1,6 +1,6 @@
-"""Claim messages under a lease or delete them, and repeat a claim whose response was lost."""
+"""The statements for claims on SQLite."""
 
-from ..base.rules import IS_LARGE, IS_LIMITED, MAY_WAIT, UNFINISHED
+from ..base.rules import IS_LARGE, IS_LIMITED, MAY_WAIT
 from ..base.sqlite import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 from ..base.statement import Statement
 from . import common
@@ -58,7 +58,7 @@ DELETED_COLUMNS = (
 )
 
 
-class Claim(SQLite, common.Claim):
+class SQLiteClaim(SQLite, common.Claim):
     # Served by mqlite_messages_active (queue, blocked, priority DESC, id) WHERE state = 'active'.
     # Only heads of lines are unblocked, so a batch never has two messages of a group, and a blocked
     # backlog costs nothing.
@@ -113,13 +113,6 @@ class Claim(SQLite, common.Claim):
         RETURNING {DELETED_COLUMNS}
     """)
 
-    # Served by the unique index mqlite_messages_head (queue, line).
-    HAS_LINES = Statement(f"""
-        SELECT EXISTS (SELECT 1 FROM mqlite_messages
-                        WHERE queue = %(queue)s AND line IS NOT NULL AND blocked = 0
-                          AND {UNFINISHED})
-    """)
-
     # A read, so that an idle worker never takes the write lock.
     CLAIMABLE = Statement(f"""
         SELECT q.name, {IS_LIMITED}
@@ -128,11 +121,6 @@ class Claim(SQLite, common.Claim):
            AND EXISTS (SELECT 1 FROM mqlite_messages AS m
                         WHERE m.queue = q.name AND m.state = 'active' AND m.blocked = 0
                           AND (m.expires_at = 0 OR m.expires_at > %(now)s))
-    """)
-
-    CLAIMED_ROW = Statement(f"""
-        SELECT {MESSAGE_COLUMNS} FROM mqlite_messages
-         WHERE id = %(id)s AND lock_token = %(lock_token)s
     """)
 
     # Returns only messages that still have the lease of that attempt; the others are settled or

@@ -1,1 +1,0 @@
-"""Redrive and purge dead letters."""

@@ -12,6 +12,9 @@ from ..base.subject import Subject
 
 CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
 
+COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
+           count(*)"""
+
 
 class DeadLetters(Subject, Protocol):
     SKIPPED_DUPLICATES: Statement
@@ -20,7 +23,6 @@ class DeadLetters(Subject, Protocol):
     PURGE: Statement
     NEXT_BATCH: Statement
     COUNT_BY_ERROR: Statement
-    COUNT_BY_ERROR_IN_QUEUE: Statement
 
     @abstractmethod
     def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
@@ -116,6 +118,18 @@ class DeadLetters(Subject, Protocol):
             limit=limit,
         )
         return list(map(Finish._make, rows))
+
+    # Served by mqlite_messages_dead.
+    COUNT_BY_ERROR_IN_QUEUE: Statement = Statement(f"""
+        {COUNTS}
+          FROM ({CLASSES}
+                 WHERE queue = %(queue)s AND state = 'dead_lettered'
+                 ORDER BY finished_at DESC, id DESC
+                 LIMIT %(newest)s) AS newest
+         GROUP BY 1, 2
+         ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
+         LIMIT %(limit)s
+    """)
 
     def count_by_error(self, queue: str | None, *, newest: int, limit: int) -> list[ErrorCount]:
         """Count the `newest` dead letters of one queue or of all by error, most frequent first."""

@@ -1,4 +1,4 @@
-"""Redrive and purge dead letters."""
+"""The statements for dead letters on PostgreSQL."""
 
 import json
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from ..base.rows import Redelivery
 from ..base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..base.statement import Statement
 from . import common
-from .common import CLASSES
+from .common import CLASSES, COUNTS
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -24,11 +24,8 @@ UNLESS_DUPLICATE = (
 DELAY = "(%(delays)s::jsonb -> m.id::text)::bigint"
 """The delay of the redelivery of the message `m`."""
 
-COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
-           count(*)"""
 
-
-class DeadLetters(PostgreSQL, common.DeadLetters):
+class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
     # Whoever stores or redrives a message with a unique key holds the lock of the key, so that
     # nobody stores another one between the look and the write. `queue` NULL is each message's own.
     LOCK_UNIQUE_KEYS_OF = Statement("""
@@ -223,22 +220,11 @@ class DeadLetters(PostgreSQL, common.DeadLetters):
          LIMIT %(limit)s
     """)
 
-    # Served by mqlite_messages_died and mqlite_messages_dead.
+    # Served by mqlite_messages_died.
     COUNT_BY_ERROR = Statement(f"""
         {COUNTS}
           FROM ({CLASSES}
                  WHERE state = 'dead_lettered'
-                 ORDER BY finished_at DESC, id DESC
-                 LIMIT %(newest)s) AS newest
-         GROUP BY 1, 2
-         ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
-         LIMIT %(limit)s
-    """)
-
-    COUNT_BY_ERROR_IN_QUEUE = Statement(f"""
-        {COUNTS}
-          FROM ({CLASSES}
-                 WHERE queue = %(queue)s AND state = 'dead_lettered'
                  ORDER BY finished_at DESC, id DESC
                  LIMIT %(newest)s) AS newest
          GROUP BY 1, 2

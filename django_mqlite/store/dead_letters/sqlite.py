@@ -1,4 +1,4 @@
-"""Redrive and purge dead letters."""
+"""The statements for dead letters on SQLite."""
 
 import json
 from collections.abc import Sequence
@@ -8,12 +8,10 @@ from ..base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UN
 from ..base.sqlite import ERRORS, SQLite
 from ..base.statement import Statement
 from . import common
-from .common import CLASSES
-
-COUNTS = "SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END, count(*)"
+from .common import CLASSES, COUNTS
 
 
-class DeadLetters(SQLite, common.DeadLetters):
+class SQLiteDeadLetters(SQLite, common.DeadLetters):
     # The message is changed in place: it keeps its id, its age and its place in its line, which the
     # trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]' if there
     # is none, because a redriven message cannot be cancelled. The TTL is removed, because a
@@ -161,23 +159,12 @@ class DeadLetters(SQLite, common.DeadLetters):
          LIMIT %(limit)s
     """)
 
-    # Served by mqlite_messages_died and mqlite_messages_dead, which cover all columns that are
-    # read. The condition on `finished_at` is always true; with it, SQLite searches the index.
+    # Served by mqlite_messages_died, which covers all columns that are read. The condition on
+    # `finished_at` is always true; with it, SQLite searches the index.
     COUNT_BY_ERROR = Statement(f"""
         {COUNTS}
           FROM ({CLASSES}
                  WHERE finished_at >= 0 AND state = 'dead_lettered'
-                 ORDER BY finished_at DESC, id DESC
-                 LIMIT %(newest)s)
-         GROUP BY 1, 2
-         ORDER BY 3 DESC, 1, 2
-         LIMIT %(limit)s
-    """)
-
-    COUNT_BY_ERROR_IN_QUEUE = Statement(f"""
-        {COUNTS}
-          FROM ({CLASSES}
-                 WHERE queue = %(queue)s AND state = 'dead_lettered'
                  ORDER BY finished_at DESC, id DESC
                  LIMIT %(newest)s)
          GROUP BY 1, 2

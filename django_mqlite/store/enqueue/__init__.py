@@ -1,1 +1,0 @@
-"""Store messages under the rules of their queue."""

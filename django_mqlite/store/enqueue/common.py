@@ -9,7 +9,7 @@ from ...message import TASK
 from ...types import NewMessage
 from ..base.rows import SenderRules, Stored
 from ..base.rules import TEXTS
-from ..base.statement import Statement
+from ..base.statement import Connection, Statement
 from ..base.subject import Subject
 from ..queues.common import Queues
 
@@ -19,12 +19,13 @@ INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
 
 
 class Enqueue(Subject, Protocol):
-    @property
-    @abstractmethod
-    def queues(self) -> Queues: ...
+    queues: Queues
 
     ENQUEUE: Statement
     QUEUE_RULES: Statement
+
+    def __init__(self, connection: Connection, queues: Queues) -> None:
+        self.connection, self.queues = connection, queues
 
     @abstractmethod
     def enqueue_many(self, messages: Sequence[NewMessage], *, now: int) -> list[Stored]:

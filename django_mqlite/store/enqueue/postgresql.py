@@ -1,4 +1,8 @@
-"""Store messages under the rules of their queue."""
+"""The statements for enqueues on PostgreSQL.
+
+A single message is usually stored by mqlite_enqueue(). The other statements call mqlite_is_free(),
+mqlite_bucket() and mqlite_lock_all(). All four can be read in schema/postgresql/core.sql.
+"""
 
 import json
 from collections import deque
@@ -46,7 +50,7 @@ _function_queues: deque[str] = deque(maxlen=100)
 """The queues for which INSERT_PLAIN was refused or no faster, so that it is not tried again."""
 
 
-class Enqueue(PostgreSQL, common.Enqueue):
+class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:

@@ -1,4 +1,4 @@
-"""Store messages under the rules of their queue."""
+"""The statements for enqueues on SQLite."""
 
 import json
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from ..base.rows import Stored
 from ..base.rules import NEW_TURN, TAKES_TURNS, TEXTS, UNFINISHED
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
-from ..common.duplicates import data_sha256, possible_keys
+from ..duplicates import data_sha256, possible_keys
 from . import common
 from .common import INSERT_MESSAGES
 
@@ -25,7 +25,7 @@ TEXTS_OF_DRAFT = ", ".join(
 _texts_of = attrgetter(*TEXT_OPTIONS)
 
 
-class Enqueue(SQLite, common.Enqueue):
+class SQLiteEnqueue(SQLite, common.Enqueue):
     # One statement checks the queue's rules and stores the message. It returns no row if a rule
     # rejects the message, if the deduplication window must be checked first, or if an unfinished
     # message has its unique key.

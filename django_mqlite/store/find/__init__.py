@@ -1,1 +1,0 @@
-"""List and peek at messages without changing them."""

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from ...message import TASK
 from ..base.rows import Criteria, MessageRow, PageCursor
-from ..base.statement import Statement
+from ..base.statement import Statement, Template
 from ..base.subject import Subject
 from .lists import LOWEST_CHARACTER, Lists
 
@@ -33,8 +33,6 @@ class Find(Subject, Protocol):
     FIRST_ID_SINCE: Statement
     TOTAL_BYTES: Statement
     ENVELOPES: Statement
-    PEEK: Statement
-    PEEK_DEAD_LETTERS: Statement
     BROWSE_SIZES: Statement
     MESSAGES_BY_ID: Statement
     NEWEST_TASK: Statement
@@ -56,12 +54,29 @@ class Find(Subject, Protocol):
         rows = self.ENVELOPES.all(self.connection, ids=self.array(ids))
         return {id: bytes(envelope or b"") for id, envelope in rows}
 
+    # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
+    PEEK: Statement = Template("""
+        SELECT $message_columns
+          FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'active'
+         ORDER BY blocked, priority DESC, id
+         LIMIT %(limit)s
+    """)
+
     def peek(self, queue: str, *, limit: int) -> list[MessageRow]:
         """Return the next messages in claim order, without a lease or a delivery."""
         return [
             MessageRow._make(row)
             for row in self.PEEK.all(self.connection, queue=queue, limit=limit)
         ]
+
+    PEEK_DEAD_LETTERS: Statement = Template("""
+        SELECT $message_columns
+          FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered'
+         ORDER BY finished_at, id
+         LIMIT %(limit)s
+    """)
 
     def peek_dead_letters(self, queue: str, *, limit: int) -> list[MessageRow]:
         """Return the oldest dead letters of the queue."""

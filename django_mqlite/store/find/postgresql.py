@@ -1,4 +1,4 @@
-"""List and peek at messages without changing them."""
+"""The statements for lists of messages on PostgreSQL."""
 
 import json
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ HELD_BACK_MS = 10_000
 """How long arrivals() waits for older transactions: the others are more useful than the order."""
 
 
-class Find(PostgreSQL, common.Find):
+class PostgreSQLFind(PostgreSQL, common.Find):
     # Sections in the order of a list: locked, active, scheduled, deferred, dead-lettered,
     # completed. Each section is served by the partial index of its state. Those of finished
     # messages are read backwards, one queue after the other, because the queues are sorted
@@ -336,23 +336,6 @@ class Find(PostgreSQL, common.Find):
             text=None if "\0" in text else text,  # PostgreSQL stores no text with U+0000
         )
         return {id for (id,) in rows}
-
-    # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
-    PEEK = Statement(f"""
-        SELECT {MESSAGE_COLUMNS}
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active'
-         ORDER BY blocked, priority DESC, id
-         LIMIT %(limit)s
-    """)
-
-    PEEK_DEAD_LETTERS = Statement(f"""
-        SELECT {MESSAGE_COLUMNS}
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered'
-         ORDER BY finished_at, id
-         LIMIT %(limit)s
-    """)
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep PostgreSQL
     # from walking the primary key, which would read the rows of other queues.

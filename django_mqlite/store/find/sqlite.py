@@ -1,4 +1,4 @@
-"""List and peek at messages without changing them."""
+"""The statements for lists of messages on SQLite."""
 
 import json
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s)
                 OR %(state)s = 'blocked' AND state = 'active' AND blocked = 1)"""
 
 
-class Find(SQLite, common.Find):
+class SQLiteFind(SQLite, common.Find):
     # Sections in the order of a list: locked, active, scheduled, deferred, dead-lettered,
     # completed. Each section is served by the partial index of its state. They are one statement,
     # because most of them are empty and a page would have to query all of them. The sort keys are
@@ -283,23 +283,6 @@ class Find(SQLite, common.Find):
             text=text,
         )
         return {id for (id,) in rows}
-
-    # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
-    PEEK = Statement(f"""
-        SELECT {MESSAGE_COLUMNS}
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active'
-         ORDER BY blocked, priority DESC, id
-         LIMIT %(limit)s
-    """)
-
-    PEEK_DEAD_LETTERS = Statement(f"""
-        SELECT {MESSAGE_COLUMNS}
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered'
-         ORDER BY finished_at, id
-         LIMIT %(limit)s
-    """)
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep SQLite from
     # walking the primary key, which would read the rows of other queues.

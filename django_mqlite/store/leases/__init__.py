@@ -1,1 +1,0 @@
-"""Renew leases, and end them without a settle: expired ones, a dead worker's, and single ones."""

@@ -6,8 +6,8 @@ from typing import Any, Protocol
 
 from ...types import Lease
 from ..base.rows import HeldRow, LateLease, Released
-from ..base.rules import MAX_UNCOUNTED_INTERRUPTIONS
-from ..base.statement import Statement
+from ..base.rules import IS_HELD, MAX_UNCOUNTED_INTERRUPTIONS
+from ..base.statement import Statement, Template
 from ..base.subject import Subject
 
 NO_LEASE = "lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0"
@@ -23,7 +23,6 @@ class Leases(Subject, Protocol):
     INTERRUPT: Statement
     HELD: Statement
     RENEW: Statement
-    SET_PROGRESS: Statement
     KEEP_PROGRESS: Statement
 
     def held(self, leases: Sequence[Lease]) -> dict[Lease, HeldRow]:
@@ -57,6 +56,12 @@ class Leases(Subject, Protocol):
         return {
             Lease(queue=queue, id=id, lock_token=token): until for queue, id, token, until in rows
         }
+
+    SET_PROGRESS: Statement = Template(f"""
+        UPDATE mqlite_messages SET progress = %(progress)s$as_json
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+    """)
 
     def set_progress(self, lease: Lease, progress: str, *, now: int) -> bool:
         """Store the progress, a JSON object; return False if the lease is lost."""

@@ -1,4 +1,4 @@
-"""Renew leases, and end them without a settle: expired ones, a dead worker's, and single ones."""
+"""The statements for leases on PostgreSQL."""
 
 from collections.abc import Sequence
 
@@ -62,7 +62,7 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 )
 
 
-class Leases(PostgreSQL, common.Leases):
+class PostgreSQLLeases(PostgreSQL, common.Leases):
     HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
                m.delivery_count, m.locked_by, m.locked_at,
@@ -119,12 +119,6 @@ class Leases(PostgreSQL, common.Leases):
     ) -> dict[Lease, int]:
         now = self._lock_leases(leases, now=now)
         return super().renew(leases, now=now, lock_duration=lock_duration, at_least=at_least)
-
-    SET_PROGRESS = Statement(f"""
-        UPDATE mqlite_messages SET progress = %(progress)s::json
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
-    """)
 
     def set_progress(self, lease: Lease, progress: str, *, now: int) -> bool:
         return super().set_progress(lease, progress, now=self._lock_leases([lease], now=now))

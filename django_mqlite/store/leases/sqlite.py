@@ -1,4 +1,4 @@
-"""Renew leases, and end them without a settle: expired ones, a dead worker's, and single ones."""
+"""The statements for leases on SQLite."""
 
 from collections.abc import Sequence
 
@@ -54,7 +54,7 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 )
 
 
-class Leases(SQLite, common.Leases):
+class SQLiteLeases(SQLite, common.Leases):
     HELD = Statement("""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
                m.delivery_count, m.locked_by, m.locked_at,
@@ -84,12 +84,6 @@ class Leases(SQLite, common.Leases):
                      FROM json_each(%(leases)s))
            AND state = 'locked' AND {IS_HELD}
         RETURNING queue, id, lock_token, locked_until
-    """)
-
-    SET_PROGRESS = Statement(f"""
-        UPDATE mqlite_messages SET progress = %(progress)s
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND {IS_HELD}
     """)
 
     # Follows the fenced settle of the message in the same transaction.

@@ -1,1 +1,0 @@
-"""Queue rows: declare, configure, pause and count."""

@@ -11,15 +11,16 @@ from typing import Any, Protocol
 
 from ...limits import QueueLimits
 from ...types import BlockingHead, QueueConfig, QueueStats
-from ..base.statement import Statement
+from ..base.statement import Connection, Statement, Template
 from ..base.subject import Subject
-from ..common.key_usage import KeyUsage
-from ..common.limits import queue_limits
+from ..key_usage import KeyUsage
+from ..limits import queue_limits
 
 COLUMNS = [field.name for field in fields(QueueConfig)]
 CONFIG_COLUMNS = ", ".join(COLUMNS)
 CONFIG_VALUES = ", ".join(f"%({column})s" for column in COLUMNS)
 EXCLUDED_COLUMNS = ", ".join(f"excluded.{column}" for column in COLUMNS)
+OWN_COLUMNS = ", ".join(f"mqlite_queues.{column}" for column in CONFIG_COLUMNS.split(", "))
 
 COUNT_TURN = """last_turn = mqlite_queues.last_turn
                + CASE WHEN mqlite_queues.fair OR mqlite_queues.max_in_flight_per_key > 0
@@ -31,21 +32,33 @@ RECENT_MS = 3_600_000
 
 
 class Queues(Subject, Protocol):
-    @property
-    @abstractmethod
-    def key_usage(self) -> KeyUsage: ...
+    key_usage: KeyUsage
 
-    DECLARE_QUEUE: Statement
     QUEUE_STATS: Statement
     STATS_OF_QUEUE: Statement
     BLOCKING_HEADS: Statement
     OLDEST_ENQUEUED_AT: Statement
+
+    def __init__(self, connection: Connection, key_usage: KeyUsage) -> None:
+        self.connection, self.key_usage = connection, key_usage
 
     QUEUE_NAMES: Statement = Statement("SELECT name FROM mqlite_queues ORDER BY name")
 
     def queue_names(self) -> list[str]:
         """Return the names of all queues, sorted."""
         return [name for (name,) in self.QUEUE_NAMES.all(self.connection)]
+
+    # Returns no row if the queue exists with this configuration: a sync that changes nothing writes
+    # nothing.
+    DECLARE_QUEUE: Statement = Template(f"""
+        INSERT INTO mqlite_queues (name, created_at, updated_at, {CONFIG_COLUMNS})
+        VALUES (%(name)s, %(now)s, %(now)s, {CONFIG_VALUES})
+        ON CONFLICT (name) DO UPDATE
+           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at,
+               {COUNT_TURN}
+         WHERE ({OWN_COLUMNS}) $is_distinct_from ({EXCLUDED_COLUMNS})
+        RETURNING name
+    """)
 
     def declare_queue(self, name: str, config: QueueConfig, *, now: int) -> bool:
         """Create the queue or change its row to `config`; return True if a row was written.

@@ -1,15 +1,12 @@
-"""Queue rows: declare, configure, pause and count."""
+"""The statements for queue rows on PostgreSQL."""
 
 from ...message.task_properties import WORKFLOW_ROLE
 from ..base.postgresql import PostgreSQL
 from ..base.postgresql_locks import lock_lines_of
 from ..base.rules import UNFINISHED
 from ..base.statement import Statement
-from ..common.limits import LIMIT_COLUMNS
+from ..limits import LIMIT_COLUMNS
 from . import common
-from .common import CONFIG_COLUMNS, CONFIG_VALUES, EXCLUDED_COLUMNS
-
-OWN_COLUMNS = ", ".join(f"mqlite_queues.{column}" for column in CONFIG_COLUMNS.split(", "))
 
 # Each subquery reads one partial index, so a large number of finished messages costs nothing. Where
 # an index answers two questions, an array returns both, because a second subquery would read it
@@ -42,7 +39,7 @@ STATS_COLUMNS = f"""
            {LIMIT_COLUMNS}"""
 
 
-class Queues(PostgreSQL, common.Queues):
+class PostgreSQLQueues(PostgreSQL, common.Queues):
     # One configuration changes at a time, because the names of queues and topics are one namespace.
     LOCK_CONFIGURATION = Statement(
         "SELECT pg_advisory_xact_lock(hashtextextended('mqlite:configuration', 0))"
@@ -59,18 +56,6 @@ class Queues(PostgreSQL, common.Queues):
         """Wait for transactions that have stored messages in it or changed a configuration."""
         self.lock_configuration()
         self.LOCK_QUEUE.all(self.connection, name=name)
-
-    # Returns no row if the queue exists with this configuration: a sync that changes nothing writes
-    # nothing.
-    DECLARE_QUEUE = Statement(f"""
-        INSERT INTO mqlite_queues (name, created_at, updated_at, {CONFIG_COLUMNS})
-        VALUES (%(name)s, %(now)s, %(now)s, {CONFIG_VALUES})
-        ON CONFLICT (name) DO UPDATE
-           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at,
-               {common.COUNT_TURN}
-         WHERE ({OWN_COLUMNS}) IS DISTINCT FROM ({EXCLUDED_COLUMNS})
-        RETURNING name
-    """)
 
     QUEUE_STATS = Statement(f"""
         SELECT {STATS_COLUMNS}

@@ -1,12 +1,11 @@
-"""Queue rows: declare, configure, pause and count."""
+"""The statements for queue rows on SQLite."""
 
 from ...message.task_properties import WORKFLOW_ROLE
 from ..base.rules import UNFINISHED
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
-from ..common.limits import LIMIT_COLUMNS
+from ..limits import LIMIT_COLUMNS
 from . import common
-from .common import CONFIG_COLUMNS, CONFIG_VALUES, EXCLUDED_COLUMNS
 
 # Each subquery reads one partial index, so a large number of finished messages costs nothing. Where
 # an index answers two questions, json_array() returns both, because a second subquery would read
@@ -39,19 +38,7 @@ STATS_COLUMNS = f"""
            {LIMIT_COLUMNS}"""
 
 
-class Queues(SQLite, common.Queues):
-    # Returns no row if the queue exists with this configuration: a sync that changes nothing writes
-    # nothing.
-    DECLARE_QUEUE = Statement(f"""
-        INSERT INTO mqlite_queues (name, created_at, updated_at, {CONFIG_COLUMNS})
-        VALUES (%(name)s, %(now)s, %(now)s, {CONFIG_VALUES})
-        ON CONFLICT (name) DO UPDATE
-           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at,
-               {common.COUNT_TURN}
-         WHERE ({CONFIG_COLUMNS}) IS NOT ({EXCLUDED_COLUMNS})
-        RETURNING name
-    """)
-
+class SQLiteQueues(SQLite, common.Queues):
     def lock_configuration(self) -> None:
         """Do nothing: the transaction has the write lock."""
 

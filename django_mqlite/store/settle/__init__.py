@@ -1,1 +1,0 @@
-"""Complete, abandon, reject and defer, with the receipts that make retries safe."""

@@ -8,8 +8,8 @@ from typing import Protocol
 from ...types import Completion, Lease
 from ...utils.backoff import backoff_ms
 from ..base.rows import SettleResult
-from ..base.rules import MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
-from ..base.statement import Statement
+from ..base.rules import IS_HELD, MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
+from ..base.statement import Statement, Template
 from ..base.subject import Subject
 from ..leases.common import NO_LEASE
 
@@ -17,9 +17,7 @@ from ..leases.common import NO_LEASE
 class Settle(Subject, Protocol):
     REPLAYED: Statement
     ABANDON: Statement
-    RETRY_UNCOUNTED: Statement
     REJECT: Statement
-    DEFER: Statement
 
     def replayed(
         self, leases: Sequence[Lease], verb: str, arguments: str, *, now: int
@@ -84,6 +82,21 @@ class Settle(Subject, Protocol):
         )
         return self._result(lease, row, "abandon", json.dumps(delay), now=now)
 
+    # The claim counted the delivery, and this statement takes the count back. The limits are for a
+    # message that would be retried forever. `errors` is set to '[]' if there is none, because a
+    # message that has been delivered cannot be cancelled.
+    RETRY_UNCOUNTED: Statement = Template(f"""
+        UPDATE mqlite_messages
+           SET state = 'scheduled', visible_at = %(now)s + %(delay)s,
+               delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
+               errors = $errors,
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+           AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
+        RETURNING state, visible_at, dead_letter_reason
+    """)
+
     def retry_uncounted(
         self, lease: Lease, *, now: int, delay: int, error: str | None
     ) -> SettleResult | None:
@@ -139,6 +152,15 @@ class Settle(Subject, Protocol):
         )
         arguments = json.dumps([reason, description])
         return self._result(lease, row, "reject", arguments, now=now)
+
+    DEFER: Statement = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'deferred',
+               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
+         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
+           AND state || '' = 'locked' AND {IS_HELD}
+        RETURNING state, visible_at, dead_letter_reason
+    """)
 
     def defer(self, lease: Lease, *, now: int) -> SettleResult | None:
         """Set the message aside until it is claimed by id; return None if the lease is lost."""

@@ -1,4 +1,4 @@
-"""Complete, abandon, reject and defer, with the receipts that make retries safe."""
+"""The statements for settles on PostgreSQL."""
 
 from collections.abc import Mapping
 
@@ -29,7 +29,7 @@ INSERT_RECEIPTS = """INSERT INTO mqlite_settlement_receipts
         SELECT id, lock_token, queue, 'complete', '', %(expires_at)s"""
 
 
-class Settle(PostgreSQL, common.Settle):
+class PostgreSQLSettle(PostgreSQL, common.Settle):
     WRITE_RECEIPTS = Statement("""
         INSERT INTO mqlite_settlement_receipts
                (message, lock_token, queue, verb, arguments, expires_at)
@@ -141,21 +141,6 @@ class Settle(PostgreSQL, common.Settle):
         RETURNING state, visible_at, dead_letter_reason
     """)
 
-    # The claim counted the delivery, and this statement takes the count back. The limits are for a
-    # message that would be retried forever. `errors` is set to '[]' if there is none, because a
-    # message that has been delivered cannot be cancelled.
-    RETRY_UNCOUNTED = Statement(f"""
-        UPDATE mqlite_messages
-           SET state = 'scheduled', visible_at = %(now)s + %(delay)s,
-               delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
-               errors = {ERRORS},
-               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
-           AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
-        RETURNING state, visible_at, dead_letter_reason
-    """)
-
     REJECT = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'dead_lettered', finished_at = %(now)s,
@@ -163,15 +148,6 @@ class Settle(PostgreSQL, common.Settle):
                dead_letter_description = %(description)s::text,
                errors = CASE WHEN %(error)s::jsonb IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR}%(error)s::jsonb) END,
-               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
-        RETURNING state, visible_at, dead_letter_reason
-    """)
-
-    DEFER = Statement(f"""
-        UPDATE mqlite_messages
-           SET state = 'deferred',
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
            AND state || '' = 'locked' AND {IS_HELD}

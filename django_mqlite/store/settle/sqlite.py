@@ -1,4 +1,4 @@
-"""Complete, abandon, reject and defer, with the receipts that make retries safe."""
+"""The statements for settles on SQLite."""
 
 import json
 from collections import defaultdict
@@ -8,7 +8,8 @@ from ...types import Completion, Lease, State
 from ..base.rows import SettleResult
 from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
 from ..base.sqlite import ERRORS, SQLite
-from ..base.statement import Statement
+from ..base.statement import Connection, Statement
+from ..leases.common import Leases
 from . import common
 
 ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
@@ -24,7 +25,10 @@ RETENTION = """coalesce(%(retain)s,
 """The time for which a completed message is kept: that of the completion, or of its queue."""
 
 
-class Settle(SQLite, common.Settle):
+class SQLiteSettle(SQLite, common.Settle):
+    def __init__(self, connection: Connection, leases: Leases) -> None:
+        self.connection, self.leases = connection, leases
+
     WRITE_RECEIPTS = Statement("""
         INSERT INTO mqlite_settlement_receipts
                (message, lock_token, queue, verb, arguments, expires_at)
@@ -88,7 +92,7 @@ class Settle(SQLite, common.Settle):
     ) -> dict[Lease, SettleResult]:
         pending = completions
         if len({lease.id for lease in pending}) < len(pending):  # the statements use only the id
-            held = self.store.leases.held(list(completions))
+            held = self.leases.held(list(completions))
             pending = {lease: completions[lease] for lease in held}
         batches: defaultdict[tuple[str, int | None], list[Lease]] = defaultdict(list)
         for lease, completion in pending.items():
@@ -150,36 +154,12 @@ class Settle(SQLite, common.Settle):
         RETURNING state, visible_at, dead_letter_reason
     """)
 
-    # The claim counted the delivery, and this statement takes the count back. The limits are for a
-    # message that would be retried forever. `errors` is set to '[]' if there is none, because a
-    # message that has been delivered cannot be cancelled.
-    RETRY_UNCOUNTED = Statement(f"""
-        UPDATE mqlite_messages
-           SET state = 'scheduled', visible_at = %(now)s + %(delay)s,
-               delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
-               errors = {ERRORS},
-               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND {IS_HELD}
-           AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
-        RETURNING state, visible_at, dead_letter_reason
-    """)
-
     REJECT = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = 'dead_lettered', finished_at = %(now)s,
                dead_letter_reason = %(reason)s, dead_letter_description = %(description)s,
                errors = CASE WHEN %(error)s IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR} json(%(error)s)) END,
-               lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND {IS_HELD}
-        RETURNING state, visible_at, dead_letter_reason
-    """)
-
-    DEFER = Statement(f"""
-        UPDATE mqlite_messages
-           SET state = 'deferred',
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
          WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
            AND state = 'locked' AND {IS_HELD}

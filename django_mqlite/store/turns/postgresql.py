@@ -1,4 +1,8 @@
-"""Turns, with the functions of migration 0007. Whoever admits or claims holds the queue's row."""
+"""Turns on PostgreSQL. A transaction that admits or claims locks the queue's row.
+
+They call mqlite_admit(), mqlite_adopt(), mqlite_may_have_turn(), mqlite_next_turns() and
+mqlite_note_key(), which can be read in schema/postgresql/core.sql.
+"""
 
 import json
 
@@ -16,7 +20,7 @@ OWN_KEY = KEY.format("")
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
 
-class Turns(PostgreSQL, common.Turns):
+class PostgreSQLTurns(PostgreSQL, common.Turns):
     ADMIT = Statement("SELECT mqlite_admit(%(queue)s, 1, %(limit)s)")
 
     def admit(self, queue: str, *, limit: int = NOTES_PER_PASS) -> int:

@@ -1,4 +1,4 @@
-"""Turns: the order of claims in a queue that is fair or has limits per key."""
+"""The statements for turns on SQLite."""
 
 import json
 from collections.abc import Iterator
@@ -44,7 +44,7 @@ E_IS_ADMITTED = IS_ADMITTED.replace("m.", "e.")
 IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
 
 
-class Turns(SQLite, common.Turns):
+class SQLiteTurns(SQLite, common.Turns):
     TAKE_NOTES = Statement(f"""
         DELETE FROM mqlite_dedup
          WHERE queue = %(queue)s

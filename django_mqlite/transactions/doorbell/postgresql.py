@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from django.db import Error
 
 from ...conf import get_settings
-from ...store.postgresql.transactions import (
+from ...store.database.transactions import (
     CHANNEL,
     DECLINE_NOTIFICATIONS,
     REQUEST_NOTIFICATIONS,

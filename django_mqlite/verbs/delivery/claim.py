@@ -13,7 +13,7 @@ from ...limits import QueueLimits
 from ...store import for_connection
 from ...store.base.rows import ends_with_large
 from ...store.base.statement import NotUtf8
-from ...store.lanes import ClaimRequest, Lane
+from ...store.round_trip import ClaimRequest, Lane
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
 from ...transactions.doorbell import ring_after_commit

@@ -7,7 +7,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...store import for_connection
-from ...store.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
+from ...store.settle.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
 from ...transactions.doorbell import ring_after_commit
 from ...types import Completion, NewMessage
 from ..sending.enqueue_rows import store_one

@@ -1,6 +1,6 @@
 """Keep other messages behind a discarded call until its code has stopped.
 
-store/common/holds.py has the design. The limits count holds as they count leases.
+store/holds.py has the design. The limits count holds as they count leases.
 """
 
 import json

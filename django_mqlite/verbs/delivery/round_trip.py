@@ -10,8 +10,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ... import timing
 from ...store import for_connection
 from ...store.base.rows import MessageRow
-from ...store.hand_overs import successors_of, writes_of
-from ...store.lanes import ClaimRequest, Declined, RoundTripResult
+from ...store.round_trip import ClaimRequest, Declined, RoundTripResult
+from ...store.settle.hand_overs import successors_of, writes_of
 from ...transactions import one_statement, service_timeouts, write_transaction
 from ...transactions.doorbell import ring_after_commit
 from ...transactions.outages import FailedAfterCommit

@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Iterable
 
-from ...store.lanes import Lane, RoundTripResult
+from ...store.round_trip import Lane, RoundTripResult
 
 MANY_ENTRIES = 5_000
 """Index entries per claim at which a worker starts to use positions. Below, the order is exact."""

@@ -16,7 +16,7 @@ from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
 from ...store.base.rows import SettleResult
-from ...store.hand_overs import HandOver, successors_of
+from ...store.settle.hand_overs import HandOver, successors_of
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.doorbell import ring_after_commit, ring_results_after_commit

@@ -18,7 +18,7 @@ from django.utils.translation import gettext
 from ... import timing
 from ...store import for_connection
 from ...store.base.rows import MessageStatus
-from ...store.common.calls import Backlog
+from ...store.calls import Backlog
 from ...types import Tallies
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER

@@ -15,7 +15,7 @@ from django.db.models.signals import post_init, pre_init
 from ...exceptions import QueueNotFound
 from ...store import for_connection
 from ...store.base.rows import MessageRow, Stored
-from ...store.common import Store
+from ...store.stores import Store
 from ...timing import Duration, milliseconds, moment
 from ...transactions.schema_check import check_schema, upgrade_if_migrating
 from ...types import TEXT_OPTIONS, NewMessage

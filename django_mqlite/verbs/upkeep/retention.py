@@ -7,7 +7,7 @@ from django.db import connections
 
 from ... import timing
 from ...store import for_connection
-from ...store.common import Store
+from ...store.stores import Store
 from ...transactions import write_transaction
 from ...utils.foreign_code import get_logger
 from ..support.batches import Change

@@ -9,7 +9,7 @@ the full search.
 import time
 
 from ... import timing
-from ...store.common import Store
+from ...store.stores import Store
 
 SLOW_MS = 10
 """The duration of a full search on the server at which the reaper narrows its searches."""

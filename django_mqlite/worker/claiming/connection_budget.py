@@ -5,7 +5,7 @@ from contextlib import suppress
 from django.db import Error, connections
 
 from ...conf import get_settings
-from ...store.postgresql.connection_limits import ConnectionLimit, connection_limits
+from ...store.database.connection_limits import ConnectionLimit, connection_limits
 from ...transactions.outages import limited_waits
 from ...transactions.own_connections import own_settings
 from ...transactions.reused_cursor import is_direct

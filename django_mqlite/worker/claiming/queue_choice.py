@@ -12,7 +12,7 @@ from ... import timing
 from ...limits import UNLIMITED, QueueLimits
 from ...models import Message
 from ...store import for_connection
-from ...store.hand_overs import successors_of
+from ...store.settle.hand_overs import successors_of
 from ...types import Completion
 from ...verbs.delivery.claim import Shares
 from ...verbs.delivery.claim_rows import most_per_statement

@@ -20,7 +20,7 @@ from psycopg import pq, sql
 from psycopg.adapt import AdaptersMap
 
 from ...logs import current_message
-from ...store.postgresql.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
+from ...store.database.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
 from ...transactions.stale_connections import is_readable
 from ...utils.foreign_code import get_logger
 from ...utils.platforms import system

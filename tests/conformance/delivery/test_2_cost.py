@@ -24,7 +24,7 @@ from tests.support.verbs import claim_one, enqueue_and_claim
 pytestmark = [
     pytest.mark.django_db,
     pytest.mark.rule("2.5"),
-    pytest.mark.sqlite_only("counts steps of SQLite; see store/postgresql/test_cost.py"),
+    pytest.mark.sqlite_only("counts steps of SQLite; see tests/store/postgresql/test_cost.py"),
 ]
 
 FEW, MANY = 250, 5_000

@@ -16,7 +16,7 @@ from django_mqlite.checks import drift, sqlite
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteRouter
 from django_mqlite.store import for_connection
-from django_mqlite.store.sqlite.storage import Storage
+from django_mqlite.store.database.storage import SQLiteStorage
 from tests.support import postgresql
 from tests.support.source import PACKAGE, ROOT
 from tests.support.systems import posix_only
@@ -256,7 +256,7 @@ def test_database_that_cannot_be_opened_is_reported(monkeypatch):
 @pytest.mark.parametrize("synchronous", [0, 1, 2, 3])
 def test_synchronous_off_is_reported(monkeypatch, synchronous):
     facts = for_connection(connection).storage.facts()._replace(synchronous=synchronous)
-    monkeypatch.setattr(Storage, "facts", lambda _: facts)
+    monkeypatch.setattr(SQLiteStorage, "facts", lambda _: facts)
 
     assert list(messages(databases=["default"])) == ["mqlite.W008"] * (synchronous == 0)
 

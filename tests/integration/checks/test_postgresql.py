@@ -9,7 +9,7 @@ from django.db import connections
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
 
 from django_mqlite.checks.postgresql import checking_threads
-from django_mqlite.store.postgresql.storage import Storage
+from django_mqlite.store.database.storage import PostgreSQLStorage
 
 pytestmark = pytest.mark.postgresql_only("the checks are about PostgreSQL")
 
@@ -23,11 +23,11 @@ def ids(databases=()) -> list[str]:
 @pytest.fixture
 def reported(monkeypatch):
     """Change the facts that the server reports."""
-    facts = Storage.facts
+    facts = PostgreSQLStorage.facts
 
     def change(**values) -> None:
         values = {"fsync": True, "synchronous_commit": "on"} | values
-        monkeypatch.setattr(Storage, "facts", lambda self: facts(self)._replace(**values))
+        monkeypatch.setattr(PostgreSQLStorage, "facts", lambda self: facts(self)._replace(**values))
 
     return change
 

@@ -9,9 +9,9 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import GroupRequired, QueueNotFound, enqueue
 from django_mqlite.models import Message, Queue
+from django_mqlite.store.database.transactions import REQUEST_NOTIFICATIONS
 from django_mqlite.store.enqueue import postgresql as store
 from django_mqlite.store.enqueue.postgresql import FIRST_ENQUEUES
-from django_mqlite.store.postgresql.transactions import REQUEST_NOTIFICATIONS
 from django_mqlite.utils.validation import MAX_INTEGER
 from tests.crash.test_database_server import PGBOUNCER, pooler  # noqa: F401 - a fixture
 from tests.store.postgresql.test_reused_cursor import configured

@@ -7,7 +7,7 @@ from django_mqlite import enqueue
 from django_mqlite.message import new_message
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
-from django_mqlite.store.common.limits import queue_limits
+from django_mqlite.store.limits import queue_limits
 from tests.support.engines import Running, execute
 from tests.support.waiting import wait_until
 
@@ -210,7 +210,7 @@ def test_renewal_that_commits_during_a_claim_counts_towards_the_limit(
         first.commit()
         return before
 
-    monkeypatch.setattr("django_mqlite.store.postgresql.limits.queue_limits", read_and_commit)
+    monkeypatch.setattr("django_mqlite.store.limits.queue_limits", read_and_commit)
 
     assert limits.limits_for_claim("jobs", now=now_ms() + 61_000).room == 0
 

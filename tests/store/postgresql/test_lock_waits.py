@@ -11,7 +11,7 @@ from django_mqlite import enqueue
 from django_mqlite.migrations import _lock_waits as lock_waits
 from django_mqlite.migrations import _vendor_sql
 from django_mqlite.models import Queue, Subscription
-from django_mqlite.store.queues.postgresql import Queues
+from django_mqlite.store.queues.postgresql import PostgreSQLQueues
 from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.conflicts import TransactionConflict
 from tests.support.engines import Running, execute
@@ -201,13 +201,13 @@ def test_projects_timeout_limits_the_whole_change_of_a_queue(pauses, first, sett
 def queue_waits(transactional_db, monkeypatch):
     """The lock_timeout of each call that locks a queue."""
     Queue.objects.create_queue("jobs")
-    waits, lock_queue = [], Queues.lock_queue
+    waits, lock_queue = [], PostgreSQLQueues.lock_queue
 
     def record(store, name):
         waits.extend(value for (value,) in execute(connection, "SHOW lock_timeout"))
         lock_queue(store, name)
 
-    monkeypatch.setattr(Queues, "lock_queue", record)
+    monkeypatch.setattr(PostgreSQLQueues, "lock_queue", record)
     return waits
 
 

@@ -9,9 +9,8 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import MessageRow
-from django_mqlite.store.common.calls import ORDERS
-from django_mqlite.store.lanes import Lane
-from django_mqlite.store.postgresql.calls import Calls
+from django_mqlite.store.calls import ORDERS, PostgreSQLCalls
+from django_mqlite.store.round_trip import Lane
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery.holds import end_holds, renew_holds
@@ -277,7 +276,7 @@ def test_counting_calls_is_too_cheap_for_jit_compilation(queue, backlog):
     analyze()
     values = {"limit": MAX_COUNTED, **dict.fromkeys(ORDERS, True)}
 
-    ((plans,),) = execute(connection, f"EXPLAIN (FORMAT JSON) {Calls.GROUPS.sql}", values)
+    ((plans,),) = execute(connection, f"EXPLAIN (FORMAT JSON) {PostgreSQLCalls.GROUPS.sql}", values)
 
     ((threshold,),) = execute(connection, "SHOW jit_above_cost")
     assert plans[0]["Plan"]["Total Cost"] < float(threshold)

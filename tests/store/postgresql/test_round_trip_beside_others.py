@@ -9,8 +9,7 @@ from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message, Queue
 from django_mqlite.store.base.postgresql_locks import LINES
-from django_mqlite.store.lanes import RoundTripResult
-from django_mqlite.store.postgresql.round_trip import RoundTrip
+from django_mqlite.store.round_trip import PostgreSQLRoundTrip, RoundTripResult
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion
 from django_mqlite.verbs.delivery import claim_rows
@@ -256,7 +255,7 @@ def test_deadlock_is_retried_and_signaled_once(message, project, completed):
 
 @pytest.mark.parametrize("error", [OperationalError, KeyboardInterrupt])
 def test_completion_whose_response_is_lost_can_be_repeated(message, monkeypatch, error):
-    send = RoundTrip.complete_and_claim
+    send = PostgreSQLRoundTrip.complete_and_claim
 
     def lose_response(*arguments, **options):
         send(*arguments, **options)
@@ -264,7 +263,7 @@ def test_completion_whose_response_is_lost_can_be_repeated(message, monkeypatch,
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(RoundTrip, "complete_and_claim", lose_response)
+        patch.setattr(PostgreSQLRoundTrip, "complete_and_claim", lose_response)
         with pytest.raises(error):
             round_trip([message])
 

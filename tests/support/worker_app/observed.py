@@ -16,7 +16,7 @@ from django.dispatch import receiver
 from django_mqlite import handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed, message_dead_lettered
-from django_mqlite.store.hand_overs import BatchedWrite, HandOver
+from django_mqlite.store.settle.hand_overs import BatchedWrite, HandOver
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.types import HandlerResult
 from django_mqlite.worker.running.pool import Pool

@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import Retry, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.lanes import Lane, RoundTripResult
+from django_mqlite.store.round_trip import Lane, RoundTripResult
 from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.verbs.delivery.scan_positions import MAX_LANES, MAX_SECONDS, ScanPositions
 from django_mqlite.verbs.upkeep.sweeps import release_expired_leases

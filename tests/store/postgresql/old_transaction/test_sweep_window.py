@@ -5,7 +5,7 @@ from django.db import connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
-from django_mqlite.store.postgresql.sweeps import Sweeps
+from django_mqlite.store.sweeps import PostgreSQLSweeps
 from django_mqlite.verbs.upkeep.sweep_window import MAX_SECONDS
 from django_mqlite.verbs.upkeep.sweeps import next_event_in
 from django_mqlite.worker.upkeep import reaper as reaper_module
@@ -26,14 +26,14 @@ NARROW = 9
 @pytest.fixture
 def reaper(old, monkeypatch):
     """A reaper whose searches take 1 ms for two index entries."""
-    search = Sweeps.next_events
+    search = PostgreSQLSweeps.next_events
 
     def next_events(self, **options):
         with reads() as statements:
             events = search(self, **options)
         return events._replace(took_ms=statements[0].rows // 2)
 
-    monkeypatch.setattr(Sweeps, "next_events", next_events)
+    monkeypatch.setattr(PostgreSQLSweeps, "next_events", next_events)
     return Reaper("default")
 
 

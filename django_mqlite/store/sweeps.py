@@ -1,0 +1,224 @@
+"""Activate due messages, end messages whose TTL has expired, and find the next sweep's time."""
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import Protocol
+
+from ..utils.validation import MAX_INTEGER
+from .base.postgresql import IN_ANY_QUEUE, PostgreSQL
+from .base.postgresql_locks import LINE_IS_FREE
+from .base.rows import NextEvents, Released
+from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
+from .base.sqlite import SQLite
+from .base.statement import Connection, Statement
+from .base.subject import Subject
+from .holds import IS_HOLD
+from .leases import postgresql, sqlite
+from .leases.common import released_rows
+from .retention import Retention
+from .schedules import FIRST_DUE_KEY, time_of
+
+
+class Sweeps(Subject, Protocol):
+    retention: Retention
+
+    ACTIVATE_DUE: Statement
+    TTL_EXPIRED: Statement
+    DEAD_LETTER_TTL_EXPIRED: Statement
+    DELETE_TTL_EXPIRED: Statement
+    NEXT_EVENT: Statement
+
+    def __init__(self, connection: Connection, retention: Retention) -> None:
+        self.connection, self.retention = connection, retention
+
+    def find_ttl_expired(
+        self, *, now: int, limit: int, since: int = 0
+    ) -> tuple[list[int], list[int]]:
+        """Return the messages whose TTL has expired: the ids to dead-letter, and to delete."""
+        rows = self.TTL_EXPIRED.all(self.connection, now=now, limit=limit, since=since)
+        dead_letters = [id for id, dead_letter_on_expire in rows if dead_letter_on_expire]
+        deletions = [id for id, dead_letter_on_expire in rows if not dead_letter_on_expire]
+        return dead_letters, deletions
+
+    def dead_letter_ttl_expired(self, ids: Sequence[int], *, now: int) -> list[Released]:
+        """Dead-letter the messages, except those that were changed since they were selected."""
+        now = self.lock_messages(ids, now=now)
+        rows = self.DEAD_LETTER_TTL_EXPIRED.all(self.connection, ids=self.array(ids), now=now)
+        return released_rows(rows)
+
+    def delete_ttl_expired(self, ids: Sequence[int], *, now: int) -> int:
+        """Delete the messages, except those that were changed since they were selected."""
+        now = self.lock_messages(ids, now=now, to_delete=True)
+        return self.DELETE_TTL_EXPIRED.run(self.connection, ids=self.array(ids), now=now)
+
+    @abstractmethod
+    def has_leftovers(self, *, due_at: int) -> bool:
+        """Return whether a size-limited sweep has work left that was due at `due_at`."""
+
+    def activate_due(self, *, now: int, limit: int, since: int = 0) -> int:
+        """Make at most `limit` due scheduled messages active; return their number."""
+        return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit, since=since)
+
+    def next_events(self, *, now: int, since: int = 0, until: int = MAX_INTEGER) -> NextEvents:
+        """Return when a sweep has work next, and when a schedule created at run time is due.
+
+        PostgreSQL, whose indexes may be full of dead rows, reads only the times from `since` to
+        `until`. SQLite ignores both.
+        """
+        ((sweep_at, key, *took),) = self.NEXT_EVENT.all(self.connection, since=since, until=until)
+        return NextEvents(sweep_at, None if key is None else time_of(key, now=now), *took)
+
+
+class SQLiteSweeps(SQLite, Sweeps):
+    # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled', one seek
+    # per queue. SQLite copies the body of each row that it updates.
+    ACTIVATE_DUE = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = 'active', {FREE_DEBOUNCED_KEY}
+         WHERE id IN (WITH due AS NOT MATERIALIZED (
+                          SELECT m.id, length(m.body) AS size
+                            FROM mqlite_queues AS q
+                           CROSS JOIN mqlite_messages AS m ON m.queue = q.name
+                           WHERE m.state = 'scheduled' AND m.visible_at <= %(now)s)
+                      SELECT id FROM due LIMIT {BATCH_ROWS})
+           AND state = 'scheduled' AND visible_at <= %(now)s
+    """)
+
+    # Served by mqlite_messages_expiring (expires_at). Locked messages are skipped until their
+    # lease ends.
+    TTL_EXPIRED = Statement(f"""
+        WITH due AS NOT MATERIALIZED (
+            SELECT m.id, length(m.body) AS size, q.dead_letter_on_expire
+              FROM mqlite_messages AS m
+              JOIN mqlite_queues AS q ON q.name = m.queue
+             WHERE m.expires_at > 0 AND m.expires_at <= %(now)s
+               AND m.state IN ('active', 'deferred', 'scheduled'))
+        SELECT id, dead_letter_on_expire FROM due LIMIT {BATCH_ROWS}
+    """)
+
+    DEAD_LETTER_TTL_EXPIRED = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = 'dead_lettered', blocked = 0, finished_at = %(now)s,
+               dead_letter_reason = 'TTLExpired',
+               dead_letter_description = 'its time to live ended before it was handled'
+         WHERE id IN (SELECT value FROM json_each(%(ids)s))
+           AND expires_at > 0 AND expires_at <= %(now)s
+           AND state IN ('active', 'deferred', 'scheduled')
+        RETURNING {sqlite.RELEASED_COLUMNS}
+    """)
+
+    DELETE_TTL_EXPIRED = Statement("""
+        DELETE FROM mqlite_messages NOT INDEXED
+         WHERE id IN (SELECT value FROM json_each(%(ids)s))
+           AND expires_at > 0 AND expires_at <= %(now)s
+           AND state IN ('active', 'deferred', 'scheduled')
+    """)
+
+    # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
+    # seeks per queue and one for the TTLs. A read, so an idle reaper takes no write lock. Messages
+    # whose queue is missing are ignored, because no sweep can change them.
+    # The second column spares an idle reaper a statement for the schedules created at run time.
+    NEXT_EVENT = Statement(f"""
+        SELECT min(at), {FIRST_DUE_KEY} FROM (
+            SELECT (SELECT min(locked_until) FROM mqlite_messages
+                     WHERE queue = name AND state = 'locked') AS at FROM mqlite_queues
+            UNION ALL
+            SELECT (SELECT min(visible_at) FROM mqlite_messages
+                     WHERE queue = name AND state = 'scheduled') FROM mqlite_queues
+            UNION ALL
+            SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD})
+            UNION ALL
+            SELECT (SELECT min(expires_at) FROM mqlite_messages AS m
+                     WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
+                       AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = m.queue)))
+    """)
+
+    def has_leftovers(self, *, due_at: int) -> bool:
+        at = self.NEXT_EVENT.value(self.connection)
+        is_due = at is not None and at <= due_at
+        return is_due or bool(self.retention.completed_to_prune(now=due_at, limit=1))
+
+
+class PostgreSQLSweeps(PostgreSQL, Sweeps):
+    # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled'. Rows that
+    # another transaction uses are left out, so several reapers share the work and none waits. The
+    # message keeps its place in its line. Batches that activate messages or release leases need no
+    # size limit, because an update does not copy a large body.
+    ACTIVATE_DUE = Statement(f"""
+        UPDATE mqlite_messages AS m
+           SET state = 'active', {FREE_DEBOUNCED_KEY}
+         WHERE m.id = ANY (ARRAY(
+                   SELECT id FROM mqlite_messages
+                    WHERE {IN_ANY_QUEUE} AND state = 'scheduled'
+                      AND visible_at BETWEEN %(since)s AND %(now)s
+                    ORDER BY queue, visible_at
+                    LIMIT %(limit)s
+                      FOR NO KEY UPDATE SKIP LOCKED))
+           AND m.state || '' = 'scheduled' AND m.visible_at <= %(now)s
+    """)
+
+    # Served by mqlite_messages_expiring (expires_at). Locked messages are skipped until their lease
+    # ends. Messages that another transaction uses are left out, so that the sweep does not wait for
+    # it: the locks last only as long as this statement.
+    TTL_EXPIRED = Statement(f"""
+        WITH due AS (
+            SELECT pg_column_size(body) AS size FROM mqlite_messages
+             WHERE expires_at > 0 AND expires_at BETWEEN %(since)s AND %(now)s
+               AND state IN ('active', 'deferred', 'scheduled')
+             ORDER BY expires_at)
+        SELECT e.id, (SELECT dead_letter_on_expire FROM mqlite_queues WHERE name = e.queue)
+          FROM mqlite_messages AS e
+         WHERE e.expires_at > 0 AND e.expires_at BETWEEN %(since)s AND %(now)s
+           AND e.state IN ('active', 'deferred', 'scheduled') AND {LINE_IS_FREE}
+         ORDER BY e.expires_at
+         LIMIT {BATCH_ROWS}
+           FOR UPDATE SKIP LOCKED
+    """)
+
+    DEAD_LETTER_TTL_EXPIRED = Statement(f"""
+        UPDATE mqlite_messages AS m
+           SET state = 'dead_lettered', blocked = false, finished_at = %(now)s,
+               dead_letter_reason = 'TTLExpired',
+               dead_letter_description = 'its time to live ended before it was handled'
+         WHERE m.id = ANY(%(ids)s::bigint[])
+           AND m.expires_at > 0 AND m.expires_at <= %(now)s
+           AND m.state || '' IN ('active', 'deferred', 'scheduled')
+        RETURNING {postgresql.RELEASED_COLUMNS}
+    """)
+
+    DELETE_TTL_EXPIRED = Statement("""
+        DELETE FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[])
+           AND expires_at > 0 AND expires_at <= %(now)s
+           AND state || '' IN ('active', 'deferred', 'scheduled')
+    """)
+
+    # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
+    # seeks per queue and one for the TTLs. With min(), the planner may read a whole range.
+    # The second column spares an idle reaper a statement for the schedules created at run time.
+    NEXT_EVENT = Statement(f"""
+        SELECT min(at), {FIRST_DUE_KEY},
+               (extract(epoch FROM clock_timestamp() - statement_timestamp()) * 1000)::bigint
+          FROM (
+            SELECT (SELECT locked_until FROM mqlite_messages
+                     WHERE queue = name AND state = 'locked'
+                       AND locked_until BETWEEN %(since)s AND %(until)s
+                     ORDER BY locked_until LIMIT 1) AS at FROM mqlite_queues
+            UNION ALL
+            SELECT (SELECT visible_at FROM mqlite_messages
+                     WHERE queue = name AND state = 'scheduled'
+                       AND visible_at BETWEEN %(since)s AND %(until)s
+                     ORDER BY visible_at LIMIT 1) FROM mqlite_queues
+            UNION ALL
+            SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD} AND updated_at <= %(until)s
+            UNION ALL
+            SELECT (SELECT expires_at FROM mqlite_messages
+                     WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
+                       AND expires_at BETWEEN %(since)s AND %(until)s
+                     ORDER BY expires_at LIMIT 1)
+        ) AS events
+    """)
+
+    def has_leftovers(self, *, due_at: int) -> bool:
+        has_expired = any(self.find_ttl_expired(now=due_at, limit=1))
+        return has_expired or bool(self.retention.completed_to_prune(now=due_at, limit=1))
