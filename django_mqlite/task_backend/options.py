@@ -114,7 +114,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
     """
     max_attempts = integer_from_text(max_attempts)
-    options = checked_options(TaskOptions(**locals()))  # so far, only the parameters
+    given = locals()
+    options = checked_options(TaskOptions(**{f.name: given[f.name] for f in fields(TaskOptions)}))
     check_consistent(options)
 
     def set_options(function: F) -> F:

@@ -46,8 +46,8 @@ DETAILS = {
         those in one state by queue. Dead letters are listed with the latest failure first.
 
         --state also accepts `dead`, `retrying` and `blocked`; the last two cannot be combined with
-        --group or --search. --search is case-sensitive and matches only ids and the start of the
-        subject, because a full-text search would read every message. --error-class and --runs all
+        --group or --search. --search is case-sensitive and matches only ids, task names, the start
+        of the subject and a mail's recipients, not bodies. --error-class and --runs all
         examine up to 10,000 messages per page. `scheduled` selects the stored state, which includes
         retrying messages and runs that wait until a deadline.
 
