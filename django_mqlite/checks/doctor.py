@@ -14,7 +14,7 @@ from ..conf import Settings
 from ..sqlite3.driver import has_wal_reset_bug
 from ..types import TaskWarning
 from ..utils.formatting import printable
-from ..verbs.health import LOW_DISK, health, refusal_problems
+from ..verbs.health import health, refusal_problems
 from ..verbs.health.problems import (
     BROKEN_CODE,
     COPY,
@@ -24,6 +24,7 @@ from ..verbs.health.problems import (
     WAL_TOO_LARGE,
     Problem,
 )
+from ..verbs.health.storage import LOW_DISK
 from ..verbs.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
 from ..verbs.upkeep.database_file import find_damage, unused_bytes
 from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage

@@ -37,7 +37,7 @@ def test_aliases_name_a_transport_and_a_backend(monkeypatch, app):
     assert by_url("other://", app.loader)[0] is BaseBackend
 
 
-# project.py and lifecycle.py
+# project.py and worker_signals.py
 
 
 def test_current_app_falls_back_to_the_default_app(monkeypatch, app):
@@ -67,7 +67,7 @@ def test_route_table_has_names_and_patterns(app):
     assert (table.map, list(table.patterns.values())) == ({"name": "a"}, ["b"])
 
 
-# tracer.py, foreign.py and sweep.py
+# tracer.py, other_backends.py and sweep.py
 
 
 def test_tracer_takes_a_class_that_handles_each_ending():

@@ -69,7 +69,7 @@ def test_worker_of_a_release_works_during_and_after_migrate(commit, tmp_path):
 
 RUN_WITHOUT_POLLS = """
 from django.core.management import call_command
-from django_mqlite.transactions.doorbell import postgresql
+from django_mqlite.doorbell import postgresql
 from django_mqlite.worker import consumer
 postgresql.SLOW_POLL = postgresql.FAST_POLL = consumer.MAX_POLL_INTERVAL = 3600
 call_command("runworker", "--no-reaper", "--queues=jobs")

@@ -19,7 +19,7 @@ os.environ["DJANGO_SETTINGS_MODULE"] = "tests.settings"
 django.setup()
 
 from example_project.postgresql import running_server  # noqa: E402
-from tests.releases.releases import DIRECTORY, check_out, features, project_environment  # noqa: E402
+from tests.releases.releases import DIRECTORY, FORMAT_1, check_out, features, project_environment  # noqa: E402
 from tests.support.postgresql import database_settings  # noqa: E402
 from tests.support.source import ROOT  # noqa: E402
 
@@ -53,7 +53,7 @@ def main(commit: str) -> None:
     with TemporaryDirectory() as directory:
         code = check_out(commit, Path(directory))
         dumps = {"sqlite.sql": sqlite_dump(code)}
-        if (code / "django_mqlite" / "store" / "postgresql").is_dir():
+        if not commit.startswith(FORMAT_1):
             dumps["postgresql.sql"] = postgresql_dump(code)
     for name, dump in dumps.items():
         for path in (code, sysconfig.get_path("purelib"), sysconfig.get_path("stdlib"), ROOT):

@@ -449,7 +449,9 @@ def long_grace(set_constants) -> None:
 @pytest.fixture
 def quick_watchdogs(set_constants) -> None:
     """Let workers check their parent, their files and their memory more than once a second."""
-    set_constants({"worker.upkeep.watchdogs.CHECK_INTERVAL": 0.05})
+    set_constants(
+        {f"worker.upkeep.{name}.CHECK_INTERVAL": 0.05 for name in ("watchdogs", "memory_limit")}
+    )
 
 
 @pytest.fixture

@@ -25,27 +25,11 @@ from ..support.base import get_model
 from ..upkeep.copies import refusal
 from ..upkeep.storage import disk_free, oldest_transaction, wal_bytes
 from .failures import failure_problems
-from .problems import (
-    COPY,
-    LOW_DISK_SPACE,
-    NOT_LOADED,
-    OLD_TRANSACTION,
-    SEQUENCE_BEHIND,
-    WAL_TOO_LARGE,
-    Problem,
-)
+from .problems import COPY, NOT_LOADED, SEQUENCE_BEHIND, Problem
 from .queues import queue_problems
 from .schedules import ScheduleSurvey
+from .storage import storage_problems
 from .survey import Survey
-
-LARGE_WAL = 128 * 1024 * 1024
-"""Bytes: twice sqlite_options()'s `journal_size_limit`, to which checkpoints truncate the log."""
-
-LOW_DISK = 100 * 1024 * 1024
-"""Bytes: with less space, a busy project may fill the disk within minutes."""
-
-LONG_TRANSACTION = 600
-"""Seconds: vacuum removes nothing that was deleted since the transaction began."""
 
 SILENT_AFTER_MS = 3_600_000
 """How old a subscription without messages must be."""
@@ -80,7 +64,7 @@ def _survey(using: str, max_age_ms: int | None) -> Survey:
 def _problems(survey: Survey, schedules: ScheduleSurvey) -> list[Problem]:
     failures = list(failure_problems(survey))
     return [
-        *_storage_problems(survey.using),
+        *storage_problems(survey.using),
         *queue_problems(survey),
         *failures,
         *schedules.of_failed_ticks(failures),
@@ -101,27 +85,6 @@ def refusal_problems(using: str, *, thorough: bool = False) -> list[Problem]:
         text = _("New messages get ids that are too low: %(lag)s.") % {"lag": lag}
         problems.append(Problem(code=SEQUENCE_BEHIND, text=text, advice=ids.ADVICE))
     return problems
-
-
-def _storage_problems(using: str) -> Iterator[Problem]:
-    if (free := disk_free(using)) is not None and free < LOW_DISK:
-        text = _("The disk of the database has only %(bytes)s bytes left.") % {"bytes": f"{free:,}"}
-        advice = _("Free disk space: a full disk makes every enqueue fail.")
-        yield Problem(code=LOW_DISK_SPACE, text=text, advice=advice)
-    if (size := wal_bytes(using) or 0) > LARGE_WAL:
-        text = _("The write-ahead log is %(bytes)s bytes long.") % {"bytes": f"{size:,}"}
-        advice = _(
-            "A long read transaction prevents checkpoints: end long transactions and close unused "
-            "shells."
-        )
-        yield Problem(code=WAL_TOO_LARGE, text=text, advice=advice)
-    if (age := oldest_transaction(using) or 0) > LONG_TRANSACTION:
-        text = _(
-            "A transaction has been open for %(time)s: vacuum cannot remove messages that were "
-            "deleted since."
-        ) % {"time": format_duration(age * 1000)}
-        advice = _("Find it in pg_stat_activity by xact_start, or in pg_prepared_xacts; end it.")
-        yield Problem(code=OLD_TRANSACTION, text=text, advice=advice)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,8 @@ from ..running.main_thread import swap_threads
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
-from ..upkeep.watchdogs import Memory, make_names_absolute
+from ..upkeep.memory_limit import Memory
+from ..upkeep.watchdogs import make_names_absolute
 from . import protocol
 from .channel import Channel
 from .protocol import Token

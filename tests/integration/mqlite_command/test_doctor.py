@@ -11,7 +11,7 @@ from django.db import OperationalError, connection
 
 from django_mqlite.checks import doctor
 from django_mqlite.models import Message
-from django_mqlite.verbs import health
+from django_mqlite.verbs.health import storage as storage_rules
 from django_mqlite.verbs.upkeep import database_file
 from django_mqlite.verbs.upkeep import storage as verb
 from tests.support.sessions import Session
@@ -136,7 +136,7 @@ def test_file_above_a_threshold_is_a_warning_with_advice(db, monkeypatch, facts,
     storage = verb.storage("default")
     values = {name: getattr(storage, name) for name in storage.__slots__} | facts
     monkeypatch.setattr(doctor, "storage", lambda using: verb.DatabaseFile(**values))
-    monkeypatch.setattr(health, "wal_bytes", lambda using: values["wal_size"])
+    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: values["wal_size"])
 
     findings = doctor.diagnose("default", thorough=False).findings
 
@@ -155,7 +155,7 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
     (tmp_path / directory).mkdir()
     file = replace(verb.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
     monkeypatch.setattr(doctor, "storage", lambda using: file)
-    monkeypatch.setattr(health, "wal_bytes", lambda using: file.wal_size)
+    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: file.wal_size)
 
     (finding,) = doctor.diagnose("default", thorough=False).findings
 
@@ -198,7 +198,7 @@ def test_unreadable_database_is_an_error_with_advice(db, monkeypatch, error, adv
 @pytest.mark.django_db(transaction=True)
 def test_doctor_reports_a_writer_that_is_idle_in_a_transaction(monkeypatch):
     """Between two statements, it has a transaction id but no snapshot."""
-    monkeypatch.setattr(health, "LONG_TRANSACTION", 0)
+    monkeypatch.setattr(storage_rules, "LONG_TRANSACTION", 0)
 
     with closing(Session(connection)) as writer:
         writer.begin()

@@ -7,8 +7,9 @@ from django.db import connection
 
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs import health as health_verb
-from django_mqlite.verbs.health import LARGE_WAL, health
+from django_mqlite.verbs.health import health
+from django_mqlite.verbs.health import storage as storage_rules
+from django_mqlite.verbs.health.storage import LARGE_WAL
 from django_mqlite.verbs.health.survey import RESTART_MS
 from django_mqlite.verbs.statistics.workers import LIVE_WITHIN_MS
 from tests.support.verbs import claim_one, enqueue_and_claim
@@ -168,10 +169,10 @@ def test_newer_message_does_not_hide_one_that_starves(queue, clock, start_worker
 
 
 def test_large_write_ahead_log_is_a_problem(queue, monkeypatch):
-    monkeypatch.setattr(health_verb, "wal_bytes", lambda using: LARGE_WAL)
+    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL)
     assert problems() == []
 
-    monkeypatch.setattr(health_verb, "wal_bytes", lambda using: LARGE_WAL + 1)
+    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
     assert problems() == ["The write-ahead log is 134,217,729 bytes long."]
 
 

@@ -13,8 +13,8 @@ from django.urls import reverse
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.types import Death, LostRun
-from django_mqlite.verbs import health as health_verb
-from django_mqlite.verbs.health import LARGE_WAL, LOW_DISK
+from django_mqlite.verbs.health import storage as storage_rules
+from django_mqlite.verbs.health.storage import LARGE_WAL, LOW_DISK
 from django_mqlite.verbs.statistics.deaths import record_deaths
 from django_mqlite.verbs.statistics.delivery_stats import Tally
 from django_mqlite.verbs.statistics.workers import register, unregister
@@ -217,7 +217,7 @@ def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock):
 
 
 def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
-    monkeypatch.setattr(health_verb, "wal_bytes", lambda using: LARGE_WAL + 1)
+    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
 
     assert facts(text_of(viewer.get(QUEUES))) == ["alarm the write-ahead log is too large"]
 
@@ -430,7 +430,7 @@ def test_subscription_shows_matched_and_unmatched_publishes(viewer):
 
 
 def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
-    monkeypatch.setattr(health_verb, "disk_free", lambda using: LOW_DISK - 1)
+    monkeypatch.setattr(storage_rules, "disk_free", lambda using: LOW_DISK - 1)
 
     page = text_of(viewer.get(QUEUES))
 
