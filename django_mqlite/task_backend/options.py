@@ -114,8 +114,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
     """
     max_attempts = integer_from_text(max_attempts)
-    given = locals()
-    options = checked_options(TaskOptions(**{f.name: given[f.name] for f in fields(TaskOptions)}))
+    given = {name: value for name, value in locals().items() if name in TaskOptions.__annotations__}
+    options = checked_options(TaskOptions(**given))
     check_consistent(options)
 
     def set_options(function: F) -> F:

@@ -16,7 +16,6 @@ from ...conf import get_settings
 from ...timing import epoch_ms
 from ...transactions import ids
 from ...types import QueueOverview, TaskWarning, WorkerRecord
-from ...utils.formatting import format_duration
 from ..inspection.task_warnings import longest_running, task_warnings
 from ..sending.match_counts import match_counts
 from ..statistics.task_stats import TaskStats, task_stats
