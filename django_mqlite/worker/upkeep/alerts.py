@@ -4,7 +4,7 @@ import logging
 import threading
 import time
 
-from django.db import connections
+from django.db import InterfaceError, OperationalError, connections
 from django.utils import translation
 from django.utils.log import AdminEmailHandler
 
@@ -73,9 +73,14 @@ class Alerts:
                 self._check()
                 self.close()
             self._is_failing = False
-        except Exception:  # an error of this check must not stop the work
+        except Exception as error:  # an error of this check must not stop the work
             if not self._is_failing:
-                logger.warning("the check for problems has failed; retrying", exc_info=True)
+                logger.warning(
+                    "the check for problems has failed with %s; retrying",
+                    type(error).__name__,
+                    # The traceback of an outage would look like a bug in the worker.
+                    exc_info=not isinstance(error, OperationalError | InterfaceError),
+                )
             self._is_failing = True
         pause = min(
             (time.monotonic() - started) * CHECKS_APART, MAX_INTERVAL, self._max_age_ms / 1000

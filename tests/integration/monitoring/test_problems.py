@@ -621,6 +621,18 @@ def test_worker_in_a_crash_loop_alerts_before_its_first_claim(clock, caplog, dea
     assert caplog.text.count("problem late has begun") == errors
 
 
+@pytest.mark.parametrize(("error", "has_traceback"), [(OperationalError, False), (KeyError, True)])
+def test_failed_check_logs_a_traceback_only_for_a_bug(caplog, error, has_traceback):
+    def fail(*_):
+        raise error
+
+    with connection.execute_wrapper(fail):
+        check("w1")
+
+    assert f"the check for problems has failed with {error.__name__}" in caplog.text
+    assert ("Traceback" in caplog.text) == has_traceback
+
+
 # The view for uptime monitors
 
 
