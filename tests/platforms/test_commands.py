@@ -107,6 +107,13 @@ def test_reloading_worker_of_a_killed_launcher_finishes_and_exits(project):
     assert finishes_its_task(project, console) != 0
 
 
+def is_running(process):
+    try:
+        return process.status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
 def test_children_of_a_killed_main_process_end_at_once(project):
     console = busy(project, *WORKERS["children"])
     main = int(re.search(r" worker \S+:(\d+):\w+ serves ", console.output)[1])
@@ -114,7 +121,8 @@ def test_children_of_a_killed_main_process_end_at_once(project):
 
     psutil.Process(main).kill()
 
-    console.wait_until(lambda: not psutil.wait_procs(children, timeout=0)[1], "end of the children")
+    # Not psutil.wait_procs(): an orphan that has ended is a zombie until init reaps it.
+    wait_until(lambda: not any(map(is_running, children)), "the children to end")
     assert (project.effects, project.deliveries()) == ({"started": 1}, [["locked", 1]])
 
 
