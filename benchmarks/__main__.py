@@ -1,9 +1,7 @@
 """`python -m benchmarks list` and `python -m benchmarks run NAME… [--compare]`; `run all`.
 
-`enqueue` and `cycle` report a floor: the queue's own statements on the bare driver, with the same
-file and pragmas, without Django, validation or model instances.
 Ratios are calculated within a round.
-To profile a scenario, run `python -m cProfile -m benchmarks run enqueue --here`.
+To profile a scenario, run `python -m cProfile -m benchmarks run view --here`.
 """
 
 import argparse
@@ -41,7 +39,7 @@ def scenarios() -> dict[str, Path]:
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "peers", "revisions", "slow_disk"} | {
+BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "peers", "revisions"} | {
     name for name in scenarios() if name.startswith("postgresql")
 }
 """Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL or Valgrind."""
@@ -112,8 +110,6 @@ def run(name: str) -> dict[str, object]:
             server = stack.enter_context(running_server())
             os.environ["MQLITE_BENCHMARK_POSTGRESQL"] = str(server.directory)
         folder = scenarios()[name].parent.name
-        if folder == "workflows":
-            os.environ["MQLITE_BENCHMARK_WORKFLOWS"] = "1"
         prepare(directory)
         from benchmarks.measure import environment
 

@@ -57,26 +57,6 @@ def repeated(times: int, work: Contender) -> Contender:
     return lambda: sum(work() for _ in range(times))
 
 
-def against_floor(name: str, ours: Contender, floor: Contender) -> Row:
-    """Return the rates of both in alternating rounds: medians, spreads and the median ratio."""
-    rates: dict[str, list[float]] = {"ours": [], "floor": []}
-    for _ in range(ROUNDS):
-        for contender, work in (("ours", ours), ("floor", floor)):
-            spent_us, count = timed(work)
-            rates[contender].append(count * 1e6 / spent_us)
-    ratios = [
-        rate / floor_rate for rate, floor_rate in zip(rates["ours"], rates["floor"], strict=True)
-    ]
-    return {
-        "name": name,
-        "messages/s": round(statistics.median(rates["ours"])),
-        "spread": spread(rates["ours"]),
-        "floor": round(statistics.median(rates["floor"])),
-        "floor's spread": spread(rates["floor"]),
-        "of floor": round(statistics.median(ratios), 2),
-    }
-
-
 def spread(values: list[float]) -> str:
     """Return the minimum and the maximum."""
     return f"{min(values):.0f}–{max(values):.0f}"

@@ -1,13 +1,12 @@
 """Real workers on the benchmark's database."""
 
-import json
 import os
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from subprocess import Popen
 from threading import Event
@@ -80,29 +79,6 @@ def free_port() -> int:
 def is_listening(port: int) -> bool:
     with socket.socket() as client:
         return client.connect_ex(("127.0.0.1", port)) == 0
-
-
-def writers(processes: int, seconds: float) -> list[dict[str, Any]]:
-    """Run writers at the same time; return their `waits` (ms) and `errors`."""
-    with ExitStack() as stack:
-        started = [stack.enter_context(started_writer(seconds)) for _ in range(processes)]
-        for writer in started:
-            if writer.stdout.readline() != "ready\n":
-                raise RuntimeError("a writer did not start")
-        for writer in started:
-            writer.stdin.write("go\n")
-            writer.stdin.flush()
-        return [json.loads(writer.stdout.readline()) for writer in started]
-
-
-def started_writer(seconds: float) -> Popen[str]:
-    return Popen(
-        [sys.executable, "-m", "benchmarks.write_lock.writer", str(seconds)],
-        cwd=ROOT,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
 
 
 def wait_until(condition: Callable[[], T], worker: Popen[Any] | None = None) -> T:

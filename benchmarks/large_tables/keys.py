@@ -9,8 +9,7 @@ from functools import partial
 from itertools import count
 
 from benchmarks.measure import Row, timed
-from benchmarks.verbs.limits import claim_and_complete
-from benchmarks.workers.worker import analyze
+from benchmarks.workers.worker import analyze, claim_and_complete
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 

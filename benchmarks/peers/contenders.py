@@ -11,16 +11,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from benchmarks.peers.packages import SCRIPTS, Peer, versions
+from benchmarks.peers.packages import SCRIPTS, Environment, versions
 from benchmarks.processes import ROOT
 
 TIMEOUT = 120.0
 """Seconds that a script has for one measurement."""
 
 # django-mqlite is not installed: it is imported from this checkout.
-ENVIRONMENT = Peer(
-    name="one environment for all",
-    script="measure",
+ENVIRONMENT = Environment(
+    name="measure",
     packages=(
         *("pgqueuer[asyncpg]", "celery[redis]", "procrastinate", "huey"),
         *("django-tasks-db", "django-ox", "dj-queue", "django-q2", "steady-queue"),
@@ -28,8 +27,6 @@ ENVIRONMENT = Peer(
         "pysqlite3; sys_platform == 'linux' and platform_machine == 'x86_64'",  # the sqlite extra
         "typer<0.29",  # `pgq run` of PgQueuer 1.6.0 fails with a newer one
     ),
-    jobs=(0, 0, 0),
-    note="",
     min_python=(3, 12),
 )
 
@@ -41,18 +38,12 @@ class Contender:
     name: str
     package: str
     class_name: str
-    concurrency: int = 8
-    measurement: str = "basics"
-    backlog: int = 700
-    """The minimum number of jobs to drain, enough for about two seconds."""
-    limit: int = 0
-    """The most jobs of one key that may run together; 0 for no limit."""
-    level: str = "FULL"
-    """The level of tuning, as in `scripts/peer_app/settings.py`."""
+    measurement: str
+    backlog: int
 
     def command(self) -> list[str | Path]:
-        arguments = (self.class_name, self.concurrency, self.backlog, self.limit, self.level)
-        return [ENVIRONMENT.python, "-m", "measure", self.measurement, *map(str, arguments)]
+        arguments = (self.measurement, self.class_name, str(self.backlog))
+        return [ENVIRONMENT.python, "-m", "measure", *arguments]
 
     def version(self) -> str:
         """Return the package's version; for Django, also that of Python."""

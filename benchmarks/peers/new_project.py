@@ -1,11 +1,14 @@
-"""The parts of `peers` and `postgresql_peers` that run with a new project's settings.
+"""The parts of `peers` and `postgresql_peers`, which run with a new project's settings.
 
 - real: each task calls `get()` and `create()` once, and every row must exist exactly once;
-- prefetch: the tasks do nothing, and django-mqlite claims 64 ahead.
+- noop: the tasks do nothing.
 
 Each contender drains a backlog with its own worker command, eight tasks at a time. The rate is that
 from the first finished task to the last. `scripts/peer_app/settings.py` has the settings, and
 `scripts/with_django.py` the commands.
+
+To repeat one pair, set MQLITE_BENCHMARK_PARTS=real, MQLITE_BENCHMARK_CONTENDERS=tasks,huey and
+MQLITE_BENCHMARK_ROUNDS=1.
 """
 
 import subprocess
@@ -28,7 +31,7 @@ CONTENDERS = {
     "loop": ("a plain loop", "django", "with_django.Loop"),
     "huey": ("Huey", "huey", "with_django.Huey"),
     "celery": ("Celery on Redis", "celery", "with_django.Celery"),
-    "pgqueuer": ("PgQueuer", "pgqueuer", "with_pgqueuer.Defaults"),
+    "pgqueuer": ("PgQueuer", "pgqueuer", "with_pgqueuer.Jobs"),
     "django-tasks-db": ("django-tasks-db", "django-tasks-db", "with_django.TasksDb"),
     "procrastinate": ("procrastinate", "procrastinate", "with_django.Procrastinate"),
     "django-ox": ("django-ox", "django-ox", "with_django.Ox"),
@@ -38,21 +41,18 @@ CONTENDERS = {
 }
 """The name, the package and the class of each contender."""
 
-PARTS = {"real": ("real", "tasks"), "prefetch": ("no-op", "prefetch")}
-"""The kind of task of each part, and the contender that the others are compared with."""
-
-
-def selected_parts() -> list[str]:
-    return selected_keys([*PARTS, "noop"], kind="part")
+PARTS = {"real": "real", "noop": "no-op"}
+"""The label of each part."""
 
 
 def rows(backlogs: dict[str, dict[str, int]], keys: list[str], measure: Measure) -> list[Row]:
     """Return the rows of the selected parts, for the contenders with these keys."""
     selected = {
         part: {key: backlog for key, backlog in backlogs[part].items() if key in keys}
-        for part in selected_parts()
-        if part in PARTS
+        for part in selected_keys(PARTS, kind="part")
     }
+    if not any(selected.values()):
+        raise SystemExit("The selected parts have none of the selected contenders.")
     return [row for part in selected for row in part_rows(part, selected[part], measure)]
 
 
@@ -62,22 +62,20 @@ def contender(key: str, part: str, backlog: int) -> Contender:
         name=name,
         package=package,
         class_name=class_name,
-        measurement="real" if part == "real" else "noop",
+        measurement=part,
         backlog=backlog,
-        level="default",
     )
 
 
 def part_rows(part: str, backlogs: dict[str, int], measure: Measure) -> list[Row]:
     """Measure the contenders in alternating rounds; return their rates and the ratios."""
-    kind, our_key = PARTS[part]
     contenders = {key: contender(key, part, backlog) for key, backlog in backlogs.items()}
     measured = measure_rounds(contenders, measure)
     return [
         {
-            "name": f"{kind}: {contenders[key].name}",
+            "name": f"{PARTS[part]}: {contenders[key].name}",
             "version": contenders[key].version(),
-            **figures(rounds, [] if key == our_key else measured.get(our_key, [])),
+            **figures(rounds, [] if key == "tasks" else measured.get("tasks", [])),
         }
         for key, rounds in measured.items()
     ]
@@ -109,12 +107,3 @@ def figures(rounds: list[dict[str, Any]], our_rounds: list[dict[str, Any]]) -> R
         RATIO: cell(ratios, 2),
         "notes": rounds[0]["durability"] if rounds else "",
     }
-
-
-def as_one_table(table: list[Row]) -> list[Row]:
-    """Give the rows of all parts the same columns."""
-    if not table:
-        raise SystemExit("The selected parts have none of the selected contenders.")
-    columns = dict.fromkeys(column for row in table for column in row)
-    ordered = sorted(columns, key=lambda column: column == "notes")
-    return [{column: row.get(column, "–") for column in ordered} for row in table]

@@ -1,15 +1,16 @@
 """How fast does one task lead to the next, compared with Celery on Redis?
 
 Each case is timed from its call, sending included, until its last task starts, beside an idle
-worker that runs eight tasks at a time. A workflow's 50 children are compared with Celery's chain.
+`celery worker -c 8`. A workflow's 50 children run in `runworker`, and are compared with the chain.
 The databases sync every commit, and Redis syncs nothing. Ratios are calculated within a round.
 """
 
 from benchmarks.measure import Row
-from benchmarks.peers.postgresql_celery import CELERY, RUNWORKER
-from benchmarks.peers.postgresql_contenders import Servers, running_servers
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
 from benchmarks.peers.rounds import ROUNDS, Rounds, cells, ratios
+from benchmarks.peers.servers import Servers, running_servers
+
+CELERY = "celery --app=celery_project worker --concurrency=8"
 
 DATABASES = {"postgresql": "PostgreSQL", "sqlite": "SQLite"}
 
@@ -36,6 +37,6 @@ def measure(servers: Servers, store: str) -> dict[str, float]:
         return servers.run(store, [ENVIRONMENT.python, "-m", *arguments])
 
     if store == "redis":
-        return script("celery_project.hand_overs", store, f"{CELERY} --concurrency=8")
+        return script("celery_project.hand_overs", store, CELERY)
     calls = script("flows.hand_overs", "with_mqlite", store, "8", "0")
-    return calls | script("celery_project.hand_overs", store, RUNWORKER)
+    return calls | script("celery_project.hand_overs", store, CELERY)

@@ -1,13 +1,12 @@
 """How does `celery worker -c 8` on mqlite:// compare with the same command on Redis?
 
-The project is that of `postgresql_celery`. Its database is PostgreSQL with both brokers, and only
-PostgreSQL syncs each task and each result to the disk. The parts are:
+One Django project changes only its broker and its result backend. Its database is PostgreSQL with
+both brokers, and only PostgreSQL syncs each task and each result to the disk. The parts are:
 
-- tasks: the rate of a backlog of tasks with results, and the worker's memory afterwards;
+- real: the rate of tasks that read a row and write one, with Django's default CONN_MAX_AGE of 0;
+- tasks: the rates of delay() and of tasks that only return a result, and the worker's memory;
 - receiver: the same rate with a `task_postrun` receiver, and CONN_MAX_AGE = 0 instead of None;
 - connections: the worker's connections to PostgreSQL, when idle and when every task has queried;
-- statements: the SQL that an idle worker sends for one task, less what it sends without tasks;
-  and the median number that it sends right after a call, with nothing subtracted;
 - idle: the CPU time and the connections of an idle worker with `-c 32`;
 - memory: the memory of `runworker --pool=processes --processes=8` after 200 tasks.
 
@@ -17,31 +16,27 @@ process tree. `scripts/postgresql/celery_project/prefork.py` has the measurement
 
 To repeat one pair, set MQLITE_BENCHMARK_PARTS=tasks and MQLITE_BENCHMARK_ROUNDS=1. To leave out
 Redis, set MQLITE_BENCHMARK_CONTENDERS=postgresql. MQLITE_BENCHMARK_BACKLOG is the number of timed
-tasks (1500), and MQLITE_BENCHMARK_STATEMENTS names a file for a listing of the statements.
+tasks (1500).
 """
 
 from benchmarks.measure import Row
-from benchmarks.peers.postgresql_contenders import Servers, running_servers
 from benchmarks.peers.postgresql_workflows import ENVIRONMENT
 from benchmarks.peers.rounds import ROUNDS, Rounds, cell, ratios, selected_keys
+from benchmarks.peers.servers import Servers, running_servers
 
 STORES = {"redis": "Celery on Redis", "postgresql": "django-mqlite"}
 
 PARTS = {
-    "tasks": {"tasks/s": 0, "worker, MB": 0},
-    "receiver": {"tasks/s with a receiver and CONN_MAX_AGE = 0": 0},
+    "real": {"real tasks/s": 0},
+    "tasks": {"no-op tasks/s": 0, "delay()/s": 0, "worker, MB": 0},
+    "receiver": {"no-op tasks/s with a receiver": 0},
     "connections": {"connections, idle": 0, "connections, every task querying": 0},
-    "statements": {
-        "statements for one task": 1,
-        "statements within 0.25 s of a call": 0,
-        "statements/s, idle": 1,
-    },
     "idle": {"idle -c 32, % of a core": 1, "idle -c 32, connections": 0},
     "memory": {"runworker with 8 processes, MB": 0},
 }
 """The rows of each part, with the decimal places of their figures."""
 
-TIMED, WITHOUT_REDIS = ("tasks", "receiver"), ("statements", "memory")
+TIMED, WITHOUT_REDIS = ("real", "tasks", "receiver"), ("memory",)
 
 
 def run() -> list[Row]:

@@ -21,23 +21,20 @@ from typing import NamedTuple
 
 from benchmarks.measure import Row
 from benchmarks.peers.contenders import TIMEOUT
-from benchmarks.peers.packages import Peer, versions
-from benchmarks.peers.postgresql_contenders import running_servers
+from benchmarks.peers.packages import Environment, versions
 from benchmarks.peers.rounds import ROUNDS, Rounds, cells, selected_keys
+from benchmarks.peers.servers import running_servers
 
 SECONDS = float(os.environ.get("MQLITE_BENCHMARK_SECONDS", "45"))
 CONCURRENCY = 8
 
 # django-mqlite is not installed: it is imported from this checkout.
-ENVIRONMENT = Peer(
-    name="one environment for all",
-    script="workflows",
+ENVIRONMENT = Environment(
+    name="workflows",
     packages=(
         *("dbos==3.9.0", "celery[redis]==5.7.0"),
         *("Django~=6.1.0", "psycopg[binary]", "psutil", "cronsim"),
     ),
-    jobs=(0, 0, 0),
-    note="",
     min_python=(3, 12),
 )
 

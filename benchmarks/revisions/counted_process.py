@@ -29,7 +29,7 @@ def operations(count: int) -> dict[str, Callable[[], object]]:
     from django.core.management import call_command
 
     from benchmarks.handlers import nothing
-    from benchmarks.verbs.limits import claim_and_complete
+    from benchmarks.workers.worker import claim_and_complete
     from django_mqlite import enqueue, enqueue_many
 
     def work(queue: str) -> None:

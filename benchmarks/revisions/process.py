@@ -27,9 +27,8 @@ def operations() -> dict[str, Callable[[], float]]:
     from django.db import connection
 
     from benchmarks.handlers import nothing
-    from benchmarks.verbs.limits import claim_and_complete
     from benchmarks.workers.latency import measure_worker
-    from benchmarks.workers.worker import analyze, drain, drain_tasks
+    from benchmarks.workers.worker import analyze, claim_and_complete, drain, drain_tasks
     from django_mqlite import enqueue, enqueue_many
     from django_mqlite.models import Queue
     from django_mqlite.task_backend import Draft

@@ -12,7 +12,6 @@ from django.db import connection
 from benchmarks.measure import Row, spread
 from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
-from django_mqlite.task_backend import Draft
 
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "5000"))
 ROUNDS = 3
@@ -63,14 +62,6 @@ def drain(
     return backlog / spent, committed * 1000 / backlog
 
 
-def drain_tasks(threads: int, synchronous: str, *, backlog: int = BACKLOG) -> float:
-    """Drain a backlog of tasks, whose results are kept; return tasks per second."""
-    from benchmarks.handlers import nothing  # noqa: PLC0415 - the import registers handlers
-
-    nothing.enqueue_many([Draft()] * backlog)
-    return backlog / drain_queue("default", 1, threads, synchronous)[0]
-
-
 def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tuple[float, int]:
     """Return the seconds and the commits that a running worker needs to empty the queue."""
     os.environ["MQLITE_BENCHMARK_SYNCHRONOUS"] = synchronous
@@ -117,3 +108,11 @@ def commits() -> int:
     )
     (count,) = struct.unpack("=I", header.stdout)
     return int(count)
+
+
+def claim_and_complete(queue: str, size: int) -> int:
+    """Claim and complete messages; return their number."""
+    claimed = Message.objects.claim(queue, limit=size)
+    if len(claimed) < size:
+        raise RuntimeError(f"queue {queue} has too few messages")
+    return sum(Message.objects.complete_many(claimed))

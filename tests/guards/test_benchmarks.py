@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import runpy
 import subprocess
 import sys
 from contextlib import nullcontext
@@ -25,24 +24,20 @@ from benchmarks.__main__ import (
 from benchmarks.peers import (
     new_project,
     peers,
-    postgresql_celery,
     postgresql_hand_overs,
     postgresql_peers,
     postgresql_prefork,
 )
-from benchmarks.peers.contenders import run_and_kill_children, run_script
-from benchmarks.peers.packages import PEERS, SCRIPTS, prepare, pythons
-from benchmarks.peers.peers import Contender, Drained, measure_on_sqlite, peer_contender
-from benchmarks.peers.postgresql_contenders import CONTENDERS, running_servers, select
-from benchmarks.peers.postgresql_peers import RATIOS, ratio_rows
+from benchmarks.peers.contenders import ENVIRONMENT, run_and_kill_children, run_script
+from benchmarks.peers.new_project import CONTENDERS
+from benchmarks.peers.packages import prepare, pythons
+from benchmarks.peers.peers import measure_on_sqlite
 from benchmarks.peers.postgresql_workflows import DECIMALS
-from django_mqlite.conf import get_settings
+from benchmarks.peers.rounds import selected_keys
+from benchmarks.peers.servers import running_servers
 from tests.releases.releases import FORMAT_3
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
-
-SHARED = {"measure", "starts", "with_django"}
-CELLS = ("default, jobs/s", "FULL, jobs/s", "NORMAL, jobs/s")
 
 
 @pytest.fixture
@@ -91,14 +86,14 @@ def test_scenario_all_has_no_peers_unless_compared(listed):
 
     assert set(everything) == listed - BY_NAME_ONLY
     assert not [name for name in everything if name.startswith("postgresql")]
-    assert expand_names(["all", "cycle", "peers"], compare=True) == [*everything, "peers"]
-    assert expand_names(["cycle", "enqueue", "cycle"], compare=False) == ["cycle", "enqueue"]
-    assert expand_names(["cycle"], compare=True) == ["cycle", "peers"]
+    assert expand_names(["all", "latency", "peers"], compare=True) == [*everything, "peers"]
+    assert expand_names(["latency", "idle", "latency"], compare=False) == ["latency", "idle"]
+    assert expand_names(["latency"], compare=True) == ["latency", "peers"]
 
 
 @pytest.mark.parametrize(
     ("arguments", "error"),
-    [(["enqeue"], "invalid choice: 'enqeue'"), (["cycle", "idle", "--here"], "one scenario")],
+    [(["enqeue"], "invalid choice: 'enqeue'"), (["latency", "idle", "--here"], "one scenario")],
     ids=["unknown name", "several in one process"],
 )
 def test_invalid_scenario_is_refused_before_any_runs(command, capsys, arguments, error):
@@ -119,15 +114,9 @@ def test_failed_scenario_keeps_the_results_of_others(tmp_path, monkeypatch):
     output = tmp_path / "results.json"
 
     with pytest.raises(RuntimeError):
-        run_all(["cycle", "broken"], docs=False, output=output, here=False)
+        run_all(["latency", "broken"], docs=False, output=output, here=False)
 
-    assert json.loads(output.read_text()) == {"cycle": {"rows": [{"name": "cycle"}]}}
-
-
-def test_peers_have_a_script_each():
-    scripts = {path.stem for path in SCRIPTS.glob("*.py")}
-
-    assert {peer.script for peer in PEERS} == scripts - SHARED
+    assert json.loads(output.read_text()) == {"latency": {"rows": [{"name": "latency"}]}}
 
 
 def test_peer_is_installed_with_a_suitable_python():
@@ -154,6 +143,7 @@ def making(monkeypatch, tmp_path):
         return subprocess.CompletedProcess(command, code, "", "")
 
     monkeypatch.setattr("benchmarks.peers.packages.ENVIRONMENTS", tmp_path)
+    monkeypatch.setattr("benchmarks.peers.packages.pythons", lambda _: iter([sys.executable]))
     monkeypatch.setattr("benchmarks.peers.packages.subprocess.run", run)
     return made, codes
 
@@ -163,9 +153,9 @@ def test_failed_installation_of_a_peer_is_tried_again(making, codes):
     made, answers = making
     answers += [*codes, 0, 0]
 
-    assert prepare(PEERS[0]) == "could not be installed"
+    assert prepare(ENVIRONMENT) == "could not be installed"
 
-    assert prepare(PEERS[0]) == ""
+    assert prepare(ENVIRONMENT) == ""
     assert made[-2:] == ["venv", "pip"]
 
 
@@ -173,9 +163,9 @@ def test_incomplete_environment_is_made_again(making):
     made, answers = making
     answers += [0, KeyboardInterrupt, 0, 0]
     with pytest.raises(KeyboardInterrupt):
-        prepare(PEERS[0])
+        prepare(ENVIRONMENT)
 
-    assert [prepare(PEERS[0]), prepare(PEERS[0])] == ["", ""]
+    assert [prepare(ENVIRONMENT), prepare(ENVIRONMENT)] == ["", ""]
 
     assert made == ["venv", "pip", "venv", "pip"]
 
@@ -184,8 +174,8 @@ def test_environment_for_other_packages_is_made_again(making):
     made, answers = making
     answers += [0, 0, 0, 0]
 
-    prepare(PEERS[0])
-    prepare(replace(PEERS[0], packages=("huey==1",)))
+    prepare(ENVIRONMENT)
+    prepare(replace(ENVIRONMENT, packages=("huey==1",)))
 
     assert made == ["venv", "pip", "venv", "pip"]
 
@@ -212,87 +202,26 @@ def has_ended(pid: int) -> bool:
 
 def test_peer_without_a_suitable_python_is_not_measured(monkeypatch, tmp_path):
     monkeypatch.setattr("benchmarks.peers.packages.ENVIRONMENTS", tmp_path)
-    contender = peer_contender(replace(PEERS[0], min_python=(3, 99)))
 
-    contender.measure("default")
+    reason = prepare(replace(ENVIRONMENT, min_python=(3, 99)))
 
-    assert contender.row() == {
-        "name": PEERS[0].name,
-        "version": "",
-        **dict.fromkeys(CELLS, "–"),
-        "notes": "needs Python 3.99, which is not installed",
-    }
-
-
-def test_peer_that_failed_at_a_level_has_no_score():
-    answers = iter([Drained(rate=10.0), Drained(rate=0.0, locked=3)])
-    contender = Contender(name="peer", drain=lambda level: next(answers), note="no leases")
-
-    for _ in range(3):
-        contender.measure("FULL")
-
-    assert contender.row()["FULL, jobs/s"] == "failed"
-    assert contender.row()["default, jobs/s"] == "–"
-    assert contender.row()["notes"] == "no leases; 3 × “database is locked”"
-
-
-def test_rate_is_shown_with_its_spread():
-    answers = iter([10.0, 30.0, 20.0])
-    contender = Contender(name="peer", drain=lambda level: Drained(rate=next(answers)))
-
-    for _ in range(3):
-        contender.measure("NORMAL")
-
-    assert contender.row()["NORMAL, jobs/s"] == "20 (10–30)"
-
-
-def test_ratios_are_calculated_within_rounds():
-    measured = {
-        "tasks": [{"enqueues/s": rate, "jobs/s": 1.0} for rate in (10.0, 20.0, 90.0)],
-        "create": [{"enqueues/s": rate} for rate in (20.0, 80.0, 30.0)],
-    }
-
-    assert ratio_rows(measured) == [
-        {
-            "name": "tasks / Model.objects.create()",
-            "version": "",
-            "enqueues/s": "0.50 (0.25–3.00)",
-            "jobs/s": "–",
-            "call to start, ms": "–",
-        }
-    ]
-
-
-def test_ratios_name_known_contenders():
-    assert {key for pair in RATIOS.values() for key in pair} <= set(CONTENDERS)
+    assert reason == "needs Python 3.99, which is not installed"
 
 
 @pytest.mark.parametrize(
-    ("selection", "keys"), [("", list(CONTENDERS)), ("tasks,celery", ["celery", "tasks"])]
+    ("selection", "keys"), [("", list(CONTENDERS)), ("celery,tasks", ["tasks", "celery"])]
 )
 def test_environment_selects_contenders(monkeypatch, selection, keys):
     monkeypatch.setenv("MQLITE_BENCHMARK_CONTENDERS", selection)
 
-    assert list(select(CONTENDERS)) == keys
+    assert selected_keys(CONTENDERS) == keys
 
 
 def test_unknown_contender_is_refused(monkeypatch):
     monkeypatch.setenv("MQLITE_BENCHMARK_CONTENDERS", "tasks,celeri")
 
     with pytest.raises(SystemExit, match="'celeri' is not a contender"):
-        select(CONTENDERS)
-
-
-@pytest.mark.parametrize("limit", [0, 1])
-def test_postgresql_contenders_have_valid_settings(settings, monkeypatch, limit):
-    environment = {"APP": "django_mqlite", "BACKEND": "", "CONCURRENCY": 8, "LIMIT": limit}
-    for name, value in {**environment, "LEVEL": "FULL", "DIRECTORY": ""}.items():
-        monkeypatch.setenv(f"PEER_{name}", str(value))
-    monkeypatch.setenv("PGDATABASE", "peer")
-
-    settings.MQLITE = runpy.run_path(SCRIPTS / "peer_app/settings.py")["MQLITE"]
-
-    assert get_settings().queues["default"].max_in_flight_per_key == limit
+        selected_keys(CONTENDERS)
 
 
 @pytest.fixture
@@ -300,22 +229,22 @@ def this_environment(subprocesses, monkeypatch):
     """Measure contenders with this interpreter, without installing the peers."""
     environment = SimpleNamespace(python=sys.executable)
     monkeypatch.setattr("benchmarks.peers.contenders.ENVIRONMENT", environment)
-    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr("benchmarks.peers.servers.prepare", lambda _: "")
 
 
 @pytest.mark.parametrize("scenario", [peers, postgresql_peers])
-def test_real_task_is_measured_first_with_default_settings(monkeypatch, scenario):
+def test_real_task_is_measured_first(monkeypatch, scenario):
     monkeypatch.setattr("benchmarks.peers.contenders.Contender.version", lambda _: "")
     monkeypatch.delenv("MQLITE_BENCHMARK_PARTS", raising=False)
     measured = []
 
     def measure(contender):
-        measured.append((contender.measurement, contender.level))
+        measured.append(contender.measurement)
         return {"jobs/s": 1.0, "durability": ""}
 
     rows = new_project.rows(scenario.BACKLOGS, ["loop", "tasks", "prefetch"], measure)
 
-    assert list(dict.fromkeys(measured)) == [("real", "default"), ("noop", "default")]
+    assert list(dict.fromkeys(measured)) == ["real", "noop"]
     assert [row["name"] for row in rows[:2]] == ["real: a plain loop", "real: django-mqlite"]
 
 
@@ -365,7 +294,7 @@ class Faulty(with_django.Loop):
         Order.objects.filter(number=3).update(number=4)
         return super().written_numbers()
 
-measure.main("real", "__main__.Faulty", "1", "20", "0", "default")
+measure.main("real", "__main__.Faulty", "20")
 """
 
 
@@ -377,18 +306,9 @@ def test_real_task_fails_with_a_missing_and_a_doubled_row(subprocesses):
     assert "1 of 20 rows are missing, and 1 are duplicates" in process.stderr
 
 
-@pytest.mark.exhaustive
-def test_postgresql_floor_enqueues_and_drains(this_environment):
-    with running_servers(redis=False) as servers:
-        figures = servers.measure(replace(CONTENDERS["floor"], backlog=100))
-
-    assert set(figures) == {"enqueues/s", "jobs/s"}
-    assert min(figures.values()) > 0
-
-
 @pytest.fixture
 def page(tmp_path, monkeypatch):
-    """Replace the page of figures with one that shows two rows and one column of `cycle`."""
+    """Replace the page of figures with one that shows two rows and one column of `latency`."""
     page = tmp_path / "performance.md"
     page.write_text(page_with(b=1, a=2))
     monkeypatch.setattr("benchmarks.__main__.DOCS", page)
@@ -397,14 +317,14 @@ def page(tmp_path, monkeypatch):
 
 def page_with(**figures: int) -> str:
     rows = "".join(f"| {name} | {figure} |\n" for name, figure in figures.items())
-    return f"Before\n<!-- cycle -->\n\n| name | n |\n| --- | --- |\n{rows}\n<!-- end -->\nAfter\n"
+    return f"Before\n<!-- latency -->\n\n| name | n |\n| --- | --- |\n{rows}\n<!-- end -->\nAfter\n"
 
 
 MEASURED = [{"name": name, "spread": "1–99", "n": n} for name, n in [("a", 17), ("b", 8), ("c", 9)]]
 
 
 def test_table_in_the_docs_keeps_its_rows_and_columns(page):
-    fill_docs("cycle", MEASURED)
+    fill_docs("latency", MEASURED)
 
     assert page.read_text() == page_with(b=8, a=17)
 
@@ -418,7 +338,7 @@ def test_scenario_without_a_table_leaves_the_docs_unchanged(page, capsys):
 
 def test_row_that_was_not_measured_leaves_the_docs_unchanged(page):
     with pytest.raises(SystemExit, match="shows 'b'"):
-        fill_docs("cycle", MEASURED[:1])
+        fill_docs("latency", MEASURED[:1])
 
     assert page.read_text() == page_with(b=1, a=2)
 
@@ -430,15 +350,14 @@ def test_figures_of_a_busy_machine_stay_out_of_the_docs(page, monkeypatch, load,
     monkeypatch.setattr("os.getloadavg", lambda: (load, 0, 0), raising=False)
 
     with nullcontext() if is_written else pytest.raises(SystemExit, match="The load is"):
-        run_all(["cycle"], docs=True, output=None, here=False)
+        run_all(["latency"], docs=True, output=None, here=False)
 
     assert ("17" in page.read_text()) == is_written
 
 
-@pytest.mark.parametrize("name", ["enqueue", pytest.param("cycle", marks=pytest.mark.exhaustive)])
-def test_scenario_with_a_floor_prints_only_its_table(subprocesses, name):
+def test_scenario_prints_only_its_table(subprocesses):
     process = subprocess.run(
-        [sys.executable, "-m", "benchmarks", "run", name, "--here"],
+        [sys.executable, "-m", "benchmarks", "run", "view", "--here"],
         cwd=ROOT,
         env={**os.environ, "MQLITE_BENCHMARK_ROUNDS": "1"},
         capture_output=True,
@@ -447,7 +366,7 @@ def test_scenario_with_a_floor_prints_only_its_table(subprocesses, name):
     )
 
     assert process.stderr == ""
-    assert "of floor" in process.stdout
+    assert "enqueue" in process.stdout
 
 
 @pytest.mark.exhaustive
@@ -463,21 +382,6 @@ def test_revisions_compare_worker_enqueue_and_loop(subprocesses, name):
     )
 
     assert all(row in table for row in ("a worker", "enqueue a message", "claim and complete"))
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("name", ["sleeping_runs", "postgresql_sleeping_runs"])
-def test_copies_of_sleeping_runs_wait_and_resume(subprocesses, name):
-    smallest = {"MQLITE_BENCHMARK_BACKLOG": "10", "MQLITE_BENCHMARK_SECONDS": "0.1"}
-
-    table = subprocess.check_output(
-        [sys.executable, "-m", "benchmarks", "run", name],
-        cwd=ROOT,
-        env={**os.environ, **smallest},
-        text=True,
-    )
-
-    assert "10 sleeping runs" in table
 
 
 @pytest.mark.exhaustive
@@ -500,7 +404,7 @@ def test_measured_mails_arrive_once_after_a_login(subprocesses, tmp_path):
 
 @pytest.mark.exhaustive
 def test_measured_workflows_return_the_expected_values(subprocesses, monkeypatch):
-    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr("benchmarks.peers.servers.prepare", lambda _: "")
     command = [sys.executable, "-m", "flows", "with_mqlite", "postgresql", "8", "0"]
 
     with running_servers(redis=False) as servers:
@@ -510,19 +414,8 @@ def test_measured_workflows_return_the_expected_values(subprocesses, monkeypatch
 
 
 @pytest.mark.exhaustive
-def test_measured_celery_tasks_run_once_with_their_results(subprocesses, monkeypatch):
-    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
-    name, *arguments = postgresql_celery.CONTENDERS["postgresql"]
-
-    with running_servers(redis=False) as servers:
-        figures = servers.run(name, [sys.executable, "-m", "celery_project", *arguments])
-
-    assert set(figures) == set(postgresql_celery.DECIMALS)
-
-
-@pytest.mark.exhaustive
 def test_measured_hand_overs_have_their_results(subprocesses, monkeypatch):
-    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr("benchmarks.peers.servers.prepare", lambda _: "")
     monkeypatch.setattr(
         postgresql_hand_overs, "ENVIRONMENT", SimpleNamespace(python=sys.executable)
     )
@@ -534,9 +427,9 @@ def test_measured_hand_overs_have_their_results(subprocesses, monkeypatch):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("part", ["receiver", "statements"])
+@pytest.mark.parametrize("part", ["real", "tasks", "receiver"])
 def test_measured_celery_worker_has_every_figure(subprocesses, monkeypatch, part):
-    monkeypatch.setattr("benchmarks.peers.postgresql_contenders.prepare", lambda _: "")
+    monkeypatch.setattr("benchmarks.peers.servers.prepare", lambda _: "")
     monkeypatch.setattr(postgresql_prefork, "ENVIRONMENT", SimpleNamespace(python=sys.executable))
     monkeypatch.setattr(postgresql_prefork, "ROUNDS", 1)
     monkeypatch.setenv("MQLITE_BENCHMARK_BACKLOG", "20")

@@ -1,20 +1,16 @@
 """Measure one contender on an empty database, and print its figures as JSON.
 
-The arguments are the measurement, the contender's class as `module.Class`, its concurrency, its
-backlog, its limit per key, and its level of tuning. libpq's environment variables name the
-database; without them, it is a SQLite file. A contender has:
+The arguments are the measurement, the contender's class as `module.Class`, and its backlog. libpq's
+environment variables name the database; without them, it is a SQLite file. A contender has:
 
 - `worker`: the module and the arguments of its worker, and optionally a number of `processes`;
-- `enqueue(count)`, which commits each job, and `fill(count)`, which may commit all at once;
-- `count_unfinished()`: the number of jobs whose completion is not yet stored;
-- for `real` and `noop`, `durability()`; for `real`, `fill_real(count)` and `written_numbers()`.
+- `fill(count)` and `durability()`; for `real`, also `fill_real(count)` and `written_numbers()`;
+- `count_unfinished()`: the number of jobs whose completion is not yet stored.
 """
 
 import json
 import os
 import pkgutil
-import random
-import statistics
 import subprocess
 import sys
 import time
@@ -23,13 +19,9 @@ from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 
 import psycopg
-from starts import read_peak, read_starts
+from starts import read_starts
 
-ENQUEUE_SECONDS = 0.8
-DRAIN_SECONDS = 3.0
-"""The time after which the measurement of a drain ends early."""
 TIMEOUT = 20.0
-CALLS = 25
 
 
 def wait_until(condition):
@@ -58,44 +50,6 @@ def running_worker(contender, processes=1):
         finally:
             log.seek(0)
             sys.stderr.write(log.read())
-
-
-def enqueue_rate(contender):
-    """Return the enqueues per second while no worker runs, and the number of enqueued jobs."""
-    warm_up = batch = 20
-    contender.enqueue(warm_up)
-    count, started = 0, time.monotonic()
-    while (spent := time.monotonic() - started) < ENQUEUE_SECONDS:
-        contender.enqueue(batch)
-        count += batch
-    return count / spent, warm_up + count
-
-
-def drain_rate(contender, unfinished, ready):
-    """Return the stored completions per second, from the first start until 90% have started.
-
-    The last jobs are left out, because a contender may buffer their completions until a timeout.
-    The contender's tables are queried only once, at the end.
-    """
-
-    def is_over():
-        count, first, _ = read_starts()
-        return count >= 0.9 * ready or (count and time.monotonic() - first > DRAIN_SECONDS)
-
-    wait_until(is_over)
-    ended = time.monotonic()
-    return (unfinished - contender.count_unfinished()) / (ended - read_starts().first)
-
-
-def call_to_start(contender):
-    """Return the milliseconds from the call that enqueues a job until an idle worker starts it."""
-    before = read_starts().count
-    time.sleep(random.uniform(0.01, 0.03))  # out of step with a worker that polls
-    called = time.monotonic()
-    contender.enqueue(1)
-    time.sleep(0.02)
-    wait_until(lambda: read_starts().count > before)
-    return (read_starts().last - called) * 1_000
 
 
 def real(contender, backlog):
@@ -129,73 +83,9 @@ def first_to_last(contender, backlog):
     return {"jobs/s": (backlog - 1) / (last - first), "durability": durability}
 
 
-def enqueues(contender, _):
-    return {"enqueues/s": enqueue_rate(contender)[0]}
-
-
-def throughput(contender, backlog):
-    """Measure enqueues, and then the drain of the backlog."""
-    with draining(contender, backlog) as figures:
-        return figures
-
-
-def basics(contender, backlog):
-    """Measure enqueues, the drain of the backlog, and then the latency of the idle worker."""
-    with draining(contender, backlog) as figures:
-        wait_until(lambda: contender.count_unfinished() == 0)
-        latency = statistics.median(call_to_start(contender) for _ in range(CALLS))
-        return {**figures, "call to start, ms": latency}
-
-
-@contextmanager
-def draining(contender, backlog):
-    """Yield the rates of enqueues and jobs, while the worker still runs."""
-    rate, enqueued = enqueue_rate(contender)
-    if enqueued < backlog:
-        contender.fill(backlog - enqueued)
-    jobs = contender.count_unfinished()
-    with running_worker(contender):
-        yield {"enqueues/s": rate, "jobs/s": drain_rate(contender, jobs, jobs)}
-
-
-def large(contender, backlog):
-    """Run the first jobs of a large backlog."""
-    contender.enqueue(1)
-    contender.copy_newest_job(backlog - 1)
-    with running_worker(contender):
-        return {"jobs/s": drain_rate(contender, backlog, backlog)}
-
-
-def blocked(contender, backlog):
-    """Run 10,000 jobs behind the backlog of a group whose first job is not due."""
-    ready = 10_000
-    contender.enqueue_blocked()
-    contender.copy_newest_job(backlog - 1)
-    contender.enqueue(1)
-    contender.copy_newest_job(ready - 1)
-    unfinished = contender.count_unfinished()
-    with running_worker(contender):
-        return {"jobs/s": drain_rate(contender, unfinished, ready)}
-
-
-def keyed(contender, backlog):
-    """Run the jobs of 400 keys in two workers, behind the backlog of another key."""
-    keys, each = 400, 10
-    if backlog:
-        contender.fill_key("saturated", backlog)
-    for key in range(keys):
-        contender.fill_key(str(key), each)
-    with running_worker(contender, processes=2):
-        rate = drain_rate(contender, backlog + keys * each, keys * each)
-    return {"jobs/s": rate, "peak": read_peak()}
-
-
-def main(measurement, class_name, concurrency, backlog, limit, level):
-    os.environ.update(PEER_LIMIT=limit, PEER_LEVEL=level)
-    contender = pkgutil.resolve_name(class_name)(int(concurrency))
-    functions = (real, noop, enqueues, throughput, basics, large, blocked, keyed)
-    measurements = {function.__name__: function for function in functions}
-    print(json.dumps(measurements[measurement](contender, int(backlog))))
+def main(measurement, class_name, backlog):
+    contender = pkgutil.resolve_name(class_name)()
+    print(json.dumps({"real": real, "noop": noop}[measurement](contender, int(backlog))))
 
 
 if __name__ == "__main__":

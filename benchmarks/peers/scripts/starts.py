@@ -1,7 +1,6 @@
 """The job of every contender: count its start in memory that the measuring process can read.
 
 A job makes no system call and keeps the GIL. Each process maps a file of its own.
-Only a job with a key also sleeps, and appends its times to a file.
 A real task counts itself after its commit, so that its time is that of its effect.
 """
 
@@ -9,7 +8,6 @@ import mmap
 import os
 import struct
 import time
-from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,25 +37,6 @@ def record_start():
     shared[1] = shared[1] or now
     shared[2] = now
     shared[0] += 1
-
-
-def hold_key(key):
-    record_start()
-    started = time.monotonic()
-    time.sleep(0.005)
-    lines = f"{started} 1 {key}\n{time.monotonic()} -1 {key}\n"
-    with open(DIRECTORY / "keys", "a") as file:
-        file.write(lines)
-
-
-def read_peak():
-    """Return the largest number of jobs that have held the same key together."""
-    lines = map(str.split, (DIRECTORY / "keys").read_text().splitlines())
-    running, peak = Counter(), 0
-    for _, change, key in sorted((float(at), int(change), key) for at, change, key in lines):
-        running[key] += change
-        peak = max(peak, running[key])
-    return peak
 
 
 def read_starts():

@@ -2,7 +2,6 @@
 
 import os
 from contextlib import closing
-from datetime import timedelta
 from importlib import import_module
 
 import django
@@ -11,11 +10,7 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from starts import BODY
 
-COLUMNS = """
-    SELECT quote_ident(column_name), data_type FROM information_schema.columns
-     WHERE table_name = %s AND is_generated = 'NEVER'
-       AND (column_name <> 'id' OR data_type = 'uuid')
-"""
+CONCURRENCY = 8
 
 
 def sqlite_durability(cursor):
@@ -32,33 +27,26 @@ class Project:
     backend = "django.tasks.backends.dummy.DummyBackend"
     command = ""
     """The worker's management command, with a placeholder for the concurrency."""
-    tuning = ""
-    """More arguments for the command, unless the level is "default"."""
-    tables = ()
-    """The tables that store a ready job. The first has every job."""
+    table = ""
+    """The table that has every job."""
     unfinished = ""
-    """The condition for an unfinished job in the first table."""
+    """The condition for an unfinished job in that table."""
 
-    def __init__(self, concurrency):
+    def __init__(self):
         os.environ.update(
             DJANGO_SETTINGS_MODULE="peer_app.settings",
             PEER_APP=self.app,
             PEER_BACKEND=self.backend,
-            PEER_CONCURRENCY=str(concurrency),
+            PEER_CONCURRENCY=str(CONCURRENCY),
         )
         django.setup()
         call_command("migrate", run_syncdb=True, verbosity=0)
-        tuning = self.tuning if settings.TUNED else ""
-        self.worker = f"django {self.command.format(concurrency)} {tuning}"
+        self.worker = f"django {self.command.format(CONCURRENCY)}"
         tasks = import_module("peer_app.tasks")
-        self.noop, self.keyed, self.real = tasks.noop, tasks.keyed, tasks.real
+        self.noop, self.real = tasks.noop, tasks.real
 
     def send(self, task, **arguments):
         task.enqueue(**arguments)
-
-    def enqueue(self, count):
-        for _ in range(count):
-            self.send(self.noop, body=BODY)
 
     def fill_real(self, count):
         from peer_app.models import Customer
@@ -82,37 +70,13 @@ class Project:
 
     def fill(self, count):
         with transaction.atomic():
-            self.enqueue(count)
+            for _ in range(count):
+                self.send(self.noop, body=BODY)
 
     def count_unfinished(self):
         with connection.cursor() as cursor:
-            cursor.execute(f"SELECT count(*) FROM {self.tables[0]} WHERE {self.unfinished}")
+            cursor.execute(f"SELECT count(*) FROM {self.table} WHERE {self.unfinished}")
             return cursor.fetchone()[0]
-
-    def copy_newest_job(self, count):
-        """Copy the job by SQL, because enqueueing so many would take an hour."""
-        new_id = "lpad(to_hex(n), 32, '0')::uuid"
-        with connection.cursor() as cursor:
-            cursor.execute("SET session_replication_role = replica")  # without triggers
-            for table in self.tables:
-                columns = cursor.execute(COLUMNS, [table]).fetchall()
-                values = {name: new_id if kind == "uuid" else name for name, kind in columns}
-                cursor.execute(
-                    f"INSERT INTO {table} ({', '.join(values)}) SELECT {', '.join(values.values())}"
-                    f" FROM (SELECT * FROM {table} ORDER BY id DESC LIMIT 1) AS job,"
-                    f" generate_series(1, {count}) AS n"
-                )
-            cursor.execute("RESET session_replication_role")
-
-
-class Create(Project):
-    """`Model.objects.create()`, to compare an enqueue with."""
-
-    def enqueue(self, count):
-        from peer_app.models import Note
-
-        for _ in range(count):
-            Note.objects.create(text=BODY)
 
 
 class Loop(Project):
@@ -131,7 +95,7 @@ class Tasks(Project):
     app = "django_mqlite"
     backend = "django_mqlite.task_backend.MqliteBackend"
     command = "runworker --queues=default --threads={}"
-    tables = ("mqlite_messages",)
+    table = "mqlite_messages"
     unfinished = "state <> 'completed'"
 
     def fill(self, count):
@@ -139,64 +103,26 @@ class Tasks(Project):
 
         self.noop.enqueue_many([Draft(BODY)] * count)
 
-    def fill_key(self, key, count):
-        from django_mqlite.task_backend import Draft
-
-        self.keyed.enqueue_many([Draft(key)] * count)
-
-    def enqueue_blocked(self):
-        """Enqueue a job that is not due, and one of the same group that waits for it."""
-        self.noop.using(group_id="group", run_after=timedelta(days=1)).enqueue(BODY)
-        self.noop.using(group_id="group").enqueue(BODY)
-
 
 class Prefetch(Tasks):
     command = f"{Tasks.command} --prefetch=64"
 
 
-class Messages(Tasks):
-    command = "runworker --queues=noop --threads={}"
-
-    def __init__(self, concurrency):
-        super().__init__(concurrency)
-        self.messages = import_module("django_mqlite.models").Message.objects
-
-    def enqueue(self, count):
-        for _ in range(count):
-            self.messages.enqueue("noop", BODY.encode())
-
-    def fill(self, count):
-        self.messages.enqueue_many("noop", [BODY.encode()] * count)
-
-
 class Procrastinate(Project):
     app = "procrastinate.contrib.django"
     command = "procrastinate worker --concurrency={}"
-    tables = ("procrastinate_jobs",)
+    table = "procrastinate_jobs"
     unfinished = "status <> 'succeeded'"
-
-    def __init__(self, concurrency):
-        super().__init__(concurrency)
-        if settings.LIMIT:  # the end of a lock wakes no worker, and the default is 5 s
-            self.worker += " --fetch-job-polling-interval=0.01"
 
     def send(self, task, **arguments):
         task.defer(**arguments)
-
-    def fill_key(self, key, count):
-        self.keyed.configure(lock=key).batch_defer(*[{"key": key}] * count)
-
-    def enqueue_blocked(self):
-        self.noop.configure(lock="group", schedule_in={"days": 1}).defer(body=BODY)
-        self.noop.configure(lock="group").defer(body=BODY)
 
 
 class Ox(Project):
     app = "django_ox"
     backend = "django_ox.backend.OxBackend"
     command = "ox_worker --concurrency={}"
-    tuning = "--interval=0.01"
-    tables = ("django_ox_oxtask",)
+    table = "django_ox_oxtask"
     unfinished = "status <> 'SUCCESSFUL'"
 
 
@@ -204,18 +130,15 @@ class DjQueue(Project):
     app = "dj_queue"
     backend = "dj_queue.backend.DjQueueBackend"
     command = "dj_queue"
-    tables = ("dj_queue_jobs", "dj_queue_ready_executions")
+    table = "dj_queue_jobs"
     unfinished = "finished_at IS NULL"
-
-    def fill_key(self, key, count):
-        self.keyed.get_backend().enqueue_all([(self.keyed, (key,), {})] * count)
 
 
 class SteadyQueue(Project):
     app = "steady_queue"
     backend = "steady_queue.backend.SteadyQueueBackend"
     command = "steady_queue"
-    tables = ("steady_queue_job",)
+    table = "steady_queue_job"
     unfinished = "finished_at IS NULL"
 
 
@@ -225,19 +148,15 @@ class TasksDb(Project):
     app = "django_tasks_db"
     backend = "django_tasks_db.DatabaseBackend"
     command = "db_worker --no-startup-delay"
-    tuning = "--interval=0"
-    tables = ("django_tasks_database_dbtaskresult",)
+    processes = CONCURRENCY
+    table = "django_tasks_database_dbtaskresult"
     unfinished = "status <> 'SUCCESSFUL'"
-
-    def __init__(self, concurrency):
-        super().__init__(concurrency)
-        self.processes = concurrency
 
 
 class Q2(Project):
     app = "django_q"
     command = "qcluster"
-    tables = ("django_q_ormq",)
+    table = "django_q_ormq"
     unfinished = "true"
 
     def send(self, task, **arguments):
@@ -271,11 +190,11 @@ class Celery(Project):
 
     app = "celery"
 
-    def __init__(self, concurrency):
+    def __init__(self):
         from redis import Redis
 
-        super().__init__(concurrency)
-        self.worker = f"celery --app=peer_app.celery worker --concurrency={concurrency}"
+        super().__init__()
+        self.worker = f"celery --app=peer_app.celery worker --concurrency={CONCURRENCY}"
         self.redis = Redis.from_url(settings.CELERY_BROKER_URL)
         self.redis.flushall()
 

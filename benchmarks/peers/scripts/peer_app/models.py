@@ -1,13 +1,6 @@
-"""Small models: a note to compare an enqueue with, and the rows of the real task."""
+"""The rows of the real task."""
 
 from django.db import models
-
-
-class Note(models.Model):
-    text = models.TextField()
-
-    def __str__(self):
-        return self.text
 
 
 class Customer(models.Model):

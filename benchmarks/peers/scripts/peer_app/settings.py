@@ -1,18 +1,13 @@
 """A project with one contender's app, on PostgreSQL if libpq's variables name it, else on SQLite.
 
-At the level "default", it has a new project's settings with DEBUG off, so CONN_MAX_AGE is 0. Each
-package keeps its defaults, except for its concurrency. Any other level is tuned: connections
-persist, workers poll every 10 ms and log only warnings, and the level is SQLite's `synchronous`.
+It has a new project's settings with DEBUG off, so CONN_MAX_AGE is 0. Each package keeps its
+defaults, except for its concurrency.
 """
 
 import os
-from datetime import timedelta
 
 APP = os.environ["PEER_APP"]
 CONCURRENCY = int(os.environ["PEER_CONCURRENCY"])
-LIMIT = int(os.environ["PEER_LIMIT"])
-TUNED = os.environ["PEER_LEVEL"] != "default"
-SYNCHRONOUS = os.environ["PEER_LEVEL"] if TUNED else "FULL"
 DIRECTORY = os.environ["PEER_DIRECTORY"]
 
 if "PGDATABASE" in os.environ:
@@ -28,10 +23,10 @@ else:
         "OPTIONS": {
             "transaction_mode": "IMMEDIATE",
             "timeout": 20,
-            "init_command": f"PRAGMA journal_mode=WAL; PRAGMA synchronous={SYNCHRONOUS}",
+            "init_command": "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL",
         },
     }
-DATABASES = {"default": {**DATABASE, "CONN_MAX_AGE": None if TUNED else 0}}
+DATABASES = {"default": DATABASE}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["peer_app"] if APP in ("", "celery") else [APP, "peer_app"]
 SECRET_KEY = "not a secret"
@@ -40,35 +35,19 @@ TIME_ZONE = "UTC"
 
 match APP:
     case "django_mqlite":
-        MQLITE = {"QUEUES": {"default": {"max_in_flight_per_key": LIMIT or None}, "noop": {}}}
+        MQLITE = {"QUEUES": {"default": {}}}
     case "celery":
         CELERY_BROKER_URL = f"redis://127.0.0.1:{os.environ['PEER_REDIS_PORT']}"
     case "huey.contrib.djhuey":
         HUEY = {"huey_class": "huey.SqliteHuey", "filename": f"{DIRECTORY}/huey.db"}
     case "django_q":
         Q_CLUSTER = {"orm": "default", "workers": CONCURRENCY, "timeout": 60, "retry": 120}
-        if TUNED:
-            Q_CLUSTER |= {"poll": 0.01, "bulk": 10, "save_limit": -1}
     case "dj_queue":
         DATABASE_ROUTERS = ["dj_queue.routers.DjQueueRouter"]
-        POLLING = {"polling_interval": 0.01} if TUNED else {}
-        TASKS["default"]["OPTIONS"] = {"workers": [{"threads": CONCURRENCY, **POLLING}]}
+        TASKS["default"]["OPTIONS"] = {"workers": [{"threads": CONCURRENCY}]}
     case "steady_queue":
         from steady_queue.configuration import Configuration
 
         INSTALLED_APPS.append("django.contrib.contenttypes")
-        POLLING = {"polling_interval": timedelta(seconds=0.01)} if TUNED else {}
-        WORKER = Configuration.Worker(threads=CONCURRENCY, **POLLING)
+        WORKER = Configuration.Worker(threads=CONCURRENCY)
         STEADY_QUEUE = Configuration.Options(workers=[WORKER])
-
-if TUNED:
-    # By default, Celery and PgQueuer log no line for each job. The others must not either.
-    LOGGING = {
-        "version": 1,
-        "disable_existing_loggers": False,
-        "handlers": {"console": {"class": "logging.StreamHandler"}},
-        "loggers": {
-            name: {"level": "WARNING", "handlers": ["console"]}
-            for name in ("django_mqlite", "procrastinate", "django_ox", "dj_queue")
-        },
-    }

@@ -1,7 +1,7 @@
 """The jobs as tasks."""
 
 from django.conf import settings
-from starts import hold_key, record_start
+from starts import record_start
 
 from peer_app.models import Customer, Order
 
@@ -40,18 +40,3 @@ def real(customer_id, number):
 @task()
 def noop(body):
     record_start()
-
-
-def keyed(key):
-    hold_key(key)
-
-
-if settings.LIMIT and settings.APP == "dj_queue":
-    from dj_queue.api import concurrency
-
-    keyed = concurrency(key="{key}", limit=settings.LIMIT)(keyed)
-elif settings.LIMIT and settings.APP == "django_mqlite":
-    from django_mqlite.task_backend import task_options
-
-    keyed = task_options(limit_key="{key}")(keyed)
-keyed = task()(keyed)

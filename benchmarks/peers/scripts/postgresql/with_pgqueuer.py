@@ -29,33 +29,21 @@ async def create_worker():
 
 
 class Jobs:
-    def __init__(self, concurrency):
-        self.worker = f"pgqueuer run with_pgqueuer:create_worker --batch-size={concurrency}"
+    """The default batch size, which is 10."""
+
+    worker = "pgqueuer run with_pgqueuer:create_worker"
+
+    def __init__(self):
         self.run = asyncio.Runner(loop_factory=uvloop.new_event_loop).run
         self.connection = self.run(asyncpg.connect())
         self.queries = Queries(AsyncpgDriver(self.connection))
         self.run(self.queries.install())
-
-    def enqueue(self, count):
-        async def enqueue_each():
-            for _ in range(count):
-                await self.queries.enqueue("noop", PAYLOAD)
-
-        self.run(enqueue_each())
 
     def fill(self, count):
         self.run(self.queries.enqueue(["noop"] * count, [PAYLOAD] * count, [0] * count))
 
     def count_unfinished(self):
         return self.run(self.connection.fetchval("SELECT count(*) FROM pgqueuer"))
-
-
-class Defaults(Jobs):
-    """The default batch size, which is 10."""
-
-    def __init__(self, concurrency):
-        super().__init__(concurrency)
-        self.worker = "pgqueuer run with_pgqueuer:create_worker"
 
     def durability(self):
         return "synchronous_commit=" + self.run(self.connection.fetchval("SHOW synchronous_commit"))

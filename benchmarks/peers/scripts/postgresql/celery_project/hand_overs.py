@@ -1,4 +1,4 @@
-"""Time chains and chords. The arguments and the output are those of `__main__`."""
+"""Time chains and chords. The arguments are the store and the worker's command."""
 
 import sys
 import time
@@ -8,8 +8,10 @@ from types import SimpleNamespace
 from celery import chain, chord
 from flows.__main__ import TIMEOUT, running_worker
 
-from .__main__ import WARM_UP, check, main, numbers, take, wait_for
+from .measuring import check, main, numbers, take, wait_for
 from .tasks import add_one, runs, total
+
+WARM_UP = 50
 
 
 def chain_seconds(size):

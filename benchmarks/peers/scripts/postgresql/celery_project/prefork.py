@@ -8,7 +8,6 @@ import os
 import sys
 import time
 from contextlib import contextmanager, suppress
-from statistics import median
 from types import SimpleNamespace
 
 import psutil
@@ -16,14 +15,13 @@ from django.db import connection
 from flows.__main__ import TIMEOUT, running_worker
 
 from . import app
-from .__main__ import check, main, megabytes, numbers, rate, take, wait_for
-from .statements import server_log, write_listing
-from .tasks import add_one, occupy_child, postruns, record_start, runs
+from .measuring import check, main, megabytes, numbers, rate, take, wait_for
+from .tasks import add_one, occupy_child, place_order, postruns, record_start, runs
 
 CELERY = "celery -A celery_project worker -c {}"
 RUNWORKER = "django runworker --pool=processes --processes={}"
 
-CHILDREN, WARM_UP = 8, 100
+CHILDREN, WARM_UP, DELAYS = 8, 100, 500
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "1500"))
 DRAIN_SECONDS = 4
 """The time after which the measurement of a backlog ends early."""
@@ -52,11 +50,11 @@ def occupied(children=CHILDREN, *, query=False):
     record_start(gate)
 
 
-def drain(size):
+def drain(size, task=add_one):
     """Enqueue a backlog while every child is occupied, and return the rate of its starts."""
     with occupied():
         warm_up, calls = take(WARM_UP), take(size)
-        ids = {number: add_one.delay(number).id for number in warm_up + calls}
+        ids = {number: task.delay(number).id for number in warm_up + calls}
     deadline = wait_for(warm_up) + DRAIN_SECONDS
     while not runs[calls[-1]] and time.monotonic() < deadline:
         time.sleep(0.05)
@@ -96,15 +94,32 @@ def cpu_seconds(worker):
     return seconds
 
 
+def real():
+    from peer_app.models import Customer, Order
+
+    Customer.objects.create(pk=1, name="Ada")
+    with started_worker(PEER_DATABASE="postgresql-0"):
+        yield "real tasks/s", drain(BACKLOG, place_order)
+        finished = {number for number, count in enumerate(runs) if count > 0}
+        written = list(Order.objects.values_list("number", flat=True))
+    check(len(written) == len(set(written)), "a row was written twice")
+    check(len(finished & set(written)) > WARM_UP, "the rows are missing")
+
+
 def tasks():
     with started_worker() as worker:
-        yield "tasks/s", drain(BACKLOG)
+        yield "no-op tasks/s", drain(BACKLOG)
         yield "worker, MB", megabytes(worker)
+        with occupied():
+            called = time.monotonic()
+            for number in take(DELAYS):
+                add_one.delay(number)
+            yield "delay()/s", DELAYS / (time.monotonic() - called)
 
 
 def receiver():
     with started_worker(PEER_RECEIVER="1", PEER_DATABASE="postgresql-0"):
-        yield "tasks/s with a receiver and CONN_MAX_AGE = 0", drain(BACKLOG)
+        yield "no-op tasks/s with a receiver", drain(BACKLOG)
     check(sum(postruns) >= WARM_UP, "the receiver has not run")
 
 
@@ -114,31 +129,6 @@ def connections():
         yield "connections, idle", peak_connections()
         with occupied(query=True):
             yield "connections, every task querying", peak_connections()
-
-
-def statements():
-    """Compare an idle period with an equally long one that has a few single tasks."""
-    # 1.25 s between tasks: at a whole second, each would merely replace one of the worker's polls.
-    calls, bursts = take(8), []
-    with started_worker(PGOPTIONS="-c log_statement=all"):
-        drain(CHILDREN)  # the first tasks of a process fill its caches
-        time.sleep(SETTLE_SECONDS)
-        with server_log() as quiet:
-            time.sleep(IDLE_SECONDS)
-        with server_log() as busy:
-            started = time.monotonic()
-            for count, number in enumerate(calls, start=1):
-                with server_log() as burst:
-                    add_one.delay(number)
-                    time.sleep(0.25)
-                bursts.append(burst)
-                time.sleep(max(0, started + IDLE_SECONDS * count / len(calls) - time.monotonic()))
-        wait_for(calls)
-    yield "statements for one task", (len(busy) - len(quiet)) / len(calls)
-    yield "statements within 0.25 s of a call", median(map(len, bursts))
-    yield "statements/s, idle", len(quiet) / IDLE_SECONDS
-    if path := os.environ.get("MQLITE_BENCHMARK_STATEMENTS"):
-        write_listing(path, quiet, busy, bursts)
 
 
 def idle():
@@ -157,7 +147,7 @@ def memory():
         yield "runworker with 8 processes, MB", megabytes(worker)
 
 
-PARTS = {part.__name__: part for part in (tasks, receiver, connections, statements, idle, memory)}
+PARTS = {part.__name__: part for part in (real, tasks, receiver, connections, idle, memory)}
 
 if __name__ == "__main__":
     check(10 <= BACKLOG <= 9_000, f"{BACKLOG} is not a valid backlog: use 10 to 9000.")

@@ -14,7 +14,8 @@ DATABASES = {
         "postgresql-0": POSTGRESQL,
     }[os.environ.get("PEER_DATABASE", STORE)]
 }
-INSTALLED_APPS = ["celery_project"]
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+INSTALLED_APPS = ["celery_project", "peer_app"]
 SECRET_KEY = "not a secret"
 
 if STORE == "redis":

@@ -39,9 +39,14 @@ def add_one(number):
     return number + 1
 
 
-@shared_task(ignore_result=True)
-def without_result(number):
+@shared_task
+def place_order(number):
+    """Read a row and write one. The start is recorded after the commit."""
+    from peer_app.models import Customer, Order
+
+    Order.objects.create(customer=Customer.objects.get(pk=1), number=number)
     record_start(number)
+    return number + 1
 
 
 @shared_task

@@ -1,88 +1,17 @@
-"""The contenders on PostgreSQL, their servers, and one measurement of a contender.
-
-MQLITE_BENCHMARK_CONTENDERS selects some by their keys, for example `messages,pgqueuer`.
-"""
+"""The PostgreSQL and Redis servers of the contenders, and one measurement on them."""
 
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks.peers.contenders import ENVIRONMENT, TIMEOUT, Contender, read_figures, run_script
-from benchmarks.peers.packages import Peer, prepare
-from benchmarks.peers.rounds import selected_keys
+from benchmarks.peers.packages import Environment, prepare
 from benchmarks.processes import free_port, is_listening, wait_until
 from example_project.postgresql import Server, running_server
-
-# The contenders of a ratio are neighbors, so that they run at nearly the same time.
-CONTENDERS = {
-    "floor": Contender(
-        name="floor, batches of 8",
-        package="psycopg",
-        class_name="floor.Jobs",
-        measurement="throughput",
-        backlog=30_000,
-    ),
-    "messages": Contender(
-        name="messages, 8 threads",
-        package="django-mqlite",
-        class_name="with_django.Messages",
-        backlog=8_000,
-    ),
-    "pgqueuer": Contender(
-        name="PgQueuer, batches of 8",
-        package="pgqueuer",
-        class_name="with_pgqueuer.Jobs",
-        backlog=8_000,
-    ),
-    "messages-64": Contender(
-        name="messages, 64 threads",
-        package="django-mqlite",
-        class_name="with_django.Messages",
-        concurrency=64,
-        measurement="throughput",
-        backlog=20_000,
-    ),
-    "pgqueuer-64": Contender(
-        name="PgQueuer, batches of 64",
-        package="pgqueuer",
-        class_name="with_pgqueuer.Jobs",
-        concurrency=64,
-        measurement="throughput",
-        backlog=20_000,
-    ),
-    "celery": Contender(
-        name="Celery on Redis, 8 processes",
-        package="celery",
-        class_name="with_celery.Tasks",
-        backlog=2_000,
-    ),
-    "create": Contender(
-        name="Model.objects.create()",
-        package="django",
-        class_name="with_django.Create",
-        measurement="enqueues",
-    ),
-    "tasks": Contender(
-        name="tasks, 8 threads",
-        package="django-mqlite",
-        class_name="with_django.Tasks",
-        backlog=6_000,
-    ),
-    "procrastinate": Contender(
-        name="procrastinate", package="procrastinate", class_name="with_django.Procrastinate"
-    ),
-    "django-ox": Contender(name="django-ox", package="django-ox", class_name="with_django.Ox"),
-    "dj-queue": Contender(name="dj-queue", package="dj-queue", class_name="with_django.DjQueue"),
-}
-
-
-def select(keys: Iterable[str]) -> dict[str, Contender]:
-    """Return the contenders with these keys, or those of them that the environment selects."""
-    return {key: CONTENDERS[key] for key in selected_keys(keys)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +46,7 @@ class Servers:
 
 
 @contextmanager
-def running_servers(*, redis: bool, peers: Peer = ENVIRONMENT) -> Iterator[Servers]:
+def running_servers(*, redis: bool, peers: Environment = ENVIRONMENT) -> Iterator[Servers]:
     """Install the peers, and run the servers on loopback TCP with their default settings."""
     if reason := prepare(peers):
         raise SystemExit(f"The environment of the peers {reason}.")

@@ -1,7 +1,7 @@
 """What does enqueueing a task add to a view on PostgreSQL, with a new project's settings?"""
 
 from benchmarks.measure import Row
-from benchmarks.verbs import view
+from benchmarks.web import view
 
 
 def run() -> list[Row]:
