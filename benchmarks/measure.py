@@ -48,15 +48,6 @@ def timed(operation: Callable[[], Any]) -> tuple[float, Any]:
     return (time.perf_counter() - started) * 1e6, result
 
 
-Contender = Callable[[], int]
-"""A function that does its work once and returns the number of messages."""
-
-
-def repeated(times: int, work: Contender) -> Contender:
-    """Return a function that repeats `work` and returns the total number of messages."""
-    return lambda: sum(work() for _ in range(times))
-
-
 def spread(values: list[float]) -> str:
     """Return the minimum and the maximum."""
     return f"{min(values):.0f}–{max(values):.0f}"
