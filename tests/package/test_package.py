@@ -105,7 +105,7 @@ def test_wheel_has_the_metadata_of_the_project(wheel):
 
 
 def test_versions_of_the_classifiers_are_in_the_docs():
-    text = (ROOT / "docs" / "upgrading.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "installation.md").read_text(encoding="utf-8")
     for row, classifier in (
         ("Python", "Programming Language :: Python :: 3."),
         ("Django", "Framework :: Django :: "),
