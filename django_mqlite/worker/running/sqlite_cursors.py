@@ -6,7 +6,6 @@ WAL and make the next write transaction fail.
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache
 from typing import Any
 from weakref import WeakSet
 
@@ -29,9 +28,10 @@ def close_unread_cursors(connection: BaseDatabaseWrapper) -> None:
 
 @contextmanager
 def tracked_cursors() -> Iterator[None]:
-    """Give new connections of Django's engine `cursors`, which the package's engine always has.
+    """Record the cursors of new connections of Django's SQLite engine in `connection.cursors`.
 
-    A `factory` in OPTIONS that is not a class cannot be extended, and its cursors are not tracked.
+    The package's engine does that itself. A `factory` in OPTIONS that is not a class cannot be
+    subclassed, so its cursors are not tracked.
     """
     original = DjangoEngine.get_connection_params
 
@@ -50,7 +50,6 @@ def tracked_cursors() -> Iterator[None]:
         DjangoEngine.get_connection_params = original  # type: ignore[method-assign]
 
 
-@cache
 def _tracking(factory: type) -> type:
     """Return a subclass of the driver's connection class, or of the project's, with `cursors`."""
 

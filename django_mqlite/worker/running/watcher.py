@@ -38,7 +38,7 @@ CANCEL_GRACE_MS = 5_000
 
 @dataclass(slots=True)
 class Measures:
-    """The measures that one delivery has had or awaits."""
+    """The steps that the watcher has taken against one delivery, and those that are pending."""
 
     is_warned: bool = False
     is_timed_out: bool = False
@@ -59,7 +59,11 @@ class Watcher:
         in_main_thread: bool = False,
         is_replaceable: bool = False,
     ) -> None:
-        """Without `on_stuck`, step 3 is left out. After a discard, it needs `is_replaceable`."""
+        """Create a watcher for the messages that `running` returns.
+
+        Without `on_stuck`, no handler ever counts as stuck. A handler that ignores a discard counts
+        as stuck only if the process `is_replaceable`, which means that it is a child.
+        """
         self._running = running
         self._on_stuck = on_stuck
         self._in_main_thread = in_main_thread
@@ -114,7 +118,10 @@ class Watcher:
             if is_settled(message):
                 return
             delivery.is_lost = delivery.is_loss_logged = True
-            _log_lost(message, "it was discarded" if is_discarded else "it expired or was released")
+            text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
+            _log(
+                message, text, "it was discarded" if is_discarded else "it expired or was released"
+            )
             if delivery.cancel is not None:
                 delivery.cancel(error)
             if is_discarded and self._in_main_thread:
@@ -174,11 +181,6 @@ def _roll_back(delivery: Delivery) -> None:
             abort_transactions(delivery.thread)
             abort_transactions(delivery.sync_thread)
         time.sleep(REPEAT_AFTER)
-
-
-def _log_lost(message: Message, reason: str) -> None:
-    text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
-    _log(message, text, reason)
 
 
 def _log(message: Message, text: str, *arguments: object) -> None:
