@@ -44,6 +44,7 @@ def test_5xx_makes_a_dead_letter_and_logs_no_personal_data(server, caplog, step)
     assert "Unknown user" in letter.errors[-1]["traceback"]
     logged = str([vars(record) for record in caplog.records])
     assert "SMTP 550" in logged
+    assert f"mail #{letter.pk} of mqlite-mail will be retried: " in logged
     assert ANN not in logged
     assert SECRET not in logged
 

@@ -92,7 +92,7 @@ def test_worker_sends_a_newsletter_on_few_connections(site, server, allowed, opt
     assert sorted(server.recipients) == sorted([f"u{n}@example.com"] for n in range(60))
     assert server.peak <= 3
     assert server.connections < 10
-    assert "delivered again" not in output
+    assert "will be retried" not in output
 
 
 def test_worker_tries_a_wrong_password_once(site, server):

@@ -18,6 +18,14 @@ if TYPE_CHECKING:
 
 logger = get_logger("django_mqlite")
 
+IN_TASK_TERMS = {
+    "its lease expired": "its worker has died or stopped responding",
+    "the handler was still running when the worker stopped": (
+        "it was still running when the worker stopped"
+    ),
+}
+"""The causes that are stored and signalled in the terms of messages, as a task's log shows them."""
+
 
 def _traceback(message: "Message", error: ErrorDetails | None) -> str:
     """Return the traceback as a log may show it, or "".
@@ -78,9 +86,10 @@ def _printable(text: str | None) -> str | None:
 
 
 def _cause(text: str, facts: Mapping[str, Any]) -> str:
-    """Return the error of a signal; for a task, without the prefix that a lost lease adds."""
+    """Return the error of a signal; for a task, in its terms and without the delivery count."""
     if facts.get("result_id") is not None:
         text = text.removeprefix(f"delivery {facts['delivery_count']}: ")
+        text = IN_TASK_TERMS.get(text, text)
     return printable(text)
 
 
@@ -89,6 +98,8 @@ def _log_abandoned(**facts: Any) -> None:
     if_requested = logging.DEBUG if is_mail_queue(facts["queue"]) else logging.INFO
     text = "message #%s of %s will be delivered again%s: %s"
     when = " as its handler requested" if facts["requested"] else ""
+    if is_mail_queue(facts["queue"]):  # "delivered again" would suggest that it has arrived
+        text, when = "mail #%s of %s will be retried%s: %s", ""
     if facts.get("result_id") is not None:
         text = "task #%s of %s will be retried%s: %s"
         attempt = facts["delivery_count"]

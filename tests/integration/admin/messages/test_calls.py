@@ -11,6 +11,7 @@ from django_mqlite import task
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.verbs.statistics import unfinished_calls
+from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support.task_runs import enqueue_call, record
@@ -107,6 +108,19 @@ def test_task_that_loses_its_worker_is_described_by_its_attempt(
     assert caplog.messages[-1].startswith(f"task #{message.pk} of default (")
     assert "will be retried after attempt 1: " in caplog.messages[-1]
     assert "delivery" not in caplog.messages[-1]
+
+
+def test_log_of_a_lost_attempt_names_the_worker_as_its_cause(
+    clock, caplog, django_capture_on_commit_callbacks
+):
+    approve.enqueue(7, "hunter22")
+    Message.objects.claim("default", worker="w1", lock_duration=30)
+    clock.advance(31)
+
+    with django_capture_on_commit_callbacks(execute=True):
+        release_expired_leases("default", limit=1)
+
+    assert caplog.messages[-1].endswith("attempt 1: its worker has died or stopped responding")
 
 
 def test_due_task_waits_for_a_worker(clock):
