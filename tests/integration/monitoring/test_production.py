@@ -181,7 +181,9 @@ def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
     wait_until(lambda: {*keys} <= {*shop.signals("ended")}, "the end of each problem")
     assert shop.health(code=0) == []
     assert shop.signals("began") == shop.signals("ended") == keys
-    began = sorted(shop.logged(r"ERROR problem (\w+) has begun"))
+    errors = shop.logged(r"ERROR problem (\w+) has begun")
+    assert len(errors) >= 10  # if one check finds more than ten, the others are warnings
+    began = sorted(errors + shop.logged(r"WARNING problem (\w+) has begun"))
     assert began == sorted(shop.logged(r"INFO problem (\w+) has ended"))
     assert began == sorted(fault.code for fault in FAULTS)
     wait_until(lambda: len(shop.inbox.to("a@example.com")) == 25, "the mail")
