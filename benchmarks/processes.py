@@ -19,12 +19,10 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 @contextmanager
-def running_worker(
-    *arguments: str, quiet: bool = True, module: str = "django"
-) -> Iterator[Popen[str]]:
+def running_worker(*arguments: str, quiet: bool = True) -> Iterator[Popen[str]]:
     """Run `manage.py runworker` with these arguments; terminate it after the block."""
     with Popen(
-        [sys.executable, "-m", module, "runworker", "--skip-checks", *arguments],
+        [sys.executable, "-m", "django", "runworker", "--skip-checks", *arguments],
         cwd=ROOT,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL if quiet else subprocess.PIPE,
@@ -41,8 +39,8 @@ def running_worker(
 
 
 @contextmanager
-def running_broker(**environment: str) -> Iterator[tuple[int, int]]:
-    """Run `manage.py runbroker`; yield its port and its process id.
+def running_broker(**environment: str) -> Iterator[int]:
+    """Run `manage.py runbroker`; yield its port.
 
     Its log is written as by default, to nowhere.
     """
@@ -57,7 +55,7 @@ def running_broker(**environment: str) -> Iterator[tuple[int, int]]:
     ) as server:
         try:
             wait_until(lambda: is_listening(port), server)
-            yield port, server.pid
+            yield port
         finally:
             server.terminate()
             server.wait(60)

@@ -27,7 +27,7 @@ class Environment:
 
     name: str
     packages: tuple[str, ...]
-    min_python: tuple[int, int] = (3, 11)
+    min_python: tuple[int, int]
     """The minimum version of Python."""
 
     @property

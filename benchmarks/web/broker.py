@@ -46,7 +46,7 @@ def measure(
         "MQLITE_BENCHMARK_LOG_LEVEL": log_level,
     }
     results: dict[tuple[str, int], list[Result]] = {}
-    with running_broker(**environment) as (port, _):
+    with running_broker(**environment) as port:
         for _ in range(ROUNDS):
             for connections in CONNECTIONS:
                 for name, (kind, batch) in operations.items():

@@ -8,4 +8,4 @@ os.environ["DJANGO_SETTINGS_MODULE"] = "celery_project.settings"
 
 app = Celery("celery_project")
 app.config_from_object("django.conf:settings", namespace="CELERY")
-app.autodiscover_tasks()
+app.autodiscover_tasks(["celery_project"])  # of peer_app, it uses only the models

@@ -51,7 +51,7 @@ def occupied(children=CHILDREN, *, query=False):
 
 
 def drain(size, task=add_one):
-    """Enqueue a backlog while every child is occupied, and return the rate of its starts."""
+    """Enqueue a backlog while every child is occupied, and return the calls that have run."""
     with occupied():
         warm_up, calls = take(WARM_UP), take(size)
         ids = {number: task.delay(number).id for number in warm_up + calls}
@@ -60,7 +60,7 @@ def drain(size, task=add_one):
         time.sleep(0.05)
     started = [number for number in calls if runs[number]]
     check_results({number: ids[number] for number in started})
-    return rate(started)
+    return started
 
 
 def check_results(ids):
@@ -99,16 +99,16 @@ def real():
 
     Customer.objects.create(pk=1, name="Ada")
     with started_worker(PEER_DATABASE="postgresql-0"):
-        yield "real tasks/s", drain(BACKLOG, place_order)
-        finished = {number for number, count in enumerate(runs) if count > 0}
+        finished = drain(BACKLOG, place_order)
+        yield "real tasks/s", rate(finished)
         written = list(Order.objects.values_list("number", flat=True))
     check(len(written) == len(set(written)), "a row was written twice")
-    check(len(finished & set(written)) > WARM_UP, "the rows are missing")
+    check(set(finished) <= set(written), "a row is missing")
 
 
 def tasks():
     with started_worker() as worker:
-        yield "no-op tasks/s", drain(BACKLOG)
+        yield "no-op tasks/s", rate(drain(BACKLOG))
         yield "worker, MB", megabytes(worker)
         with occupied():
             called = time.monotonic()
@@ -119,7 +119,7 @@ def tasks():
 
 def receiver():
     with started_worker(PEER_RECEIVER="1", PEER_DATABASE="postgresql-0"):
-        yield "no-op tasks/s with a receiver", drain(BACKLOG)
+        yield "no-op tasks/s with a receiver", rate(drain(BACKLOG))
     check(sum(postruns) >= WARM_UP, "the receiver has not run")
 
 

@@ -3,10 +3,16 @@
 Each step is a task, and its message carries the rest of the chain.
 """
 
-from celery import chain, chord
+import os
+
+from celery import Celery, chain, chord
 from redis import Redis
 from starts import record_start
-from with_celery import RESULTS, app
+
+BROKER, RESULTS = (f"redis://127.0.0.1:{os.environ['PEER_REDIS_PORT']}/{n}" for n in (0, 1))
+
+app = Celery(broker=BROKER, backend=RESULTS)
+app.conf.task_acks_late = True
 
 
 @app.task
