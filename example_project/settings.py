@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-import django
-
 BASE_DIR = Path(__file__).resolve().parent
 
 INSTALLED_APPS = [
@@ -18,8 +16,6 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "django.contrib.staticfiles",
 ]
-if django.VERSION < (6, 0):
-    INSTALLED_APPS += ["django_tasks"]
 
 DATABASES: dict[str, dict] = {
     "default": {

@@ -154,8 +154,7 @@ def _watch(
             if insist and number[0] and now - first_at >= REPEAT_PERIOD:
                 with suppress(OSError):
                     sys.stderr.write(
-                        "second signal: exiting immediately; leases of running handlers will "
-                        "expire\n"
+                        "second signal: exiting immediately; running attempts end as in a crash\n"
                     )
                 shutdown.exit_now(128 + number[0])
             shutdown.signaled = True

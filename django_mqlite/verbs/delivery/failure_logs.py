@@ -23,6 +23,9 @@ IN_TASK_TERMS = {
     "the handler was still running when the worker stopped": (
         "it was still running when the worker stopped"
     ),
+    "the handler lost its lease and was still running when the worker stopped": (
+        "it had lost its claim, and was still running when the worker stopped"
+    ),
 }
 """The causes that are stored and signalled in the terms of messages, as a task's log shows them."""
 

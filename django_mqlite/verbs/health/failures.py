@@ -217,9 +217,9 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
         "queue": call.queue,
     }
     text = ngettext(
-        "%(subject)s has not succeeded for %(time)s: at least %(count)d message has failed, "
+        "%(subject)s has not succeeded for %(time)s: it has failed at least %(count)d time, "
         "#%(id)d with %(error)s.",
-        "%(subject)s has not succeeded for %(time)s: at least %(count)d messages have failed, "
+        "%(subject)s has not succeeded for %(time)s: it has failed at least %(count)d times, "
         "#%(id)d with %(error)s.",
         count,
     )
@@ -231,7 +231,7 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
         advice = _(
             "Start a worker for that queue, or more of them, or let its messages live longer."
         )
-        text += _(" They are in queue %(queue)s.")
+        text += _(" Its queue is %(queue)s.")
     elif _is_retry(call):
         advice = _("The workers' log has the error. Correct its cause; the retries then succeed.")
     elif call.content_type == MAIL:

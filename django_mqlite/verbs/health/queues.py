@@ -48,7 +48,9 @@ def _due_problem(survey: Survey, queue: DueQueue) -> Problem | None:
 
 
 def _unserved(survey: Survey, queue: str) -> Problem:
-    text = _("Queue %(queue)s has due messages, but no live worker serves it.") % {"queue": queue}
+    text = _("Queue %(queue)s has work that is due, but no live worker serves it.") % {
+        "queue": queue
+    }
     advice = _("Start `manage.py runworker`.")
     gone = [*dead_workers(survey.using, survey.workers), *survey.silent]
     if last := max((w for w in gone if queue in w.queues), key=lambda w: w.seen_at, default=None):
@@ -66,7 +68,7 @@ def _unserved(survey: Survey, queue: str) -> Problem:
 
 
 def _late_text(survey: Survey, queue: str, since: int, cause: str) -> str:
-    text = _("Queue %(queue)s has had a due message for %(time)s: %(cause)s.")
+    text = _("Queue %(queue)s has had work due for %(time)s: %(cause)s.")
     return text % {"queue": queue, "time": survey.age(since), "cause": cause}
 
 

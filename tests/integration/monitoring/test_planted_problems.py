@@ -111,7 +111,7 @@ def test_health_names_the_six_problems(planted):
 
     for part in (
         "PROBLEM: The disk of the database has only 12,000,000 bytes left.",
-        "PROBLEM: Queue emails has due messages, but no live worker serves it.",
+        "PROBLEM: Queue emails has work that is due, but no live worker serves it.",
         (
             f"PROBLEM: Queue orders has messages that wait for #{head}, which is waiting to be "
             "activated."

@@ -171,7 +171,7 @@ def test_queue_without_a_worker_is_a_warning(queue, clock, start_worker):
     (finding,) = doctor.diagnose("default", thorough=False).findings
     start_worker("jobs")
 
-    assert finding.text == "Queue jobs has due messages, but no live worker serves it."
+    assert finding.text == "Queue jobs has work that is due, but no live worker serves it."
     assert mqlite("doctor").startswith("No problems found.")
 
 

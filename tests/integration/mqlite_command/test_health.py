@@ -17,8 +17,8 @@ from tests.support.verbs import claim_one, enqueue_and_claim
 from .calls import answer, failed, mqlite
 
 RESTART = RESTART_MS / 1_000
-UNSERVED = "Queue jobs has due messages, but no live worker serves it."
-LATE = "Queue jobs has had a due message for 1 min 1 s: "
+UNSERVED = "Queue jobs has work that is due, but no live worker serves it."
+LATE = "Queue jobs has had work due for 1 min 1 s: "
 
 
 def problems():
