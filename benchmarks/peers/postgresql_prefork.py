@@ -4,6 +4,7 @@ One Django project changes only its broker and its result backend. Its database 
 both brokers, and only PostgreSQL syncs each task and each result to the disk. The parts are:
 
 - real: the rate of tasks that read a row and write one, with Django's default CONN_MAX_AGE of 0;
+- persistent: the same with CONN_MAX_AGE = None and CELERY_DB_REUSE_MAX;
 - tasks: the rates of delay() and of tasks that only return a result, and the worker's memory;
 - receiver: the same rate with a `task_postrun` receiver, and CONN_MAX_AGE = 0 instead of None;
 - connections: the worker's connections to PostgreSQL, when idle and when every task has queried;
@@ -28,6 +29,7 @@ STORES = {"redis": "Celery on Redis", "postgresql": "django-mqlite"}
 
 PARTS = {
     "real": {"real tasks/s": 0},
+    "persistent": {"real tasks/s with persistent connections": 0},
     "tasks": {"no-op tasks/s": 0, "delay()/s": 0, "worker, MB": 0},
     "receiver": {"no-op tasks/s with a receiver": 0},
     "connections": {"connections, idle": 0, "connections, every task querying": 0},
@@ -36,7 +38,7 @@ PARTS = {
 }
 """The rows of each part, with the decimal places of their figures."""
 
-TIMED, WITHOUT_REDIS = ("real", "tasks", "receiver"), ("memory",)
+TIMED, WITHOUT_REDIS = ("real", "persistent", "tasks", "receiver"), ("memory",)
 
 
 def run() -> list[Row]:

@@ -427,7 +427,7 @@ def test_measured_hand_overs_have_their_results(subprocesses, monkeypatch):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("part", ["real", "tasks", "receiver"])
+@pytest.mark.parametrize("part", ["real", "persistent", "tasks", "receiver"])
 def test_measured_celery_worker_has_every_figure(subprocesses, monkeypatch, part):
     monkeypatch.setattr("benchmarks.peers.servers.prepare", lambda _: "")
     monkeypatch.setattr(postgresql_prefork, "ENVIRONMENT", SimpleNamespace(python=sys.executable))

@@ -94,16 +94,24 @@ def cpu_seconds(worker):
     return seconds
 
 
-def real():
+def real_rate(**environment):
     from peer_app.models import Customer, Order
 
     Customer.objects.create(pk=1, name="Ada")
-    with started_worker(PEER_DATABASE="postgresql-0"):
+    with started_worker(**environment):
         finished = drain(BACKLOG, place_order)
-        yield "real tasks/s", rate(finished)
         written = list(Order.objects.values_list("number", flat=True))
     check(len(written) == len(set(written)), "a row was written twice")
     check(set(finished) <= set(written), "a row is missing")
+    return rate(finished)
+
+
+def real():
+    yield "real tasks/s", real_rate(PEER_DATABASE="postgresql-0")
+
+
+def persistent():
+    yield "real tasks/s with persistent connections", real_rate(PEER_REUSE="1")
 
 
 def tasks():
@@ -147,7 +155,9 @@ def memory():
         yield "runworker with 8 processes, MB", megabytes(worker)
 
 
-PARTS = {part.__name__: part for part in (real, tasks, receiver, connections, idle, memory)}
+PARTS = {
+    part.__name__: part for part in (real, persistent, tasks, receiver, connections, idle, memory)
+}
 
 if __name__ == "__main__":
     check(10 <= BACKLOG <= 9_000, f"{BACKLOG} is not a valid backlog: use 10 to 9000.")

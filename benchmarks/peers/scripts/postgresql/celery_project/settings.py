@@ -18,6 +18,9 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["celery_project", "peer_app"]
 SECRET_KEY = "not a secret"
 
+if "PEER_REUSE" in os.environ:
+    CELERY_DB_REUSE_MAX = 100_000  # otherwise Celery ignores CONN_MAX_AGE
+
 if STORE == "redis":
     CELERY_BROKER_URL = CELERY_RESULT_BACKEND = f"redis://127.0.0.1:{os.environ['PEER_REDIS_PORT']}"
 else:
