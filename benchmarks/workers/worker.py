@@ -12,6 +12,7 @@ from django.db import connection
 from benchmarks.measure import Row, spread
 from benchmarks.processes import count_workers, running_worker, wait_until
 from django_mqlite.models import Message, Queue
+from django_mqlite.task_backend import Draft
 
 BACKLOG = int(os.environ.get("MQLITE_BENCHMARK_BACKLOG", "5000"))
 ROUNDS = 3
@@ -60,6 +61,14 @@ def drain(
     )
     spent, committed = drain_queue("noop", processes, threads, synchronous)
     return backlog / spent, committed * 1000 / backlog
+
+
+def drain_tasks(threads: int, synchronous: str) -> float:
+    """Drain a backlog of tasks, whose results are kept; return tasks per second."""
+    from benchmarks.handlers import nothing  # noqa: PLC0415 - the import registers handlers
+
+    nothing.enqueue_many([Draft()] * BACKLOG)
+    return BACKLOG / drain_queue("default", 1, threads, synchronous)[0]
 
 
 def drain_queue(name: str, processes: int, threads: int, synchronous: str) -> tuple[float, int]:

@@ -48,9 +48,8 @@ def _due_problem(survey: Survey, queue: DueQueue) -> Problem | None:
 
 
 def _unserved(survey: Survey, queue: str) -> Problem:
-    text = _("Queue %(queue)s has work that is due, but no live worker serves it.") % {
-        "queue": queue
-    }
+    text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
+    text %= {"queue": queue}
     advice = _("Start `manage.py runworker`.")
     gone = [*dead_workers(survey.using, survey.workers), *survey.silent]
     if last := max((w for w in gone if queue in w.queues), key=lambda w: w.seen_at, default=None):
