@@ -103,7 +103,7 @@ def test_worker_tries_a_wrong_password_once(site, server):
 
     output = site.run("manage.py", "runworker", "--burst")
 
-    assert 1 <= output.count("again: SMTPAuthenticationError: SMTP 535") == server.logins < 3
+    assert 1 <= output.count("retried: SMTPAuthenticationError: SMTP 535") == server.logins < 3
 
 
 @pytest.mark.exhaustive
