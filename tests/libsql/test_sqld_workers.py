@@ -39,7 +39,8 @@ def relay(site):
 
 def start_on_machine(site, skew):
     machine = {MACHINE: f"machine{skew}", CLOCK_ERROR: str(skew)}
-    return site.start("--threads=4", module="tests.libsql.machine", **machine).wait_ready()
+    worker = site.start_program("tests.libsql.machine", "runworker", "--threads=4", **machine)
+    return worker.wait_ready()
 
 
 def restart_on_machine(site, skew):
@@ -195,4 +196,7 @@ def test_idle_worker_sends_few_requests(site, relay):
 
     wait_until(lambda: relay.count("PRAGMA data_version") >= 30, "thirty polls")
 
-    assert len(relay.requests) / (time.monotonic() - started) < 2.5
+    # The worker also checks the health every 15 s, with ten requests.
+    health_checks = relay.count("SELECT seq FROM sqlite_sequence WHERE name = 'mqlite_messages'")
+    assert 1 <= health_checks <= 3
+    assert (len(relay.requests) - 10 * health_checks) / (time.monotonic() - started) < 2.5
