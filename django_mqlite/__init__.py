@@ -36,7 +36,7 @@ from .utils import deprecation
 if typing.TYPE_CHECKING:
     from .handlers import handler
     from .handlers.periodic import periodic
-    from .models.shortcuts import aenqueue, aenqueue_many, apublish, enqueue, enqueue_many, publish
+    from .shortcuts import aenqueue, aenqueue_many, apublish, enqueue, enqueue_many, publish
     from .task_backend.decorator import task
 else:
     _MODULES = {
@@ -49,7 +49,7 @@ else:
         """Import Django on first use, because the client and the pytest plugin run without it."""
         if name not in {*__all__, *_MODULES}:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = _MODULES.get(name, ".models.shortcuts")
+        module = _MODULES.get(name, ".shortcuts")
         value = globals()[name] = getattr(importlib.import_module(module, __name__), name)
         return value
 

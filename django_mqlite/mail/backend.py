@@ -22,8 +22,7 @@ from ..extensions.mail import MAIL_BACKEND, uses_mail
 from ..extensions.tasks import extension_for
 from ..libsql import OutcomeUnknown
 from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
-from ..models import Message
-from ..models.shortcuts import enqueue_many
+from ..shortcuts import enqueue_many, message_manager
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
@@ -121,9 +120,8 @@ class EmailBackend(QueueingBackend):
             by_queue[message.queue].append((message, priority))
         default = 0 if len(emails) == 1 else -1 if len(emails) <= MANY else -2
         try:
-            with (
-                transaction.atomic(Message.objects.database) if len(by_queue) > 1 else nullcontext()
-            ):
+            database = message_manager(None).database
+            with transaction.atomic(database) if len(by_queue) > 1 else nullcontext():
                 return sum(_store(queue, by_queue[queue], default) for queue in sorted(by_queue))
         except (Error, MqliteError) as error:
             if not self.fail_silently:

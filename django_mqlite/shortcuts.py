@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Unpack
 from django.apps import apps
 
 if TYPE_CHECKING:
-    from ..exceptions import DuplicateConflict
-    from ..managers import MessageManager
-    from ..message import MessageOptions
-    from . import Message
+    from .exceptions import DuplicateConflict
+    from .managers import MessageManager
+    from .message import MessageOptions
+    from .models import Message
 
 
 def enqueue(
@@ -21,14 +21,14 @@ def enqueue(
     The options and errors are those of Message.objects.enqueue(). `using` names the database; the
     default comes from the routers.
     """
-    return _messages(using).enqueue(queue, data, **options)
+    return message_manager(using).enqueue(queue, data, **options)
 
 
 async def aenqueue(
     queue: str, data: Any, *, using: str | None = None, **options: "Unpack[MessageOptions]"
 ) -> "Message":
     """Run enqueue() from a coroutine; the arguments, result and errors are the same."""
-    return await _messages(using).aenqueue(queue, data, **options)
+    return await message_manager(using).aenqueue(queue, data, **options)
 
 
 def enqueue_many(
@@ -43,7 +43,7 @@ def enqueue_many(
     The options and errors are those of Message.objects.enqueue_many(). `using` names the database;
     the default comes from the routers.
     """
-    return _messages(using).enqueue_many(queue, items, **common)
+    return message_manager(using).enqueue_many(queue, items, **common)
 
 
 async def aenqueue_many(
@@ -54,7 +54,7 @@ async def aenqueue_many(
     **common: "Unpack[MessageOptions]",
 ) -> "list[Message | DuplicateConflict]":
     """Run enqueue_many() from a coroutine; the arguments, result and errors are the same."""
-    return await _messages(using).aenqueue_many(queue, items, **common)
+    return await message_manager(using).aenqueue_many(queue, items, **common)
 
 
 def publish(
@@ -65,18 +65,18 @@ def publish(
     The options and errors are those of Message.objects.publish(). `using` names the database; the
     default comes from the routers.
     """
-    return _messages(using).publish(topic, data, **options)
+    return message_manager(using).publish(topic, data, **options)
 
 
 async def apublish(
     topic: str, data: Any, *, using: str | None = None, **options: "Unpack[MessageOptions]"
 ) -> "list[Message]":
     """Run publish() from a coroutine; the arguments, result and errors are the same."""
-    return await _messages(using).apublish(topic, data, **options)
+    return await message_manager(using).apublish(topic, data, **options)
 
 
 @cache
-def _messages(using: str | None) -> "MessageManager[Message]":
+def message_manager(using: str | None) -> "MessageManager[Message]":
     """Return the manager; look up the model now, because apps may not be ready at import."""
     message: type[Message] = apps.get_model("django_mqlite", "Message")
     return message.objects if using is None else message.objects.db_manager(using)
