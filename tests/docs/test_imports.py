@@ -113,6 +113,7 @@ VALID = {
     "empty rows": f"\nsku;name\n   \n1;{TEA}\n;\n\u00a0\n2;Cup\n\n".encode(),
     "title": f"sep=;\nArticles, May\n\nname;sku\n{TEA};1\nCup;2".encode("utf-8-sig"),
     "two files": f"Name\n{TEA}\nName\nCup".encode(),
+    "two files with BOMs": f'\ufeff"Name"\n{TEA}\n\ufeff"Name"\nCup'.encode(),
 }
 ROWS = b"sku,name\n" + b"1,Cup\n" * 2_000
 INVALID = {
