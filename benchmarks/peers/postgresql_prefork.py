@@ -1,12 +1,13 @@
 """How does `celery worker -c 8` on mqlite:// compare with the same command on Redis?
 
 One Django project changes only its broker and its result backend. Its database is PostgreSQL with
-both brokers, and only PostgreSQL syncs each task and each result to the disk. The parts are:
+both brokers, and only PostgreSQL syncs each task and each result to the disk. CONN_MAX_AGE has
+Django's default of 0. The parts are:
 
-- real: the rate of tasks that read a row and write one, with Django's default CONN_MAX_AGE of 0;
+- real: the rate of tasks that read a row and write one;
 - persistent: the same with CONN_MAX_AGE = None and CELERY_DB_REUSE_MAX;
 - tasks: the rates of delay() and of tasks that only return a result, and the worker's memory;
-- receiver: the same rate with a `task_postrun` receiver, and CONN_MAX_AGE = 0 instead of None;
+- receiver: the same rate with a `task_postrun` receiver;
 - connections: the worker's connections to PostgreSQL, when idle and when every task has queried;
 - idle: the CPU time and the connections of an idle worker with `-c 32`;
 - memory: the memory of `runworker --pool=processes --processes=8` after 200 tasks.

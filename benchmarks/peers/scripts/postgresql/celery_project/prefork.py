@@ -107,11 +107,12 @@ def real_rate(**environment):
 
 
 def real():
-    yield "real tasks/s", real_rate(PEER_DATABASE="postgresql-0")
+    yield "real tasks/s", real_rate()
 
 
 def persistent():
-    yield "real tasks/s with persistent connections", real_rate(PEER_REUSE="1")
+    measured = real_rate(PEER_DATABASE="postgresql", PEER_REUSE="1")
+    yield "real tasks/s with persistent connections", measured
 
 
 def tasks():
@@ -126,7 +127,7 @@ def tasks():
 
 
 def receiver():
-    with started_worker(PEER_RECEIVER="1", PEER_DATABASE="postgresql-0"):
+    with started_worker(PEER_RECEIVER="1"):
         yield "no-op tasks/s with a receiver", rate(drain(BACKLOG))
     check(sum(postruns) >= WARM_UP, "the receiver has not run")
 
@@ -161,5 +162,5 @@ PARTS = {
 
 if __name__ == "__main__":
     check(10 <= BACKLOG <= 9_000, f"{BACKLOG} is not a valid backlog: use 10 to 9000.")
-    os.environ["PEER_DATABASE"] = "postgresql"
+    os.environ["PEER_DATABASE"] = "postgresql-0"
     main(lambda _, part: PARTS[part](), *sys.argv[1:])
