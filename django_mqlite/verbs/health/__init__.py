@@ -46,10 +46,13 @@ def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]
 def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
     """Return the problems for a process that has run since `loaded_at`, without the refusals.
 
-    During a deployment, its schedules may differ from those of the workers.
+    During a deployment, its schedules may differ from those of the workers. It allows no time for
+    that if no worker runs, or web processes that are replaced often would never report it.
     """
     survey = _survey(using, None)
-    is_settled = survey.is_old(max([loaded_at, *(worker.started_at for worker in survey.live)]))
+    starts = [worker.started_at for worker in survey.live]
+    deployed_at = max(loaded_at, *starts) if starts else min(loaded_at, survey.last_stop)
+    is_settled = survey.is_old(deployed_at)
     problems = _problems(survey, ScheduleSurvey(survey))
     return [problem for problem in problems if is_settled or problem.code != NOT_LOADED]
 

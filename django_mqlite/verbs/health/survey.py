@@ -63,10 +63,10 @@ class Survey:
         """Return whether work has had no worker for too long. A deployment gets more time."""
         if self.is_old(since):
             return True
-        return self.now - since > RESTART_MS and self.is_old(self._last_stop)
+        return self.now - since > RESTART_MS and self.is_old(self.last_stop)
 
     @cached_property
-    def _last_stop(self) -> int:
+    def last_stop(self) -> int:
         return self.store.health.last_stop()
 
     def serving(self, queue: str) -> list[WorkerRecord]:

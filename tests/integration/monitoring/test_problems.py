@@ -485,6 +485,21 @@ def test_other_schedules_of_a_deployment_alert_only_if_they_last(settings, clock
     assert [p.code for p in lasting_problems("default", loaded_at=loaded_at)] == ["not_loaded"]
 
 
+def test_new_process_reports_an_unloaded_schedule_if_no_worker_runs(settings, clock):
+    def codes_of_a_new_process():
+        return [problem.code for problem in lasting_problems("default", loaded_at=clock.now_ms())]
+
+    settings.MQLITE = {"SCHEDULES": {"new": {"every": 60, "queue": "jobs"}}}
+    assert codes_of_a_new_process() == ["not_loaded"]
+
+    register("default", record())
+    unregister("default", "w1", died=False)
+    assert codes_of_a_new_process() == []
+
+    clock.advance(61)
+    assert codes_of_a_new_process() == ["not_loaded"]
+
+
 def test_module_that_only_a_worker_cannot_import_is_named_with_its_schedules(tick, clock):
     clock.advance(121)
 
