@@ -46,9 +46,9 @@ class OutboxTests(TestCase):
 
 {python_block("mail.md", "class WelcomeTests")}
 """
-if HAS_MAILERS:  # as the page says below the block
+if not HAS_MAILERS:  # as the page says below the block
     MAILERS = f'MAILERS={{"default": {{"BACKEND": {BACKEND}}}}}'
-    TESTS = TESTS.replace(f"EMAIL_BACKEND={BACKEND}", MAILERS)
+    TESTS = TESTS.replace(MAILERS, f"EMAIL_BACKEND={BACKEND}")
 
 
 @pytest.fixture
