@@ -1,5 +1,6 @@
 """Real workers with skewed clocks, kills and lost replies, judged by the effects of their tasks."""
 
+import re
 import time
 from collections import Counter
 from contextlib import ExitStack
@@ -49,7 +50,7 @@ def restart_on_machine(site, skew):
         try:
             return start_on_machine(site, skew)
         except AssertionError as error:
-            if "cannot be used: The libSQL server may or may not" not in str(error):
+            if not re.search("cannot be used: .*the connection failed", str(error)):
                 raise
     return start_on_machine(site, skew)
 
