@@ -46,8 +46,9 @@ def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]
 def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
     """Return the problems for a process that has run since `loaded_at`, without the refusals.
 
-    During a deployment, its schedules may differ from those of the workers. It allows no time for
-    that if no worker runs, or web processes that are replaced often would never report it.
+    During a deployment, its schedules may differ from those of the workers, so `not_loaded` has a
+    grace period. Without a live worker, a new process does not restart that period; otherwise,
+    short-lived web processes would never report the problem.
     """
     survey = _survey(using, None)
     starts = [worker.started_at for worker in survey.live]
