@@ -76,7 +76,7 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_refused_settles",
     "integration/worker/claiming/test_wakeup",
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",
-    "plans/counted_calls", "integration/worker/running/test_awaited_commits",
+    "integration/worker/running/test_awaited_commits",
     "integration/worker/running/test_handler_connections",
     "integration/worker/processes/test_children", "integration/worker/processes/test_supervisor",
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Write the rules, tier and area of every test case on each of its databases into a JSON file."""
+"""Write the rules and the tier of every test case on each of its databases into a JSON file."""
 
 import json
 import sys
@@ -11,18 +11,11 @@ class Inventory:
     @pytest.hookimpl(tryfirst=True)  # before any test is deselected
     def pytest_collection_modifyitems(self, items):
         from tests.conftest import databases_of  # noqa: PLC0415 - pytest imports them first
-        from tests.support.areas import is_in_area  # noqa: PLC0415
         from tests.support.rules import rules_of  # noqa: PLC0415
         from tests.support.tiers import tier_of  # noqa: PLC0415
 
         cases = [
-            {
-                "id": item.nodeid,
-                "is_in_core": is_in_area(item, "core"),
-                "rules": rules_of(item),
-                "database": database,
-                "tier": tier_of(item, database),
-            }
+            {"rules": rules_of(item), "database": database, "tier": tier_of(item, database)}
             for item in items
             for database in databases_of(item)
         ]

@@ -1,12 +1,12 @@
 """Every rule of docs/conformance.md has a test with its mark, and marks name existing rules."""
 
+import json
 import re
 import subprocess
 import sys
 
 import pytest
 
-from tests.support.rules import is_selected
 from tests.support.source import ROOT, python_files
 
 DOCUMENT = ROOT / "docs" / "conformance.md"
@@ -45,6 +45,12 @@ RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, c
 
 # Rules with a part that no test proves, which the document must say too. Each entry is a debt.
 PROVEN_IN_PART = {"8.1", "12.2", "15.3"}
+
+ONLY_ON = {
+    "sqlite": {"10.6", "11.2", "11.3", "13.10", "17.7"},
+    "postgresql": {"6.8", "12.11", "25.1", "25.2", "25.3", "25.4", "25.5"},
+}
+"""The rules about one database: its files, plans and statements, or its server."""
 
 RULE = re.compile(r"^\*\*(\d+\.\d+)\*\* ", re.MULTILINE)
 
@@ -91,20 +97,12 @@ def test_every_rule_has_a_marked_test():
     assert set(RULES) - marked == set()
 
 
-@pytest.mark.parametrize(
-    ("option", "rules"),
-    [("1.1", {"1.1"}), ("4", {"4.1", "4.2", "4.3", "4.4", "4.5"}), ("99", set())],
-)
-def test_option_selects_the_tests_of_a_rule_or_a_section(option, rules):
-    assert {rule for rule in RULES if is_selected([rule], [option])} == rules
+def test_ci_proves_every_rule_on_both_databases(subprocesses, tmp_path):
+    inventory = tmp_path / "inventory.json"
+    command = [sys.executable, "-m", "tests.guards.inventory", inventory]
+    subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+    in_ci = [case for case in json.loads(inventory.read_bytes()) if case["tier"] != "exhaustive"]
 
-
-def test_command_runs_the_tests_of_one_rule(subprocesses):
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--rule=1.1"]
-    output = subprocess.run(
-        [*command, "tests/conformance/sending/test_1_enqueue.py"],
-        cwd=ROOT, check=True, capture_output=True, text=True,
-    ).stdout  # fmt: skip
-
-    assert "::test_savepoint_rollback_removes_its_messages_only" in output
-    assert " deselected" in output
+    for database, other in (("sqlite", "postgresql"), ("postgresql", "sqlite")):
+        proven = {rule for case in in_ci if case["database"] == database for rule in case["rules"]}
+        assert set(RULES) - proven == ONLY_ON[other]
