@@ -5,7 +5,7 @@ import re
 from typing import Any
 
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import encode_text
+from ..utils.validation import codec_name, encode_text
 from .strict_json import Encoder, encode_json
 
 TEXT = "text/plain; charset=utf-8"
@@ -60,11 +60,9 @@ def _encode_text(text: str, charset: str) -> bytes:
 def charset_of(content_type: str | None) -> str:
     """Return the charset of a text's content type, by default UTF-8; ValueError if unknown."""
     match = TEXT_IN_CHARSET.match(content_type or "")
-    charset = match[1].lower() if match else "utf-8"
-    try:
-        "".encode(charset)
-    except (LookupError, ValueError) as error:
-        raise ValueError(f"the content type {content_type!r} has an unknown charset") from error
+    charset = codec_name(match[1].lower()) if match else "utf-8"
+    if charset is None:
+        raise ValueError(f"the content type {content_type!r} has an unknown charset")
     return charset
 
 

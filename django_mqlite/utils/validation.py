@@ -66,6 +66,20 @@ def encode_text(text: str, name: str) -> bytes:
         raise ValueError(f"{name} must not contain lone surrogates: {safe_repr(text)}") from error
 
 
+def codec_name(name: str) -> str | None:
+    """Return the name of a text encoding in ASCII, or None if the encoding is unknown.
+
+    Python 3.15 deprecates other names, but a stored content type may have one: `charset=“cp1252”`.
+    Python reads non-ASCII characters as separators, so hyphens select the same codec.
+    """
+    name = name if name.isascii() else re.sub(r"[^\x00-\x7f]", "-", name)
+    try:
+        "a".encode(name)
+    except (LookupError, ValueError):
+        return None
+    return name
+
+
 def checked_integer(
     value: object, name: str, *, minimum: int = 1, maximum: int = MAX_INTEGER
 ) -> int:

@@ -348,6 +348,8 @@ def test_body_is_decoded_by_its_content_type(body, content_type, data):
         ('text/csv; header=present; charset="utf-16-le"', "utf-16-le"),
         ("text/html ; charset = 'latin-1' ; x=y", "latin-1"),
         ("text/plain; charset=utf-8", "utf-8"),
+        ("text/plain; charset=“cp850”", "cp850"),
+        ("text/plain; charset=mac–roman", "mac-roman"),
     ],
 )
 def test_text_is_stored_and_read_in_its_charset(content_type, charset):

@@ -17,6 +17,7 @@ from django.core.management.base import CommandError
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.utils.byte_order_marks import marked_encoding
 from django_mqlite.utils.foreign_code import safe_repr
+from django_mqlite.utils.validation import codec_name
 
 STDIN = "-"
 
@@ -28,13 +29,11 @@ def add_encoding(parser: ArgumentParser) -> None:
 
 
 def _encoding(name: str) -> str:
-    try:
-        "a".encode(name)
-    except (LookupError, ValueError):
+    if (encoding := codec_name(name)) is None:
         raise ArgumentTypeError(
             f"Invalid encoding {safe_repr(name)}: use a name such as utf-8, utf-16-le or cp1252."
-        ) from None
-    return name
+        )
+    return encoding
 
 
 @contextmanager

@@ -55,6 +55,7 @@ def test_other_encoding_must_be_named(queue, pipe):
         ("text".encode("utf-16-le"), "--text --lines", "pass --encoding utf-16-le"),
         ("[1]".encode("utf-16")[:-1], "", "The input is not valid utf-16"),
         (b"1", "--encoding base64", "Invalid encoding 'base64'"),
+        (b"1", "--encoding ütf-8", "Invalid encoding 'ütf-8'"),
         (b'1\n\n{"a":\n', "--lines", "Line 3: invalid JSON at column 6"),
         (b"1\n[NaN]\n", "--lines", "Line 2: data[0] is nan"),
         (b"1\n" + b"[" * 100_000, "--lines", "Line 2: it is nested too deeply"),
