@@ -2,49 +2,53 @@
 
 import ctypes
 import os
+import pickle
 import subprocess
-import traceback
+import sys
 from collections.abc import Callable
+from typing import Any
 
 import pytest
+
+from tests.support.source import ROOT
 
 CLONE_NEWNS = 0x00020000
 NOBODY = 65534
 NOT_ALLOWED = 3
 
 
-def result_as_another_user(function: Callable[[], bool], *, hidepid: int) -> bool:
-    """Return what `function` returns in a process of that user, with /proc mounted so."""
-    pid = os.fork()
-    if pid == 0:
-        _call_and_exit(function, hidepid)
-    code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-    if code == NOT_ALLOWED:
+def result_as_another_user(function: Callable[[], Any], *, hidepid: int) -> Any:
+    """Return what `function` returns in a new process of that user, whose /proc has `hidepid`."""
+    command = [sys.executable, "-m", __name__, str(hidepid)]
+    process = subprocess.run(
+        command, cwd=ROOT, input=pickle.dumps(function), stdout=subprocess.PIPE, check=False
+    )
+    if process.returncode == NOT_ALLOWED:
         pytest.skip("NOT TESTED: this container cannot mount /proc")
-    assert code in (0, 1), "the function failed as the other user"
-    return bool(code)
+    assert process.returncode == 0, "the function failed as the other user"
+    return pickle.loads(process.stdout)
 
 
-def _call_and_exit(function: Callable[[], bool], hidepid: int) -> None:
-    code = 2
-    try:
-        if ctypes.CDLL(None).unshare(CLONE_NEWNS) != 0:
-            os._exit(NOT_ALLOWED)
-        _mount_proc(hidepid)
-        os.setgroups([])
-        os.setresgid(NOBODY, NOBODY, NOBODY)
-        os.setresuid(NOBODY, NOBODY, NOBODY)
-        code = int(function())
-    except BaseException:  # noqa: BLE001 - the forked process must not go on as pytest
-        traceback.print_exc()
-    finally:
-        os._exit(code)
-
-
-def _mount_proc(hidepid: int) -> None:
+def _mount_proc(hidepid: str) -> None:
     """Mount /proc for this process alone."""
+    if ctypes.CDLL(None).unshare(CLONE_NEWNS) != 0:
+        sys.exit(NOT_ALLOWED)
     for command in (
         ["mount", "--make-rprivate", "/"],
         ["mount", "-t", "proc", "-o", f"hidepid={hidepid}", "proc", "/proc"],
     ):
         subprocess.run(command, check=True)
+
+
+def _main(hidepid: str) -> None:
+    function = pickle.load(sys.stdin.buffer)
+    function()  # load its imports now: the other user may have no access to Python's library
+    _mount_proc(hidepid)
+    os.setgroups([])
+    os.setresgid(NOBODY, NOBODY, NOBODY)
+    os.setresuid(NOBODY, NOBODY, NOBODY)
+    pickle.dump(function(), sys.stdout.buffer)
+
+
+if __name__ == "__main__":
+    _main(*sys.argv[1:])

@@ -180,9 +180,11 @@ def test_worker_that_wakes_from_a_freeze_does_not_start_finished_work(
     assert database.start("--burst").ended_well()
 
     frozen.signal(signal.SIGCONT)
-    frozen.wait_said("was lost")
+    frozen.wait_said(f"the claim on message #{message.pk} ")
+    database.wait_gone(database.enqueue(queue))
+    frozen.stop()
 
-    assert database.deliveries() == [2]
+    assert database.deliveries() == [2, 1]
 
 
 def test_children_outlive_the_fork_server_and_are_then_spawned(database):

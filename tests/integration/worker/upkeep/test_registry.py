@@ -3,6 +3,7 @@
 import os
 import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -257,10 +258,10 @@ def test_killed_worker_is_noticed_by_another_within_two_seconds(database, busy, 
 @pytest.mark.usefixtures("subprocesses")
 def test_live_process_of_another_user_is_not_dead(hidepid):
     alive = this_process()
-    assert result_as_another_user(lambda: alive.is_dead(seen_at=0), hidepid=hidepid) is False
+    assert result_as_another_user(partial(alive.is_dead, seen_at=0), hidepid=hidepid) is False
 
     dead = replace(alive, pid=NO_PID)
-    assert result_as_another_user(lambda: dead.is_dead(seen_at=0), hidepid=hidepid) is True
+    assert result_as_another_user(partial(dead.is_dead, seen_at=0), hidepid=hidepid) is True
 
 
 # Before a reboot
