@@ -1,5 +1,6 @@
 """The sqlite3 module that the engine uses: the newest installed one, its limits and its bugs."""
 
+import sysconfig
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cache
@@ -8,6 +9,8 @@ from typing import Any, NamedTuple
 
 from django.db.backends.sqlite3 import base
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
+
+IS_FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
 
 
 class SQLiteInUse(NamedTuple):
@@ -23,6 +26,8 @@ def sqlite_in_use() -> SQLiteInUse:
 
 
 def _newest() -> Any:
+    if IS_FREE_THREADED:  # importing pysqlite3 would turn the GIL on for the whole process
+        return bundled
     try:
         from pysqlite3 import dbapi2 as installed  # noqa: PLC0415 - an extra
     except ImportError:

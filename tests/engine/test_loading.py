@@ -41,6 +41,36 @@ def test_engine_works_before_the_apps_are_ready():
     assert (process.returncode, process.stderr) == (0, "")
 
 
+WITH_NEWER_PYSQLITE3 = """
+import sys, sysconfig
+from unittest import mock
+
+sys.path.insert(0, {directory!r})
+with mock.patch.dict(sysconfig.get_config_vars(), Py_GIL_DISABLED={is_free_threaded}):
+    from django_mqlite.sqlite3 import sqlite_in_use
+print(sqlite_in_use().module, "pysqlite3" in sys.modules)
+"""
+
+
+@pytest.mark.parametrize(
+    ("is_free_threaded", "expected"), [(0, "pysqlite3 True"), (1, "sqlite3 False")]
+)
+@pytest.mark.usefixtures("subprocesses")
+def test_free_threaded_python_does_not_import_pysqlite3(tmp_path, is_free_threaded, expected):
+    """The import would turn the GIL on. The nox session `free-threaded` tests a real build."""
+    (tmp_path / "pysqlite3").mkdir()
+    (tmp_path / "pysqlite3" / "__init__.py").touch()
+    (tmp_path / "pysqlite3" / "dbapi2.py").write_text(
+        "from sqlite3 import *; sqlite_version_info = (4, 0, 0)"
+    )
+
+    process = run_python(
+        WITH_NEWER_PYSQLITE3.format(directory=str(tmp_path), is_free_threaded=is_free_threaded)
+    )
+
+    assert process.stdout.strip() == expected, process.stderr
+
+
 def test_sqlite_in_use_returns_the_version_of_the_connection(engine):
     module, version = sqlite_in_use()
 
