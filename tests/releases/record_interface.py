@@ -53,7 +53,7 @@ PATHS = (
     "transactions.TransactionConflict", "transactions.conflicts.TransactionConflict", "types",
     "verbs.keys.NewKey", "celery.plugin", "libsql.OutcomeUnknown", "libsql.base.DatabaseWrapper",
     "progress.urls.urlpatterns", "templatetags.mqlite.mqlite_progress",
-    "templatetags.mqlite.mqlite_progress_script",
+    "templatetags.mqlite.mqlite_progress_script", "signals.connect_logging",
 )  # fmt: skip
 """Paths that projects have in their settings or imports, or that are stored with errors."""
 
@@ -62,6 +62,8 @@ DIRECTIVE = re.compile(
 )
 DOTTED_PATH = re.compile(rf"""["']({PACKAGE}\.[\w.]+\.[A-Z]\w+)["']""")
 """The path of a class in a setting."""
+
+IMPORT = re.compile(rf"^ *from ({PACKAGE}[\w.]*) import ([\w, ]+)$", re.MULTILINE)
 
 SETTINGS_TABLES = {
     "MQLITE": (("reference/settings.md", "settings.md"), "MAX_BODY_BYTES"),
@@ -88,17 +90,20 @@ JSON_COMMANDS = (
     "keys revoke shop", "cancel {scheduled} {active} --yes", "run-now {retrying} {active}",
     "release {locked} {active} --yes", "activate {deferred} {active} --yes",
     "redrive jobs --limit 1", "purge jobs --all --yes", "discard {active} {completed} --yes",
-    "prune --all --yes", "empty jobs --yes", "backup {directory}/copy.sqlite3",
+    "prune --all --yes", "empty jobs --yes", "backup {directory}/copy.sqlite3", "tasks", "workers",
+    "adopt-copy --yes", "clear-copy --force --yes",
 )  # fmt: skip
 """The commands whose --json is recorded, if the release has them, after `show` and `why`."""
 
 
 def documented_names(checkout: Path) -> Iterator[str]:
-    """Yield the names of the reference and of PATHS, with their members and arguments."""
+    """Yield the names of the reference, the examples and PATHS, with members and arguments."""
     is_generated = (checkout / "docs" / "api.md").exists()
     yield from _generated_reference(checkout) if is_generated else _sphinx_reference(checkout)
     pages = "".join(page.read_text(encoding="utf-8") for page in checkout.glob("docs/**/*.md"))
     paths = [f"{PACKAGE}.{path}" for path in PATHS] + DOTTED_PATH.findall(pages)
+    for module, names in IMPORT.findall(pages):
+        paths += [f"{module}.{name.split()[0]}" for name in names.split(",")]
     for path in filter(exists, paths + stored_errors()):
         yield from described(path, [], constructed=path.endswith(".MqliteBroker"))
     if exists(client := f"{PACKAGE}.client"):
@@ -224,7 +229,7 @@ def identifiers() -> Iterator[str]:
     """Yield the check ids, loggers and pytest fixtures in the source."""
     directory = Path(import_module(PACKAGE).__file__).parent
     source = "".join(path.read_text(encoding="utf-8") for path in directory.rglob("*.py"))
-    yield from (f"check {id}" for id in re.findall(r'"(mqlite\.[EW]\d{3})"', source))
+    yield from (f"check {id}" for id in re.findall(r'"(mqlite\.[EWI]\d{3})"', source))
     yield from (f"logger {name}" for name in re.findall(r'ogger\("([\w.]+)"\)', source))
     yield from (f"fixture {name}" for name in re.findall(r"@pytest.fixture\ndef (\w+)", source))
 

@@ -12,6 +12,7 @@ from asgiref.sync import async_to_sync
 
 from django_mqlite import LockLost, handler, handlers
 from django_mqlite.models import Message
+from django_mqlite.signals import connect_logging, message_dead_lettered
 from django_mqlite.task_backend import (
     Call,
     Draft,
@@ -70,6 +71,24 @@ def test_import_of_a_moved_name_warns_at_the_import():
 def test_unknown_name_of_a_module_raises_attribute_error(module):
     with pytest.raises(AttributeError, match=f"'django_mqlite.{module}' has no attribute 'Clok'"):
         import_module(f"django_mqlite.{module}").Clok  # noqa: B018 - it raises
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_connect_logging_logs_each_dead_letter_once(
+    queue, caplog, django_capture_on_commit_callbacks, is_connected
+):
+    if not is_connected:
+        assert message_dead_lettered.disconnect(dispatch_uid="django_mqlite.log")
+
+    with one_warning(
+        "django_mqlite.signals.connect_logging() is deprecated: remove the call. "
+        "django-mqlite connects its log receivers at startup."
+    ):
+        connect_logging()
+    with django_capture_on_commit_callbacks(execute=True):
+        enqueue_and_claim(queue).reject("Broken")
+
+    assert caplog.text.count("is a dead letter: Broken") == 1
 
 
 def test_max_runtime_is_the_timeout_of_a_handler(monkeypatch):

@@ -159,7 +159,7 @@ def errors_of(setting: str, key: str) -> str:
 
 
 def test_releases_are_recorded():
-    assert {"9288367", "51480c5", "330f1b5", "e4270e0"} <= RELEASES.keys()
+    assert {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717"} <= RELEASES.keys()
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -196,6 +196,7 @@ def test_current_manual_can_be_recorded():
         "call django_mqlite.models.Message.acomplete(self)",
         "attribute django_mqlite.types.Lease.lost",
         "name django_mqlite.signals.message_completed",
+        "call django_mqlite.http.health.health(request)",  # only an example names it
     }
 
 
