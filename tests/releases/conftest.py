@@ -3,7 +3,11 @@
 import pytest
 from django.core.management import call_command
 
-from tests.releases.releases import FORMAT_1, RELEASES, restored
+from django_mqlite.models import Message
+from django_mqlite.types import UNFINISHED
+from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, restored
+from tests.support.source import ROOT
+from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS, WorkerRouter
 
 
@@ -39,3 +43,43 @@ def migrate():
         call_command("migrate", "django_mqlite", database=ALIAS, **{"verbosity": 0, **options})
 
     return migrate
+
+
+@pytest.fixture
+def upgraded(stored, migrate, clock):
+    """Each release's database after `migrate`, at the time at which it was written."""
+    migrate()
+    return stored
+
+
+@pytest.fixture(
+    params=[
+        ("new",),
+        pytest.param(("old",), marks=pytest.mark.exhaustive),
+        pytest.param(("old", "new"), marks=pytest.mark.exhaustive),
+    ],
+    ids=" and ".join,
+)
+def codes(request, subprocesses, release, stored, tmp_path):
+    """Migrate, and return the directory of the package for each worker."""
+    assert manage(stored, "migrate").ended_well()
+    return [ROOT if name == "new" else check_out(release, tmp_path) for name in request.param]
+
+
+@pytest.fixture
+def finish(stored, codes):
+    """A function that drains queues with old, new or mixed workers, and returns their output."""
+
+    def finish(*queues):
+        unfinished = Message.objects.filter(queue__in=queues, state__in=UNFINISHED)
+        failed = Message.objects.filter(queue__in=queues, state="dead_lettered")
+        failed_before = set(failed.values_list("pk"))
+        command = ("runworker", f"--queues={','.join(queues)}")
+        workers = [manage(stored, *command, code=code) for code in codes]
+        wait_until(lambda: not unfinished.exists(), f"the queues {queues} to be empty")
+        for worker in workers:
+            worker.wait_ready().stop()
+        assert set(failed.values_list("pk")) == failed_before
+        return "".join(worker.output for worker in workers)
+
+    return finish

@@ -43,7 +43,13 @@ def features(commit: str | None) -> dict[str, str]:
     """Return the variables that turn on every part of the project that the release can run."""
     if commit in (None, FORMAT_1, FORMAT_2, FORMAT_3):
         return optional_apps(commit)
-    return optional_apps(commit) | {"MQLITE_TEST_FORMAT_4": "1"}
+    formats = [4] if commit == FORMAT_4 else [4, 5]
+    return optional_apps(commit) | {f"MQLITE_TEST_FORMAT_{number}": "1" for number in formats}
+
+
+def releases_since(number: int) -> list[str]:
+    """Return the releases of this format, which must be 4 or higher, and of later ones."""
+    return [commit for commit in RELEASES if f"MQLITE_TEST_FORMAT_{number}" in features(commit)]
 
 
 def project_environment(database: dict[str, str], code: Path = ROOT) -> dict[str, str]:

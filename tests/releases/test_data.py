@@ -12,22 +12,24 @@ from django_mqlite.task_backend import ReturnValueRefused, UnknownTask
 from django_mqlite.utils.error_text import stored_failures
 from django_mqlite.workflows import send
 from tests.releases.project import tasks
-from tests.releases.releases import FORMAT_1, FORMAT_2, contents, features, manage, optional_apps
+from tests.releases.releases import (
+    FORMAT_1,
+    FORMAT_2,
+    contents,
+    manage,
+    optional_apps,
+    releases_since,
+)
 from tests.support.schema import golden, schema_of
 from tests.support.verbs import claim_one
 from tests.support.workers import ALIAS
 
 pytestmark = pytest.mark.rule("11.4")
 
-WITHOUT_HANDLERS = ("default", "flows", "celery", "later", "mqlite-mail")
+WITHOUT_HANDLERS = (
+    "default", "flows", "celery", "later", "parcels", "mqlite-mail", "mqlite-mail-news",
+)  # fmt: skip
 """The queues of tasks, runs and mail."""
-
-
-@pytest.fixture
-def upgraded(stored, migrate, clock):
-    """Each release's database after `migrate`, at the time at which it was written."""
-    migrate()
-    return stored
 
 
 def named(name):
@@ -56,8 +58,9 @@ def test_migrate_alone_keeps_every_row(subprocesses, release, stored):
     assert manage(stored, "migrate").ended_well()
 
     after = contents()
-    (home,) = [row for row in after["mqlite_meta"] if row["key"] == "home"]  # the only new row
-    after["mqlite_meta"].remove(home)
+    if release not in releases_since(5):
+        (home,) = [row for row in after["mqlite_meta"] if row["key"] == "home"]  # the only new row
+        after["mqlite_meta"].remove(home)
     assert len(expected) == 8 + len(optional_apps(release))
     assert after.keys() == expected.keys()
     for table, rows in expected.items():
@@ -73,7 +76,7 @@ def test_real_worker_drains_the_migrated_database(subprocesses, release, stored)
     assert Message.objects.activate(named("deferred").pk)
     if optional_apps(release):
         assert send("waiting", "packed")
-    if "MQLITE_TEST_FORMAT_4" in features(release):
+    if release in releases_since(4):
         assert all(send("restarted", "paid", month, append=True) for month in (2, 3))
     expired = named("expiring").pk
     waiting = Message.objects.exclude(state__in=["completed", "dead_lettered"]).order_by("pk")

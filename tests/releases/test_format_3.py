@@ -7,8 +7,7 @@ import pytest
 from django_mqlite.models import Message
 from django_mqlite.workflows import send
 from tests.releases.project.flows import order
-from tests.releases.releases import RELEASES, check_out, manage, optional_apps
-from tests.support.source import ROOT
+from tests.releases.releases import RELEASES, manage, optional_apps
 from tests.support.waiting import wait_until
 
 pytestmark = [
@@ -17,20 +16,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize(
-    "releases",
-    [
-        ("new",),
-        pytest.param(("old",), marks=pytest.mark.exhaustive),
-        pytest.param(("old", "new"), marks=pytest.mark.exhaustive),
-    ],
-    ids=" and ".join,
-)
-def test_runs_and_chord_finish_without_repeating_a_step(
-    subprocesses, release, stored, tmp_path, releases
-):
-    assert manage(stored, "migrate").ended_well()
-    codes = [ROOT if name == "new" else check_out(release, tmp_path) for name in releases]
+def test_runs_and_chord_finish_without_repeating_a_step(stored, codes):
     unfinished = Message.objects.filter(queue__in=["flows", "celery"]).exclude(state="completed")
 
     workers = [manage(stored, "runworker", "--queues=flows,celery", code=code) for code in codes]

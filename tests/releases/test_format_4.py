@@ -1,4 +1,4 @@
-"""The mail, renamed task, restarted run and chain that 0.3.0 left unfinished continue."""
+"""Work left by 0.3.0 or later continues: mail, a renamed task, a restarted run and a chain."""
 
 import json
 import re
@@ -10,35 +10,9 @@ import pytest
 from django_mqlite.models import Message
 from django_mqlite.workflows import send
 from tests.releases.project.tasks import add
-from tests.releases.releases import FORMAT_4, check_out, manage
-from tests.support.source import ROOT
-from tests.support.waiting import wait_until
+from tests.releases.releases import manage, releases_since
 
-pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", [FORMAT_4])]
-
-
-@pytest.fixture(
-    params=[
-        ("new",),
-        pytest.param(("old",), marks=pytest.mark.exhaustive),
-        pytest.param(("old", "new"), marks=pytest.mark.exhaustive),
-    ],
-    ids=" and ".join,
-)
-def finish(request, subprocesses, release, stored, tmp_path):
-    """Migrate, and return a function that drains a queue with workers and returns their output."""
-    assert manage(stored, "migrate").ended_well()
-    codes = [ROOT if name == "new" else check_out(release, tmp_path) for name in request.param]
-
-    def finish(queue):
-        unfinished = Message.objects.filter(queue=queue).exclude(state="completed")
-        workers = [manage(stored, "runworker", f"--queues={queue}", code=code) for code in codes]
-        wait_until(lambda: not unfinished.exists(), f"the queue {queue} to be empty")
-        for worker in workers:
-            worker.wait_ready().stop()
-        return "".join(worker.output for worker in workers)
-
-    return finish
+pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", releases_since(4))]
 
 
 def test_waiting_mail_is_sent_once_and_whole(finish):

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from tests.releases.releases import FORMAT_1, FORMAT_4, RELEASES, check_out, manage, restored
+from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, releases_since, restored
 from tests.releases.test_running_workers import handled_by
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
@@ -21,8 +21,8 @@ BACKLOG = [Draft(None, group_id=f"mixed {number % 40}") for number in range(400)
     ("commit", "pool"),
     [
         *((commit, ()) for commit in RELEASES if commit != FORMAT_1),
-        (FORMAT_4, ("--processes=2",)),
-        (FORMAT_4, ("--pool=processes", "--processes=2")),
+        *((commit, ("--processes=2",)) for commit in releases_since(4)),
+        *((commit, ("--pool=processes", "--processes=2")) for commit in releases_since(4)),
     ],
     ids=str,
 )

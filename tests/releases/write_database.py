@@ -12,12 +12,14 @@ import sysconfig
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from uuid import UUID
 
 import django
 
 os.environ["DJANGO_SETTINGS_MODULE"] = "tests.settings"
 django.setup()
 
+from django_mqlite.worker.upkeep.identity import boot_id  # noqa: E402
 from example_project.postgresql import running_server  # noqa: E402
 from tests.releases.releases import DIRECTORY, FORMAT_1, check_out, features, project_environment  # noqa: E402
 from tests.support.postgresql import database_settings  # noqa: E402
@@ -34,7 +36,8 @@ def sqlite_dump(code: Path) -> str:
     name = str(code / "queue.sqlite3")
     fill(code, {"ENGINE": "django_mqlite.sqlite3", "NAME": name})
     with closing(sqlite3.connect(name)) as driver:
-        return "".join(f"{statement}\n" for statement in driver.iterdump())
+        dump = "".join(f"{statement}\n" for statement in driver.iterdump())
+    return re.sub(r'"file \d+:\d+"', '"file 1:1"', dump)  # a test's file could get the same inode
 
 
 def postgresql_dump(code: Path) -> str:
@@ -43,6 +46,7 @@ def postgresql_dump(code: Path) -> str:
         fill(code, {**database_settings(str(server.directory)), "NAME": "postgres"})
         address = ("--host", server.directory, "--username=mqlite", "postgres")
         dump = server.run("pg_dump", "--inserts", "--no-owner", *address)
+    dump = dump.replace(str(server.directory), "example")  # the host of the database's home
     noise = r"^(--.*|\\(un)?restrict .*|SET (?!check_function)\w+ = .*;|SELECT .*search_path.*)\n+"
     return re.sub(noise, "", dump, flags=re.MULTILINE).strip() + "\n"
 
@@ -58,7 +62,9 @@ def main(commit: str) -> None:
     for name, dump in dumps.items():
         for path in (code, sysconfig.get_path("purelib"), sysconfig.get_path("stdlib"), ROOT):
             dump = dump.replace(f"{path}/", "")  # noqa: PLW2901 - in tracebacks
-        (DIRECTORY / commit / name).write_text(dump, encoding="utf-8")
+        # Tests must not take a recorded worker for a process of the machine that they run on.
+        portable = dump.replace(boot_id(), str(UUID(int=0)))
+        (DIRECTORY / commit / name).write_text(portable, encoding="utf-8")
 
 
 if __name__ == "__main__":

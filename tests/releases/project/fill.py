@@ -4,7 +4,9 @@ The clock stands at the beginning of 2026. Each message that a test looks for ha
 correlation id.
 """
 
+import multiprocessing
 import os
+import signal
 import socket
 import sys
 from contextlib import suppress
@@ -17,6 +19,7 @@ from django.conf import settings
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 from django.core.management import call_command
 from django.db import connection
+from django.test import override_settings
 
 socket.gethostname = lambda: "example"
 settings.MQLITE.pop("TASK_MODULES", None)  # or the task would have its new name from the start
@@ -183,6 +186,75 @@ def fill_renamed_task():
     welcome.using(message_id="new name").enqueue("Bob")
 
 
+def run_until_killed(*options):
+    """Run a worker in a copy of this process, which has the same clock."""
+    from tests.releases.project import parcels  # noqa: PLC0415
+
+    parcels.IS_FATAL = True
+    connection.close()
+    arguments = ("runworker", "--burst", "--queues=parcels", *options)
+    worker = multiprocessing.get_context("fork").Process(target=call_command, args=arguments)
+    worker.start()
+    worker.join()
+    assert worker.exitcode == -signal.SIGKILL
+
+
+def fill_doubt_and_alert():
+    """Leave a run that has been in doubt for five minutes, and whose problem has been announced."""
+    from django_mqlite.signals import problem_began  # noqa: PLC0415
+    from tests.releases.project.parcels import deliver  # noqa: PLC0415
+
+    def stop(problem, **_):
+        if problem.code == "in_doubt":
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    with FakeClock(datetime(2025, 12, 31, 23, 55, tzinfo=UTC)):
+        deliver.using(message_id="in doubt").enqueue()
+        run_until_killed()
+        call_command("runworker", "--burst", "--queues=parcels")
+    problem_began.connect(stop)
+    call_command("runworker", "--no-reaper", "--queues=parcels")
+
+
+class BusyMailbox:
+    """A handler of aiosmtpd that accepts every recipient but Zoe."""
+
+    async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802
+        if address.startswith("zoe@"):
+            return "450 4.2.1 The mailbox is busy"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+
+def fill_remaining_recipients():
+    """Leave the record of a mail that was sent to Ann, and its copy for Zoe, which is retrying."""
+    from aiosmtpd.controller import Controller  # noqa: PLC0415
+
+    from django_mqlite.mail import EmailBackend  # noqa: PLC0415
+
+    news = EmailMessage(
+        "News", "Plain ✓", "shop@example.com", ["ann@example.com", "zoe@example.com"]
+    )
+    EmailBackend(mqlite_queue="mqlite-mail-news").send_messages([news])
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    server = Controller(BusyMailbox(), hostname="127.0.0.1", port=port)
+    server.start()
+    smtp = settings.MQLITE | {"MAIL_BACKEND": "django.core.mail.backends.smtp.EmailBackend"}
+    with override_settings(MQLITE=smtp, EMAIL_HOST="127.0.0.1", EMAIL_PORT=port):
+        call_command("runworker", "--burst", "--queues=mqlite-mail-news")
+    server.stop()
+
+
+def fill_hold():
+    """Leave the hold of a discarded call, its follower, and the dead worker's registration."""
+    from tests.releases.project.parcels import print_label  # noqa: PLC0415
+
+    for name in ("discarded", "follower"):
+        print_label.using(message_id=name).enqueue(name)
+    run_until_killed("--threads=2")
+
+
 with FakeClock():
     call_command("migrate", verbosity=0)
     run_tasks()
@@ -198,5 +270,9 @@ with FakeClock():
         fill_mail()
         fill_restart_and_chain()
         fill_renamed_task()
+    if "MQLITE_TEST_FORMAT_5" in os.environ:
+        fill_doubt_and_alert()
+        fill_remaining_recipients()
+        fill_hold()  # last, because any later worker would end the hold
     last = enqueue("jobs", "the highest id, which must not be given out again", delay=60)
     assert Message.objects.cancel(last.pk)

@@ -36,3 +36,8 @@ if "MQLITE_TEST_FORMAT_4" in os.environ:
     MQLITE["MAIL_BACKEND"] = "tests.releases.project.outbox.PrintingBackend"
     MQLITE["TASK_MODULES"] = ["tests.releases.project.renamed"]
     MQLITE["QUEUES"]["later"] = {"dedup_window": 3_600}
+if "MQLITE_TEST_FORMAT_5" in os.environ:
+    MQLITE["QUEUES"]["parcels"] = {"dedup_window": 3_600, "ordering_mode": "group_fifo"}
+    MQLITE["QUEUES"]["mqlite-mail-news"] = {"retain_completed": 3_600}
+if "MQLITE_TEST_HEALTH_MAX_AGE" in os.environ:
+    MQLITE["HEALTH_MAX_AGE"] = int(os.environ["MQLITE_TEST_HEALTH_MAX_AGE"])
