@@ -16,8 +16,11 @@ nox.needs_version = ">=2026.2"
 nox.options.default_venv_backend = "uv"
 nox.options.error_on_missing_interpreters = True
 
-OLDEST, NEWEST = ("3.11", "5.2"), ("3.13", "6.1")
+OLDEST, NEWEST = ("3.11", "5.2"), ("3.15", "6.1")
 """Pairs of Python and Django. `make test` uses the Python that it finds."""
+
+ESTABLISHED = "3.13"
+"""The Python for other projects' applications and test suites, which lag behind the newest."""
 
 QUICK, PROCESSES, EXHAUSTIVE = "--tier=quick", "--tier=processes", "--tier=exhaustive"
 
@@ -27,6 +30,9 @@ CURRENT_SQLITE = {"MQLITE_TEST_CURRENT_SQLITE": "1"}
 
 CONDA = "micromamba|mamba|conda"
 """conda-forge has Litestream, and versions of Python and PostgreSQL that distributions lack."""
+
+CONDA_OR_UV = "micromamba|uv"
+"""conda-forge's Python is an optimized build, and runs the tests a fifth faster than pyenv's."""
 
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
@@ -80,8 +86,8 @@ def pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = N
     session.run(*command, *arguments, *session.posargs, env=env)
 
 
-# conda-forge's Python is an optimized build, and runs the tests a fifth faster than one of pyenv.
-@nox.session(python=NEWEST[0], venv_backend="micromamba|uv", reuse_venv=True)
+# A list puts the version into the directory's name, so that an older Python is not reused.
+@nox.session(python=[NEWEST[0]], venv_backend=CONDA_OR_UV, reuse_venv=True)
 def newest(session: nox.Session) -> None:
     """Run the quick tests on the newest versions; with DATABASE=postgresql, real processes too."""
     install(session, NEWEST[1], "sqlite")
@@ -98,7 +104,7 @@ def exhaustive(session: nox.Session) -> None:
     pytest(session, QUICK, EXHAUSTIVE, *IN_OWN_SESSIONS)
 
 
-@nox.session(python=NEWEST[0], tags=["all"])
+@nox.session(python=NEWEST[0], venv_backend=CONDA_OR_UV, tags=["all"])
 @nox.parametrize("engine", [{}, POSTGRESQL], ids=["sqlite", "postgresql"])
 def disturbances(session: nox.Session, engine: dict[str, str]) -> None:
     """Run every kind of work in every pool through locks, outages and faults of its neighbors."""
@@ -115,7 +121,7 @@ def litestream(session: nox.Session) -> None:
 
 
 @nox.session(tags=["extra"])
-@nox.parametrize(("python", "django"), [OLDEST, NEWEST])
+@nox.parametrize(("python", "django"), [OLDEST, (ESTABLISHED, NEWEST[1])])
 def neighbors(session: nox.Session, django: str) -> None:
     """Run Wagtail, django-tenants and Django Debug Toolbar with a real worker."""
     install(session, django)
@@ -135,7 +141,7 @@ def celery_neighbors(session: nox.Session) -> None:
         pytest(session, "tests/neighbors", "-k", "test_celery_", "--no-skips", env=environment)
 
 
-@nox.session(python=NEWEST[0], tags=["extra"])
+@nox.session(python=ESTABLISHED, tags=["extra"])
 @nox.parametrize("name", list(APPLICATIONS), ids=list(APPLICATIONS))
 def applications(session: nox.Session, name: str) -> None:
     """Run a Celery application with changed settings only; needs PostgreSQL and redis-server."""
@@ -148,14 +154,33 @@ def applications(session: nox.Session, name: str) -> None:
     pytest(session, tests, *options, "--no-skips", env={"MQLITE_TEST_APPLICATION": venv})
 
 
-@nox.session(name="latest-python", python="3.14", venv_backend=CONDA, tags=["all"])
+@nox.session(name="latest-python", python=NEWEST[0], venv_backend=CONDA, tags=["all"])
 def latest_python(session: nox.Session) -> None:
-    """Run `make test` on Python 3.14 with each older Django, and CI's tests with the newest."""
+    """Run `make test` on the newest Python with older Djangos, and real processes on SQLite."""
     for django in ("5.2", "6.0"):
         install(session, django)
         pytest(session, QUICK, "--area=core")
     install(session, NEWEST[1])
-    pytest(session, QUICK, PROCESSES)
+    pytest(session, PROCESSES)
+
+
+@nox.session(name="python-versions", python=["3.13", "3.14"], venv_backend=CONDA, tags=["all"])
+def python_versions(session: nox.Session) -> None:
+    """Run the quick tests on SQLite with Python 3.13 and 3.14."""
+    install(session, NEWEST[1])
+    pytest(session, QUICK)
+
+
+@nox.session(name="free-threaded", python="3.14", venv_backend=CONDA, tags=["extra"])
+def free_threaded(session: nox.Session) -> None:
+    """Run the demo on both databases without the GIL; fail if an import turns it on."""
+    session.conda_install("python-freethreading=3.14", channel="conda-forge")
+    session.run("python", "-c", "import sys; assert not sys._is_gil_enabled()")
+    # Not the extras `demo` and `dev`, because psycopg-binary has no wheels for this Python.
+    session.install("--editable", ".[sqlite,postgres]", "rich", "waitress")
+    strict = {"PYTHONWARNINGS": "error:The global interpreter lock:RuntimeWarning"}
+    for database in ("sqlite", "postgresql"):
+        session.run("python", "-m", "example_project.demo", f"--database={database}", env=strict)
 
 
 @nox.session(name="postgresql-versions", venv_backend=CONDA, tags=["all"])
@@ -175,7 +200,7 @@ def postgresql_versions(session: nox.Session, django: str, server: str, options:
     pytest(session, *options, "--no-skips", env=POSTGRESQL)
 
 
-@nox.session(python=NEWEST[0], tags=["extra"])
+@nox.session(python=NEWEST[0], venv_backend=CONDA_OR_UV, tags=["extra"])
 def partition(session: nox.Session) -> None:
     """Cut workers off from PostgreSQL in network namespaces; the tests are skipped without root."""
     install(session, NEWEST[1])
@@ -195,7 +220,7 @@ def wine(session: nox.Session, tests: list[str]) -> None:
     session.run("python", "-m", "tests.platforms.wine", str(prefix), *tests, *session.posargs)
 
 
-@nox.session(python=NEWEST[0], tags=["extra"])
+@nox.session(python=NEWEST[0], venv_backend=CONDA_OR_UV, tags=["extra"])
 @nox.parametrize("part", list(LIBSQL_TESTS), ids=list(LIBSQL_TESTS))
 def libsql(session: nox.Session, part: str) -> None:
     """Run tests on a real libSQL server; skipped without `sqld`."""
@@ -214,7 +239,7 @@ def django_engine(session: nox.Session) -> None:
 
 
 @nox.session(name="django-suite", tags=["extra"])
-@nox.parametrize(("python", "django"), [OLDEST, ("3.12", "6.0"), NEWEST])
+@nox.parametrize(("python", "django"), [OLDEST, ("3.12", "6.0"), (ESTABLISHED, NEWEST[1])])
 def django_suite(session: nox.Session, django: str) -> None:
     """Run Django's test suite on the engine: all of it in memory, and a part on files."""
     session.install("--compile", "--editable", ".", "pip", "tblib", f"Django~={django}.0")
@@ -222,7 +247,7 @@ def django_suite(session: nox.Session, django: str) -> None:
     session.run("python", "-m", "tests.django_suite", "--short", "--files")
 
 
-@nox.session(name="celery-suite", python=NEWEST[0], venv_backend=CONDA, tags=["extra"])
+@nox.session(name="celery-suite", python=ESTABLISHED, venv_backend=CONDA, tags=["extra"])
 def celery_suite(session: nox.Session) -> None:
     """Run Celery's tests of chains, groups and chords on the worker, with both databases."""
     session.conda_install("redis-server", channel="conda-forge")
@@ -247,7 +272,7 @@ def celery_versions(session: nox.Session, celery: str) -> None:
         pytest(session, "tests/celery", "tests/private_apis", env=engine)
 
 
-@nox.session(name="celery-differential", python=NEWEST[0], tags=["extra"])
+@nox.session(name="celery-differential", python=ESTABLISHED, tags=["extra"])
 @nox.parametrize(
     ("celery", "engine"),
     [("5.4", POSTGRESQL), ("5.5", {}), ("5.6", {}), ("5.7", POSTGRESQL)],
@@ -273,7 +298,7 @@ def long_random_runs(session: nox.Session, target: str) -> None:
     session.run("make", target, external=True)
 
 
-@nox.session(name="django-prerelease", python=NEWEST[0], default=False)
+@nox.session(name="django-prerelease", python=NEWEST[0], venv_backend=CONDA_OR_UV, default=False)
 def django_prerelease(session: nox.Session) -> None:
     """Run the tests on the latest release of Django, including alphas, betas and candidates."""
     install(session, NEWEST[1])

@@ -7,6 +7,7 @@ runs:
     - uses: actions/setup-python@v5
       with:
         python-version: | # the last one is the default
+          3.15
           3.13
           3.12
           3.11
