@@ -370,9 +370,10 @@ def test_text_in_an_unknown_charset_is_refused(charset):
     assert encode(b"text", content_type)[0] == b"text"
 
 
-def test_text_that_its_charset_cannot_represent_is_refused():
-    with pytest.raises(ValueError, match="data cannot be encoded in latin-1"):
-        encode("€", "text/plain; charset=latin-1")
+@pytest.mark.parametrize("charset", ["latin-1", "“latin-1”"])
+def test_text_that_its_charset_cannot_represent_is_refused(charset):
+    with pytest.raises(ValueError, match="data cannot be encoded in latin-1: "):
+        encode("€", f"text/plain; charset={charset}")
     with pytest.raises(ValueError, match="can't decode"):
         decode(b"\xff", "text/plain; charset=ascii")
 
