@@ -89,9 +89,10 @@ JSON_COMMANDS = (
     "schedules nightly", "schedules nightly run", "keys create shop --send jobs", "keys",
     "keys revoke shop", "cancel {scheduled} {active} --yes", "run-now {retrying} {active}",
     "release {locked} {active} --yes", "activate {deferred} {active} --yes",
-    "redrive jobs --limit 1", "purge jobs --all --yes", "discard {active} {completed} --yes",
-    "prune --all --yes", "empty jobs --yes", "backup {directory}/copy.sqlite3", "tasks", "workers",
-    "adopt-copy --yes", "clear-copy --force --yes",
+    "export jobs --limit 1", "redrive jobs --limit 1", "purge jobs --all --yes",
+    "discard {active} {completed} --yes", "prune --all --yes", "empty jobs --yes",
+    "backup {directory}/copy.sqlite3", "tasks", "workers", "adopt-copy --yes",
+    "clear-copy --force --yes",
 )  # fmt: skip
 """The commands whose --json is recorded, if the release has them, after `show` and `why`."""
 
@@ -347,18 +348,18 @@ def _json_keys(ids: dict[str, int], directory: Path) -> Iterator[str]:
                 call_command(
                     "mqlite", name, *arguments, "--json", stdout=stdout, stderr=io.StringIO()
                 )
-            yield from (f"json {name} {key}" for key in _keys(json.loads(stdout.getvalue())))
+            yield from (f"json {name} {key}" for key in dotted_keys(json.loads(stdout.getvalue())))
 
 
-def _keys(value: Any, prefix: str = "") -> Iterator[str]:
+def dotted_keys(value: Any, prefix: str = "") -> Iterator[str]:
     """Yield the dotted keys. The contents of `findings` depend on the machine."""
     if isinstance(value, list):
         for item in value:
-            yield from _keys(item, prefix)
+            yield from dotted_keys(item, prefix)
     elif isinstance(value, dict) and prefix != "findings.":
         for key, item in value.items():
             yield prefix + key
-            yield from _keys(item, f"{prefix}{key}.")
+            yield from dotted_keys(item, f"{prefix}{key}.")
 
 
 def set_up_django(checkout: Path) -> None:

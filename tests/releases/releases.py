@@ -48,7 +48,7 @@ def features(commit: str | None) -> dict[str, str]:
 
 
 def releases_since(number: int) -> list[str]:
-    """Return the releases of this format, which must be 4 or higher, and of later ones."""
+    """Return the releases of format `number` or later; `number` must be at least 4."""
     return [commit for commit in RELEASES if f"MQLITE_TEST_FORMAT_{number}" in features(commit)]
 
 

@@ -14,14 +14,34 @@ from django_mqlite.http.metrics import render
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.workflows import resume
 from tests.releases.project.parcels import deliver, print_label
+from tests.releases.record_interface import dotted_keys
 from tests.releases.releases import environment_for, releases_since
+from tests.support.backlogs import mqlite_output
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS
 
 pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", releases_since(5))]
 
+PERIOD = "since runs failed failure_rate run.median_ms run.p95_ms wait.median_ms wait.p95_ms"
+ATTEMPT = "ended_at id outcome waited_ms ran_ms"
+JSON_KEYS = {
+    "tasks": {
+        "tasks.": f"task queues jumps running queued may_have_more {PERIOD}",
+        "tasks.last_failure.": f"error {ATTEMPT}",
+        "tasks.last_runs.": ATTEMPT,
+        "tasks.trend.": PERIOD,
+    },
+    "workers": {
+        "workers.": "worker live host pid queues slots queue_slots prefetch in_flight memory reaps "
+        "started_at seen_at",
+        "deaths.": "worker child_pid seen_at memory exit_code signal",
+        "deaths.running.": "queue id task",
+    },
+}
+"""The keys of 0.4.0 that interface.txt lacks, because the recorder runs no worker."""
 
-def counted_runs():
+
+def counted_attempts():
     """Return the number of attempts by task and outcome, for the queues of this format."""
     return {
         (sample.labels["task"].rpartition(".")[2], sample.labels["outcome"]): sample.value
@@ -62,7 +82,7 @@ def test_workers_finish_only_the_remaining_work_and_add_to_the_counts(finish):
         f"<{message_id}>",
     )
     assert mail.get_content().strip() == "Plain ✓"
-    assert counted_runs() == {
+    assert counted_attempts() == {
         ("deliver", "dead_lettered"): 1,
         ("deliver", "completed"): 1,
         ("print_label", "completed"): 1,
@@ -110,6 +130,15 @@ def test_health_still_names_the_run_in_doubt(upgraded):
     run = Message.objects.get(message_id="in doubt")
 
     assert problems("in_doubt") == [run.pk]
+
+
+@pytest.mark.parametrize("command", JSON_KEYS)
+def test_reports_of_tasks_and_workers_keep_their_json_keys(upgraded, command):
+    released = {prefix + key for prefix, keys in JSON_KEYS[command].items() for key in keys.split()}
+
+    report = json.loads(mqlite_output(command, "--json"))
+
+    assert released.difference(dotted_keys(report)) == set()
 
 
 def test_search_finds_the_sent_and_the_waiting_mail(upgraded):

@@ -5,6 +5,7 @@ The release's own code runs project/fill.py, on SQLite and, if it supports that,
 
 import os
 import re
+import socket
 import sqlite3
 import subprocess
 import sys
@@ -62,8 +63,9 @@ def main(commit: str) -> None:
     for name, dump in dumps.items():
         for path in (code, sysconfig.get_path("purelib"), sysconfig.get_path("stdlib"), ROOT):
             dump = dump.replace(f"{path}/", "")  # noqa: PLW2901 - in tracebacks
-        # Tests must not take a recorded worker for a process of the machine that they run on.
+        # Tests must not mistake a recorded worker for a process of the machine that they run on.
         portable = dump.replace(boot_id(), str(UUID(int=0)))
+        portable = portable.replace(f"celery@{socket.gethostname()}", "celery@example")
         (DIRECTORY / commit / name).write_text(portable, encoding="utf-8")
 
 
