@@ -156,7 +156,7 @@ def applications(session: nox.Session, name: str) -> None:
 
 @nox.session(name="latest-python", python=NEWEST[0], venv_backend=CONDA, tags=["all"])
 def latest_python(session: nox.Session) -> None:
-    """Run `make test` on the newest Python with older Djangos, and real processes on SQLite."""
+    """Run the newest Python through `make test` on Django 5.2 and 6.0, and the process tests."""
     for django in ("5.2", "6.0"):
         install(session, django)
         pytest(session, QUICK, "--area=core")

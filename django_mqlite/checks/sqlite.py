@@ -50,7 +50,7 @@ Any other type counts as local.
 INSTALL_SQLITE = (
     'install the extra `sqlite` (pip install "path/to/clone[sqlite]"), which provides a current '
     "SQLite for the ENGINE 'django_mqlite.sqlite3' on x86-64 Linux and Windows, and on "
-    "Apple silicon, except with free-threaded Python"
+    "Apple silicon. The extra has no effect on free-threaded Python"
 )
 USE_ENGINE = (
     "Set ENGINE to 'django_mqlite.sqlite3'. With Django's own engine, set OPTIONS to "
