@@ -190,6 +190,7 @@ def test_message_whose_lease_was_ended_has_the_state_of_its_row(queue, end, stat
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="NOT TESTED: there is no fork on this system")
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 @pytest.mark.parametrize(("awaits", "code"), [(True, 1), (False, 0)])
 @pytest.mark.usefixtures("subprocesses")
 def test_process_forked_by_an_async_handler_ends_in_the_handler(queue, clock, awaits, code):
