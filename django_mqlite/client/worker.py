@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from threading import Condition, Event, Thread
 
 from ..exceptions import Reject, Retry
-from ..utils.error_text import describe_error
+from ..timing import milliseconds
+from ..utils.error_text import describe_error, members_of
 from ..utils.foreign_code import get_logger
 from .messages import Received, renew_many
 from .transport import BrokerError, LeaseLost, Unreachable
@@ -98,16 +99,17 @@ class Worker:
         return None
 
     def _settle(self, message: Received, error: BaseException | None) -> None:
-        match error:
-            case None:
-                message.complete()
-            case Reject():
-                message.reject(error.reason, error.description)
-            case Retry():
-                message.abandon(delay=error.delay)
-            case _:
-                logger.error("message #%s of %s failed", message.id, message.queue, exc_info=error)
-                message.abandon(backoff=True, error=describe_error(error).short)
+        members = [] if error is None else members_of(error)
+        delays = [member.delay for member in members if isinstance(member, Retry)]
+        if error is None:
+            message.complete()
+        elif rejects := [member for member in members if isinstance(member, Reject)]:
+            message.reject(rejects[0].reason, rejects[0].description)
+        elif len(delays) == len(members):
+            message.abandon(delay=max(delays, key=lambda delay: milliseconds(delay, "delay")))
+        else:
+            logger.error("message #%s of %s failed", message.id, message.queue, exc_info=error)
+            message.abandon(backoff=True, error=describe_error(error).short)
 
     def _renew_leases(self) -> None:
         while self._wait_until_due():

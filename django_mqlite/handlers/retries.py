@@ -9,7 +9,7 @@ from ..exceptions import MqliteError, Reject, Retry
 from ..timing import Duration, milliseconds
 from ..types import Abandonment, Completion, Outcome, Rejection
 from ..utils.backoff import backoff_ms
-from ..utils.error_text import text_of
+from ..utils.error_text import members_of, text_of
 from ..utils.foreign_code import call_guarded, get_logger, safe_repr
 
 if TYPE_CHECKING:
@@ -48,12 +48,15 @@ class RetryPolicy:
         """Return True if the exception is not worth a retry.
 
         The package's own errors, such as a task that this code does not have, are retried unless
-        `give_up_on` names them.
+        `give_up_on` names them. A group is retried only if each of its members would be; a class
+        that matches the group matches them all.
         """
-        kind = type(error)
-        if issubclass(kind, self.give_up_on):
+        retried = (BaseException,) if self.retry_on is None else (MqliteError, *self.retry_on)
+        group = type(error)
+        kinds = [kind for kind in map(type, members_of(error)) if not issubclass(kind, Retry)]
+        if any(issubclass(kind, self.give_up_on) for kind in (group, *kinds)):
             return True
-        return self.retry_on is not None and not issubclass(kind, (MqliteError, *self.retry_on))
+        return not (issubclass(group, retried) or all(issubclass(k, retried) for k in kinds))
 
     def delay_ms(self, attempt: int) -> int | None:
         """Return the delay after this attempt, or None for the queue's backoff."""
@@ -119,19 +122,20 @@ def outcome_of(
 
 
 def _outcome_of(error: BaseException | None, policy: RetryPolicy, attempt: int) -> Outcome:
-    match error:
-        case None:
-            return Completion()
-        case Reject():
-            return _rejection(error)
-        case Retry():
-            delay_ms = _requested_delay(error)
-            return Abandonment(delay_ms=delay_ms, counts=_counts(error) or not delay_ms)
-        case _ if policy.gives_up(error):
-            name = type(error).__name__
-            return Rejection(reason=NOT_RETRIED, description=f"{name}: {text_of(error)}")
-        case _:
-            return Abandonment(delay_ms=policy.delay_ms(attempt))
+    if error is None:
+        return Completion()
+    members = members_of(error)
+    if rejects := [member for member in members if isinstance(member, Reject)]:
+        return _rejection(rejects[0])
+    retries = [member for member in members if isinstance(member, Retry)]
+    delays = [delay for delay in map(_requested_delay, retries) if delay is not None]
+    delay_ms = max(delays, default=None)
+    if len(retries) == len(members):
+        return Abandonment(delay_ms=delay_ms, counts=any(map(_counts, retries)) or not delay_ms)
+    if policy.gives_up(error):
+        name = type(error).__name__
+        return Rejection(reason=NOT_RETRIED, description=f"{name}: {text_of(error)}")
+    return Abandonment(delay_ms=delay_ms or policy.delay_ms(attempt))
 
 
 def _broken_policy(broken: BaseException) -> Outcome:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, TypeGuard
 
-from ..exceptions import Interrupted
+from ..exceptions import Interrupted, Retry
 from .foreign_code import call_guarded
 
 MAX_TEXT = 1_000
@@ -16,6 +16,8 @@ MAX_FRAMELESS = 2_000
 """Characters of a traceback between two frames: messages, notes and chained causes."""
 MAX_PARTS = 200
 """Frames and messages of a traceback in a log."""
+MAX_MEMBERS = 10
+"""Distinct members of an exception group that its text shows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,9 +122,38 @@ def storable_within(text: str, length: int) -> str:
     return _clean(_plain_str(text)[:length])[:length]
 
 
+def members_of(error: BaseException) -> list[BaseException]:
+    """Return the exceptions in a group and its subgroups, or else the error itself."""
+    members, seen, pending = [], set(), [error]
+    while pending:
+        if id(member := pending.pop()) in seen:
+            continue
+        seen.add(id(member))
+        if issubclass(type(member), BaseExceptionGroup):
+            pending += reversed(_EXCEPTIONS.__get__(member))
+        else:
+            members.append(member)
+    return members
+
+
+_EXCEPTIONS = vars(BaseExceptionGroup)["exceptions"]
+"""The built-in attribute, which a subclass may have replaced with foreign code."""
+
+
+def is_requested(error: object) -> bool:
+    """Return whether the handler asked for the retry, instead of failing."""
+    if not is_error(error):
+        return error is None
+    return all(issubclass(type(member), Retry) for member in members_of(error))
+
+
 def text_of(error: object) -> str:
-    """Return the text of the error, even if its `__str__` raises."""
-    return call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))
+    """Return the text of the error, and of a group's members, even if a `__str__` raises."""
+    text = call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))
+    if is_error(error) and (members := members_of(error))[0] is not error:
+        texts = (f"{type(member).__name__}: {storable(member)}" for member in members)
+        return f"{'; '.join(list(dict.fromkeys(texts))[:MAX_MEMBERS])} [{text}]"
+    return text
 
 
 def _plain_str(text: str) -> str:

@@ -19,9 +19,9 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, lru_cache, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
-from ..exceptions import Retry
 from ..message import MAX_PROPERTIES
 from ..types import NewMessage
+from .error_text import is_requested
 from .foreign_code import call_guarded, get_logger, run_guarded, safe_repr
 
 if TYPE_CHECKING:
@@ -219,7 +219,7 @@ def _attributes(message: "Message") -> dict[str, str | int]:
 
 def _record(span: "Span", error: BaseException | None) -> None:
     """Record the error of the delivery; a retry that the handler requested is none."""
-    if error is None or isinstance(error, Retry):
+    if error is None or is_requested(error):
         return
     trace, *_ = _api()
     kind = type(error)

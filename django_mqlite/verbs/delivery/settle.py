@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, cast
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import signals
-from ...exceptions import Retry
 from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
@@ -21,7 +20,7 @@ from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.doorbell import ring_after_commit, ring_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
-from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error
+from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error, is_requested
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, verb
 from .arguments import check_outcome, checked_leases
@@ -308,11 +307,6 @@ def send_dead_lettered(
 
 def _sender(message: object) -> type[Any]:
     return get_model("Message") if isinstance(message, LeasedMessage) else type(message)
-
-
-def is_requested(error: object) -> bool:
-    """Return whether the handler asked for the retry, instead of failing."""
-    return error is None or issubclass(type(error), Retry)
 
 
 def _settle_in_store(

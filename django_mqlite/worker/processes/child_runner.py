@@ -25,10 +25,11 @@ from ...handlers import get_handlers
 from ...models import Message
 from ...transactions.doorbell import database_path
 from ...types import State
+from ...utils.error_text import is_requested
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.formatting import queue_labels
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
-from ...verbs.delivery.settle import Settlement, is_requested, send_dead_lettered
+from ...verbs.delivery.settle import Settlement, send_dead_lettered
 from ...verbs.delivery.state import Delivery
 from ...verbs.support.base import plain_instances
 from .. import database_errors
