@@ -17,7 +17,7 @@ from django.utils.translation import gettext_lazy as _
 
 from .extensions import optional_apps
 from .extensions.mail import register_mail
-from .logs import escape_tracebacks
+from .logs import enable_loggers, escape_tracebacks
 from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
@@ -46,6 +46,7 @@ class MqliteConfig(AppConfig):
         from .models import Dedup, Message, MetaEntry  # noqa: PLC0415
 
         connect_logging()
+        enable_loggers()
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
         register_mail()

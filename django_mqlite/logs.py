@@ -204,6 +204,7 @@ def configure_default_logging() -> None:
     A worker that prints nothing looks dead. The lines that Python and Django print by default get
     the same format. Calling this again changes nothing.
     """
+    enable_loggers()
     logger = logging.getLogger("django_mqlite")
     if logger.hasHandlers():
         return
@@ -227,11 +228,19 @@ def stderr_handler() -> logging.Handler:
     return handler
 
 
-def escape_unencodable_output() -> None:
-    """Keep print() from failing a task if stdout is not UTF-8, as in a file on Windows."""
-    if isinstance(sys.stdout, TextIOWrapper) and lookup(sys.stdout.encoding).name != "utf-8":
+def enable_loggers() -> None:
+    """Undo `disable_existing_loggers` for the package, which the settings may have imported."""
+    for name in logging.root.manager.loggerDict.copy():
+        if name.partition(".")[0] == "django_mqlite":
+            logging.getLogger(name).disabled = False
+
+
+def prepare_stdout() -> None:
+    """Let print() write each line at once, and escape what a file on Windows cannot encode."""
+    if isinstance(sys.stdout, TextIOWrapper):
+        errors = None if lookup(sys.stdout.encoding).name == "utf-8" else "backslashreplace"
         with suppress(OSError):  # it flushes, and the output may be gone
-            sys.stdout.reconfigure(errors="backslashreplace")
+            sys.stdout.reconfigure(line_buffering=True, errors=errors)
 
 
 def flush_sentry() -> None:

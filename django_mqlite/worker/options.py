@@ -12,6 +12,8 @@ MAX_THREADS = 1_000
 """Each thread has its own connection, with three open files; coroutines share the slots."""
 MAX_PROCESSES = 256
 MAX_PREFETCH = 1_000
+SHUTDOWN_TIMEOUT = 25.0
+"""Leaves time to return the running tasks before Heroku and Kubernetes send KILL, after 30 s."""
 
 
 def worker_name() -> str:
@@ -60,7 +62,7 @@ class WorkerOptions:
     burst: bool = False
     max_messages: int | None = None
     max_memory_mb: int | None = None
-    shutdown_timeout: float = 30.0
+    shutdown_timeout: float = SHUTDOWN_TIMEOUT
     reaper: bool = True
     schedules: bool = True
     embedded: bool = False

@@ -4,12 +4,11 @@ A process in a session of its own (`start_new_session=True`, `setsid`) is meant 
 parent, and is left alone.
 
 After a crash, the main process or the next worker on the machine finds the others by the
-environment variable MARK. That misses programs that were started without the variable, and the
+environment variable MARK. That misses programs that clear their environment, and the
 processes that a handler has forked in a worker without children.
 """
 
 import os
-import signal
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -85,30 +84,3 @@ def kill(processes: Iterable[psutil.Process]) -> None:
         with suppress(psutil.Error):
             if "multiprocessing.resource_tracker" not in " ".join(process.cmdline()):
                 process.kill()
-
-
-def fork_below_init() -> None:
-    """As the first process of a container, continue in a child, and let the parent act as init.
-
-    Orphans become children of that process, and stay zombies unless it waits for them. The worker
-    cannot wait for any child itself: it would take exit codes away from the handlers.
-    """
-    forwarded = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2}
-    awaited = {*forwarded, signal.SIGQUIT, signal.SIGCHLD}
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
-    if worker := os.fork():
-        os._exit(_act_as_init(worker, awaited))
-    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-
-
-def _act_as_init(worker: int, signals: set[signal.Signals]) -> int:
-    """Forward signals and wait for orphans until the worker ends; return its exit code."""
-    while True:
-        # With a timeout, because a thread of a library may receive SIGCHLD instead.
-        received = signal.sigtimedwait(signals, 1)
-        if received and received.si_signo != signal.SIGCHLD:
-            os.kill(worker, received.si_signo)
-        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            if ended[0] == worker:
-                code = os.waitstatus_to_exitcode(ended[1])
-                return code if code >= 0 else 128 - code

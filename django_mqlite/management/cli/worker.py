@@ -29,12 +29,12 @@ from django_mqlite.worker.options import (
     MAX_PREFETCH,
     MAX_PROCESSES,
     MAX_THREADS,
+    SHUTDOWN_TIMEOUT,
     QueueSelection,
     WorkerOptions,
 )
 from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
-from django_mqlite.worker.subprocesses import fork_below_init
 
 from ..terminal.arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
 from ..terminal.output import Output, as_command_error
@@ -49,7 +49,7 @@ NO_RELOAD = (
 
 HELP = (
     "Run tasks and message handlers. TERM or INT stops claiming and lets running "
-    "tasks finish; a second signal exits immediately."
+    "tasks finish; a second INT, or a TERM 5 s later, exits immediately."
 )
 
 POOLS = ("threads", "processes")
@@ -117,9 +117,9 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
     add(
         "--shutdown-timeout",
         type=seconds,
-        default=30.0,
+        default=SHUTDOWN_TIMEOUT,
         metavar="S",
-        help="seconds to wait for running tasks after TERM (30)",
+        help=f"seconds to wait for running tasks after TERM ({SHUTDOWN_TIMEOUT:g})",
     )
     add("--reload", action="store_true", help="restart when code changes (for development)")
     add(
@@ -144,9 +144,6 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
     options = _with_defaults_of_pool(options)
     if options["reload"]:
         launch.prepare_reloading()
-    if os.getpid() == 1:
-        connections.close_all()  # a connection must not be used on both sides of a fork
-        fork_below_init()
     shutdown = Shutdown()
     with as_command_error(ArgumentTypeError), ExitStack() as signals:
         signals.enter_context(shutdown_on_signals(shutdown))

@@ -1,7 +1,6 @@
 """Inline delivery: handle messages as a worker would, in the caller's thread and connection."""
 
 from collections.abc import Callable, Mapping
-from contextvars import copy_context
 from datetime import timedelta
 
 from django.db.models import Q
@@ -21,6 +20,7 @@ from ..running.cleanup import sync_state_from_database
 from ..running.executor import timeout_of
 from ..running.handler_calls import run_handler
 from ..running.result import DeliveryResult, delivery_result, failed
+from ..running.surroundings import isolated_context
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
 from .timeouts import within_timeout
@@ -135,7 +135,7 @@ def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> Ba
     timeout = within_timeout(handler, message, timeout_of(handler, handlers))
     with timeout as handler, worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
-        result = copy_context().run(_run, message, handler, using)
+        result = isolated_context().run(_run, message, handler, using)
     if left_open and result.error is None:
         result = failed(handler, message, TransactionLeftOpen(left_open))
     _settle(result, using)

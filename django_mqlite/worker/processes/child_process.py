@@ -12,7 +12,7 @@ from threading import Timer
 import django
 from django.apps import apps
 
-from ...logs import configure_default_logging, escape_unencodable_output, flush_streams
+from ...logs import configure_default_logging, flush_streams, prepare_stdout
 from ...utils.platforms import system
 from ..shutdown import Shutdown, ignore, shutdown_on_signals
 from .channel import Channel
@@ -22,7 +22,7 @@ EXIT_TIMEOUT = 10.0
 """Seconds for `atexit` functions, and for threads and processes that handlers have left running."""
 
 
-def work(end: socket.socket, forks: socket.socket) -> None:
+def work(end: socket.socket, forks: socket.socket, start_method: str | None = None) -> None:
     """Run the messages that arrive at `end`, until the main process orders an exit or dies.
 
     If a handler forks, the new process sends its pid to `forks`. The main process kills such
@@ -31,15 +31,14 @@ def work(end: socket.socket, forks: socket.socket) -> None:
     # Ctrl-C reaches the whole process group; the main process handles it and stops this one.
     for number in system.CONSOLE_SIGNALS:
         ignore(number)
-    # Handlers use the start method of the platform, not the one that the worker used.
-    multiprocessing.set_start_method(None, force=True)
+    # Handlers use the start method of the project, not the one that the worker used.
+    multiprocessing.set_start_method(start_method, force=True)
     if not apps.ready:  # a fork is ready, and another setup would reset its logging
         django.setup()
-    # Only now, because LOGGING may disable the loggers that exist before the setup.
-    from .child_runner import ChildRunner  # noqa: PLC0415
+    from .child_runner import ChildRunner  # noqa: PLC0415 - it imports models
 
     configure_default_logging()
-    escape_unencodable_output()
+    prepare_stdout()
     end.set_inheritable(False)
     forks.set_inheritable(False)
     forks.setblocking(False)

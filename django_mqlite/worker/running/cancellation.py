@@ -1,6 +1,7 @@
 """Track a delivery's queries, subprocesses and asyncio tasks, so that a timeout can stop them."""
 
 import asyncio
+import os
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -11,6 +12,7 @@ from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
 from typing import Any, Self, TypeVar
+from weakref import WeakValueDictionary
 
 import psutil
 from django.db import Error, connections
@@ -18,7 +20,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...transactions.own_connections import own_wrapper
 from ...verbs.delivery.state import Delivery
-from ..subprocesses import kill, with_descendants
+from ..subprocesses import MARK, kill, with_descendants
 
 T = TypeVar("T")
 
@@ -161,10 +163,15 @@ def track(future: asyncio.Future[Any] | Future[Any]) -> None:
         activity.add_future(future)
 
 
+started_processes: WeakValueDictionary[int, object] = WeakValueDictionary()
+"""The subprocesses whose exit codes may still be read, by pid."""
+
+
 def track_subprocesses() -> None:
     """Add each process of `subprocess`, `asyncio` and `multiprocessing` to the current activity.
 
     Python has no hook for this: its audit events come before the process has a pid.
+    A program with its own `env` gets the worker's MARK too.
     """
     _track_after(subprocess.Popen, "__init__")
     _track_after(BaseProcess, "start")
@@ -176,8 +183,11 @@ def _track_after(kind: type, method: str) -> None:
         return
 
     @wraps(start, assigned=("__name__", "__doc__"))
-    def start_tracked(process: Any, /, *args: object, **kwargs: object) -> None:
+    def start_tracked(process: Any, /, *args: object, **kwargs: Any) -> None:
+        if kwargs.get("env") is not None and MARK in os.environ:
+            kwargs["env"] = {**kwargs["env"], MARK: os.environ[MARK]}
         start(process, *args, **kwargs)
+        started_processes[process.pid] = process
         if (activity := current_activity.get()) is not None:
             activity.add_process(process.pid)
 

@@ -7,16 +7,14 @@ of another, and would have to wait while another uses the thread.
 
 from collections.abc import Callable
 from concurrent import futures
-from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
-from threading import Lock, Thread, local
+from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import DEFAULT_DB_ALIAS, connections
-from django.utils import timezone, translation
 
 from ...logs import CurrentMessage, current_message
 from ...models import Message
@@ -25,40 +23,21 @@ from .cancellation import interruptible
 from .cleanup import close_old_connections
 from .forks import end_forked_children
 from .handler_connections import handler_thread
+from .surroundings import Surroundings
 
 T = TypeVar("T")
 
 
-class DeliveryContexts:
-    """The context variables, language and time zone of the worker, and its idle threads."""
+class DeliveryContexts(Surroundings):
+    """The worker's surroundings, and its idle threads for synchronous calls."""
 
     def __init__(
         self,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
         using: str = DEFAULT_DB_ALIAS,
     ) -> None:
-        self._context = copy_context()
-        self._language = translation.get_language()
-        self._time_zone = timezone.get_current_timezone()
-        self._of_thread = local()
+        super().__init__()
         self._threads = SyncThreads(on_thread_died, using)
-
-    def new_context(self) -> Context:
-        """Return a copy of the worker's context for one delivery to run in, in this thread."""
-        context: Context | None = getattr(self._of_thread, "context", None)
-        if context is None:
-            context = self._context.copy()
-            context.run(self._activate_locale)
-            self._of_thread.context = context
-        return context.copy()
-
-    def _activate_locale(self) -> None:
-        """Set the language and the time zone again: asgiref hides those of another thread."""
-        if self._language:
-            translation.activate(self._language)
-        else:
-            translation.deactivate_all()
-        timezone.activate(self._time_zone)
 
     def enter(self, message: Message) -> "DeliveryThread":
         """Prepare the current context for a delivery; return the thread for synchronous calls."""

@@ -47,7 +47,7 @@ class Executor:
         of_queue = self.handlers.get(message.queue)
         if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
             self._start(message, timeout_ms)  # the import may hang
-        is_async = self.contexts.new_context().run(self._handler_of, message).is_async
+        is_async = self.contexts.call(self._handler_of, message).is_async
         if timeout_ms:
             message.delivery.finish()
         return is_async
@@ -80,6 +80,7 @@ class Executor:
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
             finish(result.error)
+        self.contexts.leave(has_failed=result.error is not None)
         try:
             return result
         finally:
@@ -101,6 +102,7 @@ class Executor:
         with delivery_span(message) as finish:
             result = await self._run_async(message, own_thread)
             finish(result.error)
+        self.contexts.leave(has_failed=result.error is not None)
         return result
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:

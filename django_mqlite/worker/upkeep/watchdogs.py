@@ -1,5 +1,6 @@
-"""Watchdogs for a worker's parent process and its database files."""
+"""Watchdogs for a worker's parent process, its database files, and orphans."""
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from ...transactions.doorbell import database_path, sidecar
 from ...utils.foreign_code import get_logger
 from ...utils.platforms import system
 from ..shutdown import Shutdown
+from .orphans import Orphans
 
 logger = get_logger("django_mqlite.worker")
 
@@ -62,7 +64,10 @@ def _watch(
     finished: Event,
     shutdown: Shutdown,
 ) -> None:
+    orphans = Orphans() if os.getpid() == 1 else None
     while not finished.wait(CHECK_INTERVAL):
+        if orphans is not None:
+            orphans.collect()
         if is_orphan() and not shutdown.requested:
             logger.warning(
                 "the process that started this one has ended, so this one is shutting down; use "
