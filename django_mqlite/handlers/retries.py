@@ -51,6 +51,7 @@ class RetryPolicy:
         `give_up_on` names them. A group is retried only if each of its members would be; a class
         that matches the group matches them all.
         """
+        retried: tuple[type, ...]
         retried = (BaseException,) if self.retry_on is None else (MqliteError, *self.retry_on)
         group = type(error)
         kinds = [kind for kind in map(type, members_of(error)) if not issubclass(kind, Retry)]

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 
 from ..logs import flush_streams
 from ..utils.platforms import system
+from .brief_calls import call_briefly
 
 SIGNALS = (signal.SIGTERM, *system.CONSOLE_SIGNALS)
 DEFAULTS: Mapping[signal.Signals, Any] = {
@@ -26,6 +27,9 @@ DEFAULTS: Mapping[signal.Signals, Any] = {
 REPEAT_PERIOD = 0.1
 """Seconds after a first signal in which further ones repeat it. Programs that start a worker may
 send a signal to it and to its process group: timeout(1) does, and npm, which forwards Ctrl-C."""
+
+TERM_REPEAT_PERIOD = 5.0
+"""The longer period for TERM, which Heroku may send several times during one shutdown."""
 
 FLUSH_TIMEOUT = 1.0
 """Seconds that an immediate exit waits for buffered log records to be written."""
@@ -79,12 +83,9 @@ class Shutdown:
         try:
             for callback in self._exit_callbacks:
                 callback()
-            # In a thread, because a stuck handler may hold the lock of a log handler.
-            flush_logs = Thread(target=logging.shutdown, name="mqlite-flush", daemon=True)
-            with suppress(RuntimeError):  # the interpreter is already exiting
-                flush_logs.start()
-                flush_logs.join(FLUSH_TIMEOUT)
-            flush_streams()
+            # A stuck handler may hold the lock of a log handler, and a pipe may be full.
+            call_briefly(logging.shutdown, FLUSH_TIMEOUT)
+            call_briefly(flush_streams, FLUSH_TIMEOUT)
         finally:
             os._exit(code)
 
@@ -99,7 +100,7 @@ def shutdown_on_signals(
 ) -> Iterator[None]:
     """Request shutdown on the first of these signals; on a second one, exit if `insist`.
 
-    Signals within REPEAT_PERIOD count as one, and only signals count. The worker may already be
+    Quickly repeated signals count as one, and only signals count. The worker may already be
     shutting down when the first one arrives: a signal to a process group also ends the shell, and
     the worker may notice that first. On Windows, the substitute for TERM does not count either.
 
@@ -151,14 +152,17 @@ def _watch(
                 first_at = min(first_at, now)
             elif number[0]:  # another signal; 0 is a stop request on Windows, which has no SIGTERM
                 continue
-            if insist and number[0] and now - first_at >= REPEAT_PERIOD:
-                with suppress(OSError):
-                    sys.stderr.write(
-                        "second signal: exiting immediately; running attempts end as in a crash\n"
-                    )
+            period = TERM_REPEAT_PERIOD if number[0] == signal.SIGTERM else REPEAT_PERIOD
+            if insist and number[0] and now - first_at >= period:
+                call_briefly(_announce_exit, FLUSH_TIMEOUT)
                 shutdown.exit_now(128 + number[0])
             shutdown.signaled = True
-            shutdown.request()
+            call_briefly(shutdown.request, FLUSH_TIMEOUT)  # it calls receivers of Celery's signals
+
+
+def _announce_exit() -> None:
+    with suppress(OSError):
+        sys.stderr.write("second signal: exiting immediately; running attempts end as in a crash\n")
 
 
 # A handler may fork. The child shares the socket, so a signal meant for the child would stop the

@@ -19,6 +19,9 @@ from ..utils.platforms import system
 MARK = "MQLITE_WORKER"
 """The environment variable that names the worker, and its session, in the programs it starts."""
 
+UNREADABLE = (psutil.Error, OSError)
+"""The errors of psutil if a process has ended, or if this one has too many open files."""
+
 
 def mark_subprocesses(worker: str) -> None:
     """Mark the programs that this process starts, so that they can be found after its death."""
@@ -32,7 +35,9 @@ def mark_of_child(worker: str, child: str) -> str:
 
 def marked_by(worker: str) -> list[psutil.Process]:
     """Return the programs that the worker, or a child with this mark, has started here."""
-    return [process for process in psutil.process_iter() if _is_marked(process, worker)]
+    with suppress(*UNREADABLE):
+        return [process for process in psutil.process_iter() if _is_marked(process, worker)]
+    return []
 
 
 def _is_marked(process: psutil.Process, worker: str) -> bool:
@@ -57,14 +62,14 @@ def watch_subprocesses(worker: str) -> Callable[[], None]:
 def _mark_of(process: psutil.Process) -> str | None:
     try:
         return process.environ().get(MARK)
-    except (psutil.Error, OSError):
+    except UNREADABLE:
         return None
 
 
 def children_of(pid: int | None) -> list[psutil.Process]:
     try:
         return psutil.Process(pid).children()
-    except psutil.Error:
+    except UNREADABLE:
         return []
 
 
@@ -72,7 +77,7 @@ def with_descendants(processes: Iterable[psutil.Process]) -> list[psutil.Process
     """Return those of the processes and their descendants that are in this process's session."""
     found = []
     for process in processes:
-        with suppress(psutil.Error):
+        with suppress(*UNREADABLE):
             found += [process, *system.descendants(process)]
     session = system.session_of(os.getpid())
     return [process for process in found if system.session_of(process.pid) == session]
@@ -81,6 +86,6 @@ def with_descendants(processes: Iterable[psutil.Process]) -> list[psutil.Process
 def kill(processes: Iterable[psutil.Process]) -> None:
     """Kill the processes, except the one that deletes leaked shared memory after its parent."""
     for process in processes:
-        with suppress(psutil.Error):
+        with suppress(*UNREADABLE):
             if "multiprocessing.resource_tracker" not in " ".join(process.cmdline()):
                 process.kill()

@@ -12,6 +12,9 @@ LENGTH = struct.Struct("!Q")
 
 READ_SIZE = 65_536
 
+MAX_LENGTH = 2**36
+"""A greater length is not from send(): a handler has written to the wrong descriptor."""
+
 
 class Channel:
     """One end of the socket. Any thread may send, and one thread receives.
@@ -53,7 +56,8 @@ class Channel:
     def receive(self) -> list[Any]:
         """Read once, and return the objects that are complete.
 
-        Raises EOFError if the other process is gone, and BlockingIOError if it has sent nothing.
+        Raises EOFError if the other process is gone or has sent garbage, and BlockingIOError if it
+        has sent nothing.
         """
         try:
             data = self._socket.recv(READ_SIZE)
@@ -67,9 +71,14 @@ class Channel:
         unread += data
         while len(unread) >= LENGTH.size:
             end = LENGTH.size + LENGTH.unpack_from(unread)[0]
-            if len(unread) < end:
+            if len(unread) < end < MAX_LENGTH:
                 break
-            values.append(pickle.loads(unread[LENGTH.size : end]))  # noqa: S301 - from this worker
+            try:
+                values.append(pickle.loads(unread[LENGTH.size : end]))  # noqa: S301 - our own
+            except Exception as error:
+                if values:  # the next call raises
+                    break
+                raise EOFError from error
             del unread[:end]
         return values
 

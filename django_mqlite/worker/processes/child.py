@@ -4,6 +4,7 @@ import math
 import multiprocessing
 import secrets
 import socket
+import struct
 import time
 from contextlib import ExitStack, suppress
 from multiprocessing.process import BaseProcess
@@ -11,15 +12,17 @@ from multiprocessing.process import BaseProcess
 import psutil
 
 from ...models import Message
-from ...utils.foreign_code import get_logger
+from ..brief_calls import logger
 from ..options import WorkerOptions
-from ..subprocesses import children_of, kill, mark_of_child, marked_by, with_descendants
+from ..running.receivers import PendingReceivers
+from ..subprocesses import UNREADABLE, children_of, kill, mark_of_child, marked_by, with_descendants
 from . import protocol
 from .channel import Channel
 from .child_process import work
 from .fork_server import Fork, ForkServer
 
-logger = get_logger("django_mqlite.worker")
+START_TIMEOUT = 1.0
+"""Seconds in which a child has to start a message, plus a second for each 10 MB of its body."""
 
 LATE_START, LATE_HEARTBEAT = 0.2, 1.5
 """Seconds without the expected report after which a child gets no further messages."""
@@ -37,8 +40,14 @@ class Child:
         self.place, self.is_extra = place, place >= options.children
         self.messages: dict[protocol.Token, Message] = {}
         self.unstarted: dict[protocol.Token, float] = {}
-        """The messages whose start it has not reported, each with the time at which it was sent."""
-        self.discarded: set[protocol.Token] = set()
+        """The messages whose start it has not reported, each with its `start_by`."""
+        self.discarded: dict[protocol.Token, float] = {}
+        """The messages that were discarded, each with the monotonic time of that."""
+        self.receivers = PendingReceivers()
+        self.predecessors: list[dict[protocol.Token, Message]] = []
+        """The `messages` of the retiring children in its place, which use up its slots."""
+        self.lease_seconds = 0.0
+        """The longest lock duration of the messages that it has received."""
         self.stacks: dict[str, list[str]] = {}
         self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
         self.is_ready = self.is_retiring = self.is_stuck = self.is_leaving = False
@@ -65,16 +74,29 @@ class Child:
         """The number of messages that it could start now."""
         if self.is_retiring or not self.is_ready:
             return 0
-        return int(min(self._threads - len(self.messages), self.messages_left))
+        return int(min(max(0, self._threads - len(self.load)), self.messages_left))
+
+    @property
+    def load(self) -> list[Message]:
+        """The messages that use up its slots."""
+        load = [*self.messages.values(), *self.receivers.slow]
+        for messages in self.predecessors:
+            load += messages.values()
+        return load
 
     @property
     def is_responsive(self) -> bool:
-        """False if a handler seems to hold the GIL, so that a new message would wait behind it."""
-        if not self.messages:
-            return True
+        """False if it seems to be stopped, or a handler seems to hold the GIL."""
         now = time.monotonic()
-        is_starting_late = now - next(iter(self.unstarted.values()), now) > LATE_START
+        sent_at = next(iter(self.unstarted.values()), math.inf) - START_TIMEOUT
+        is_starting_late = now - sent_at > LATE_START
         return not (is_starting_late or now - self.heard_at > LATE_HEARTBEAT)
+
+    @property
+    def is_stopped(self) -> bool:
+        with suppress(*UNREADABLE):
+            return psutil.Process(self.process.pid).status() == psutil.STATUS_STOPPED
+        return False
 
     @property
     def unfinished(self) -> list[Message]:
@@ -82,8 +104,9 @@ class Child:
 
     @property
     def holds_place(self) -> bool:
-        """False once its replacement may start."""
-        return not (self.is_stuck or (self.is_ready and self.is_retiring and not self.messages))
+        """False once its replacement may start, because that would have a free slot."""
+        has_free_slot = len(self.messages) < self._threads
+        return not (self.is_stuck or (self.is_ready and self.is_retiring and has_free_slot))
 
     def retire(self) -> None:
         """Send it no more messages, and let it exit after those that it has."""
@@ -93,7 +116,7 @@ class Child:
 
     def read_forks(self) -> None:
         """Remember the processes that its handlers have forked since the last call."""
-        with suppress(OSError):
+        with suppress(OSError, ValueError, struct.error):  # a handler may write to any descriptor
             while pids := self._fork_pids.recv(1_024 * protocol.NUMBER.size):
                 self._forks = [fork for fork in self._forks if fork.is_running()]
                 for (pid,) in protocol.NUMBER.iter_unpack(pids):

@@ -10,8 +10,7 @@ import pickle
 import selectors
 import time
 from collections import deque
-from collections.abc import Callable
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from threading import Lock
@@ -20,16 +19,15 @@ from typing import Any, cast
 from django.db import Error, connections
 
 from ... import timing
-from ...extensions.tasks import extension_for
 from ...handlers import get_handlers
 from ...models import Message
 from ...transactions.doorbell import database_path
 from ...types import State
 from ...utils.error_text import is_requested
-from ...utils.foreign_code import get_logger, run_guarded
+from ...utils.foreign_code import get_logger
 from ...utils.formatting import queue_labels
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
-from ...verbs.delivery.settle import Settlement, send_dead_lettered
+from ...verbs.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
 from ...verbs.delivery.state import Delivery
 from ...verbs.support.base import plain_instances
 from .. import database_errors
@@ -38,10 +36,11 @@ from ..running.context import SyncThread
 from ..running.handler_connections import has_open_transaction
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
+from ..running.receivers import is_completion_observed
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
-from ..upkeep.memory_limit import Memory
+from ..upkeep.process_limits import Memory
 from ..upkeep.watchdogs import make_names_absolute
 from . import protocol
 from .channel import Channel
@@ -80,9 +79,11 @@ class ChildRunner:
         self._memory = Memory(self._options.max_memory_mb)
         self._unanswered: dict[Token, Settlement] = {}
         self._deadlines: dict[Token, int | None] = {}
+        self._dead_letters: dict[Token, tuple[str | None, str]] = {}
+        self._start_by: dict[Token, float] = {}
         self._reporting = Lock()
         self._side_thread: SyncThread | None = None
-        self._side_calls: list[Future[None]] = []
+        self._side_call: Future[None] | None = None
         self._has_run = self._may_exit = False
         self._waiting_since = math.inf
         self._retiring: protocol.Retiring | None = None
@@ -137,7 +138,7 @@ class ChildRunner:
                     beat_at = time.monotonic() + HEARTBEAT_INTERVAL
                     self._beat()
         self._channel.send(protocol.Leaving())
-        if self._side_thread is not None and not self._pending_side_calls:
+        if self._side_thread is not None and not self._is_writing:
             self._side_thread.close()
         return int(self._shutdown.failed)
 
@@ -159,8 +160,7 @@ class ChildRunner:
                 for message in (m for m in self._pool.running if m.claimed_token == token):
                     self._pool.end_lease(message, discarded=discarded)
             case protocol.DeadLettered(token, reason, description) if token in self._unanswered:
-                using, settlement = self._options.using, self._unanswered[token]
-                self._call_aside(send_dead_lettered, using, settlement, reason, description)
+                self._dead_letters[token] = reason, description
             case protocol.Exit():
                 self._may_exit, self._waiting_since = True, time.monotonic()
             case protocol.Stop():
@@ -172,6 +172,7 @@ class ChildRunner:
         (message,) = plain_instances(Message, self._options.using, [order.message])
         message.delivery = Delivery()
         vars(message.delivery).update(order.delivery)
+        self._start_by[message.claimed_token] = order.start_by
         self._pool.start(message)
 
     def _accept_answer(self, answer: protocol.Written) -> None:
@@ -182,26 +183,13 @@ class ChildRunner:
             message.state, message.finished_at = answer.state, answer.finished_at
         if settlement.on_written is not None:
             settlement.on_written(answer.is_committed)
+        elif texts := self._dead_letters.pop(answer.token, None):
+            send = partial(send_dead_lettered, self._options.using, settlement, *texts)
+            self._pool.send_signals(message, send)
         elif message.state == State.COMPLETED and message.delivery.on_completed is not None:
-            self._call_aside(message.delivery.on_completed, [message])
-
-    def _call_aside(self, function: Callable[..., object], *arguments: Any) -> None:
-        """Call receivers and write progress in another thread, because both may take long."""
-
-        def call() -> None:
-            close_old_connections()
-            run_guarded(partial(function, *arguments))
-            clean_up_connections()
-
-        if self._side_thread is None:
-            self._side_thread = SyncThread(
-                lambda _: self._shutdown.exit_now(1), self._options.using
-            )
-        self._side_calls = [*self._pending_side_calls, self._side_thread.submit(call)]
-
-    @property
-    def _pending_side_calls(self) -> list[Future[None]]:
-        return [call for call in self._side_calls if not call.done()]
+            self._pool.send_signals(message, message.delivery.on_completed, [message])
+        else:
+            self.report_signals_sent(message.delivery)
 
     # Reports
 
@@ -210,6 +198,9 @@ class ChildRunner:
             for settlement in cast("list[Settlement]", self._pool.take_finished()):
                 if settlement.is_awaited:
                     self._report_commit(settlement)
+                    continue
+                if settlement.outcome is UNSTARTED:
+                    self._channel.send(protocol.Declined(settlement.message.claimed_token))
                     continue
                 self._has_run = True
                 # Retire before reporting the end, or the main process could send another message.
@@ -236,7 +227,8 @@ class ChildRunner:
             except Exception as error:  # noqa: BLE001 - it fails only this delivery
                 delivery.follow_up = None
                 return self._report_end(DeliveryResult(message, error).settlement())
-        if wants_answer := outcome is not None and _has_receivers_here(settlement):
+        has_receivers = settlement.error is not None or is_completion_observed(message)
+        if wants_answer := outcome is not None and has_receivers:
             self._unanswered[delivery.token] = settlement
         self._deadlines.pop(delivery.token, None)
         report = protocol.Ended(
@@ -252,12 +244,13 @@ class ChildRunner:
         self._channel.send(report)
         return None
 
-    def report_start(self, delivery: Delivery) -> None:
-        if self._options.in_main_thread and self._side_calls:
-            # Let the signal receivers of the last task finish. They must not run beside the next
-            # task, which could crash the process.
-            wait(self._side_calls)
+    def report_start(self, delivery: Delivery) -> bool:
+        start_by = self._start_by.pop(delivery.token)
         self._channel.send(protocol.Started(delivery.token))
+        return time.monotonic() < start_by
+
+    def report_signals_sent(self, delivery: Delivery) -> None:
+        self._channel.send(protocol.SignalsSent(delivery.token))
 
     def report_deadline(self, delivery: Delivery) -> None:
         deadline, known = delivery.deadline, self._deadlines.get(delivery.token)
@@ -267,17 +260,25 @@ class ChildRunner:
             self._channel.send(protocol.Deadline(delivery.token, deadline, delivery.timeout_ms))
 
     def _beat(self) -> None:
-        if running := self._pool.running:
-            self._channel.send(protocol.Heartbeat(self._pool.stacks()))
-        if any(map(has_unwritten, running)) and not self._pending_side_calls:
-            self._call_aside(self._write_progress)
+        self._channel.send(protocol.Heartbeat(self._pool.stacks()))
+        if any(map(has_unwritten, self._pool.running)) and not self._is_writing:
+            self._side_thread = self._side_thread or SyncThread(
+                lambda _: self._shutdown.exit_now(1), self._options.using
+            )
+            self._side_call = self._side_thread.submit(self._write_progress)
         if self._has_run and self._memory.exceeded:
             self._retire()
 
+    @property
+    def _is_writing(self) -> bool:
+        return self._side_call is not None and not self._side_call.done()
+
     def _write_progress(self) -> None:
         """Write the progress that set_progress() has held back. The next beat tries again."""
+        close_old_connections()
         with suppress(Error):
             write_newest_progress(self._options.using, self._pool.running)
+        clean_up_connections()
 
     # The end
 
@@ -292,7 +293,7 @@ class ChildRunner:
             return False
         with self._reporting:  # a finished delivery is either in the pool, or has been reported
             has_work = bool(self._pool.awaited)
-            is_reporting = bool(self._unanswered or self._pending_side_calls)
+            is_reporting = bool(self._unanswered or self._pool.has_receivers or self._is_writing)
         if (left := self._shutdown.seconds_left(self._options.shutdown_timeout)) > 0:
             return self._may_exit and (not (has_work or is_reporting) or self._blocks_sqlite())
         is_saving = is_reporting or self._pool.is_saving
@@ -310,12 +311,3 @@ class ChildRunner:
             self._waiting_since = time.monotonic()
         has_waited = time.monotonic() - self._waiting_since >= database_errors.GIVE_UP_AFTER
         return has_waited and database_path(self._options.using) is not None
-
-
-def _has_receivers_here(settlement: Settlement) -> bool:
-    """Return whether this process has to send a signal once the settlement is written."""
-    message = settlement.message
-    if settlement.error is not None or message.delivery.on_completed is None:
-        return settlement.error is not None
-    extension = extension_for(message.content_type)
-    return extension is None or extension.observes_completions()

@@ -27,11 +27,16 @@ class Setup(NamedTuple):
 
 
 class Start(NamedTuple):
-    """Run a claimed message, whose instance and delivery have these attributes."""
+    """Run a claimed message, whose instance and delivery have these attributes.
+
+    After the monotonic time `start_by`, the main process takes the message back unless it has read
+    Started. The child checks the time after it has sent that report, so only one of them has it.
+    """
 
     message: dict[str, Any]
     delivery: dict[str, Any]
     clock_offset_ms: int
+    start_by: float
 
 
 class EndLease(NamedTuple):
@@ -79,6 +84,12 @@ class Started(NamedTuple):
     token: Token
 
 
+class Declined(NamedTuple):
+    """The child has missed `start_by`, and does not run the message."""
+
+    token: Token
+
+
 class Deadline(NamedTuple):
     """A delivery's new deadline, so that the main process can kill a child that misses it.
 
@@ -113,6 +124,12 @@ class Ended(NamedTuple):
     wants_answer: bool
 
 
+class SignalsSent(NamedTuple):
+    """The receivers that follow the answer to an Ended have returned."""
+
+    token: Token
+
+
 class Heartbeat(NamedTuple):
     """Proof that no handler holds the GIL, with the stacks of the slow ones."""
 
@@ -120,7 +137,7 @@ class Heartbeat(NamedTuple):
 
 
 class Retiring(NamedTuple):
-    """The child has reached its memory limit, has received TERM, or has a stuck handler."""
+    """The child has reached its memory limit, has received TERM, or is stuck or out of files."""
 
     is_stuck: bool
 

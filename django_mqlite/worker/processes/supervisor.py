@@ -1,7 +1,7 @@
 """The thread of the main process that starts, reads, kills and replaces the children.
 
-It never waits for the database or for a child, because a stuck child may hold the very lock that
-the main loop and the renewer are waiting for.
+It never waits for the database, a log handler or a child, because a stuck child may hold the very
+lock that the main loop and the renewer are waiting for.
 """
 
 import itertools
@@ -16,8 +16,8 @@ from typing import Any, Protocol
 
 from ... import timing
 from ...types import Death
-from ...utils.foreign_code import get_logger
 from ...verbs.statistics.deaths import lost_run
+from ..brief_calls import logger
 from ..options import WorkerOptions
 from ..running.watcher import CANCEL_GRACE_MS
 from ..shutdown import Shutdown
@@ -27,8 +27,6 @@ from .child import Child
 from .child_process import EXIT_TIMEOUT
 from .fork_server import UNKNOWN_CODE, ForkServer
 
-logger = get_logger("django_mqlite.worker")
-
 FIRST_START_DELAY = 1.0
 MAX_START_DELAY = 30.0
 """Seconds until the next attempt after a child has failed to start; the delay doubles."""
@@ -36,7 +34,7 @@ MAX_START_DELAY = 30.0
 MAX_FAILED_STARTS = 10
 """Number of consecutive failed starts after which the worker exits."""
 
-KILL_AFTER = 5.0
+KILL_AFTER = 3.0
 """Seconds after the shutdown timeout until children that have not exited are killed."""
 
 START_PATIENCE = 2.0
@@ -48,6 +46,12 @@ SILENT_AFTER = 5.0
 RETIRING_SILENT_AFTER = 300.0
 """The longer limit for a child that has reported a stuck handler. A healthy handler may be holding
 the GIL now, and killing the child would repeat its work."""
+
+IDLE_SILENT_AFTER = 30.0
+"""The limit for a child without work, in which a leftover thread may be holding the GIL."""
+
+STALL = 1.0
+"""Seconds between two checks beyond which the supervisor itself must have been held up."""
 
 MAX_GROWTH = 4
 """The limit on all children, including the retiring ones, as a multiple of --processes."""
@@ -64,6 +68,8 @@ class Deliveries(Protocol):
         """The number of messages that wait for a child of their own, after two crashes."""
 
     def on_report(self, child: Child, report: Any) -> None: ...
+
+    def on_signals_sent(self, child: Child, token: protocol.Token) -> None: ...
 
     def on_exit(self, child: Child, end: str) -> None: ...
 
@@ -90,6 +96,7 @@ class Supervisor:
         self._deliveries, self._forks = deliveries, forks
         self._places = set(range(options.children))
         self._failures, self._start_at, self._check_at = 0, 0.0, 0.0
+        self._checked_at = time.monotonic()
         self._is_closing = self._has_stopped = False
         self._disconnected: set[Child] = set()
         self._selector = selectors.DefaultSelector()
@@ -184,8 +191,6 @@ class Supervisor:
         match report:
             case protocol.Started(token):
                 del child.unstarted[token]
-            case protocol.Ended() | protocol.Commit() | protocol.Deadline():
-                self._deliveries.on_report(child, report)
             case protocol.Heartbeat(stacks):
                 child.stacks = stacks
             case protocol.Ready():
@@ -200,6 +205,10 @@ class Supervisor:
             case protocol.Leaving():
                 child.is_leaving = True
                 child.kill_at = min(child.kill_at, time.monotonic() + EXIT_TIMEOUT + KILL_AFTER)
+            case protocol.SignalsSent(token):
+                self._deliveries.on_signals_sent(child, token)
+            case _:
+                self._deliveries.on_report(child, report)
 
     def _disconnect(self, child: Child) -> None:
         """Await the exit of a child whose channel is closed. A handler may have closed it."""
@@ -220,9 +229,7 @@ class Supervisor:
                 self._measure(child)
         with self.guard:
             self._stop_children()
-            for child in self.children:
-                if reason := self._reason_to_kill(child):
-                    child.kill(reason)
+            self._judge_children()
         self._start_children()
         for child in set(self.children) - self._disconnected:
             self._select_writes(child)
@@ -230,6 +237,24 @@ class Supervisor:
             return EXIT_CHECK_INTERVAL
         until_start = self._start_at - time.monotonic()
         return min(CHECK_INTERVAL, until_start if until_start > 0 else math.inf)
+
+    def _judge_children(self) -> None:
+        """Take back late messages and kill children, judging by all their reports up to now."""
+        now = time.monotonic()
+        gap, self._checked_at = now - self._checked_at, now
+        for child in self.children:
+            if gap > STALL:  # the children may have been frozen too, or have waited for an order
+                child.heard_at, child.kill_at = min(now, child.heard_at + gap), child.kill_at + gap
+            if self._reason_to_kill(child, now) or min(child.unstarted.values(), default=now) < now:
+                self._receive_all(child)
+                for token in (token for token, by in child.unstarted.items() if by < now):
+                    self._deliveries.on_report(child, protocol.Declined(token))
+                if reason := self._reason_to_kill(child, now):
+                    child.kill(reason)
+
+    def _receive_all(self, child: Child) -> None:
+        while child not in self._disconnected and self._receive(child):
+            pass
 
     def _measure(self, child: Child) -> None:
         if memory := resident_memory(child.process.pid or 0):
@@ -247,8 +272,7 @@ class Supervisor:
         )
 
     def _remove(self, child: Child, code: int) -> None:
-        while child not in self._disconnected and self._receive(child):
-            pass  # its last reports
+        self._receive_all(child)
         self._disconnect(child)
         self._disconnected.remove(child)
         code = 0 if child.is_leaving and code == UNKNOWN_CODE else code
@@ -303,21 +327,26 @@ class Supervisor:
             logger.error("the worker's loop is blocked, perhaps by a receiver; it is exiting")
             self._shutdown.exit_now(1)
 
-    def _reason_to_kill(self, child: Child) -> str:
-        now, unfinished = time.monotonic(), child.unfinished
+    def _reason_to_kill(self, child: Child, now: float) -> str:
+        unfinished = child.unfinished
         is_late = self._shutdown.seconds_left(self._options.shutdown_timeout + KILL_AFTER) <= 0
         if now >= child.kill_at or (unfinished and is_late):
             return "it did not exit in time"
-        if now - child.heard_at < (RETIRING_SILENT_AFTER if child.is_stuck else SILENT_AFTER):
+        silence = now - child.heard_at
+        if silence < SILENT_AFTER or child.is_leaving or not child.is_ready:
+            return ""
+        is_idle = not (unfinished or child.receivers)
+        is_frozen = silence >= (child.lease_seconds if unfinished else 0) and child.is_stopped
+        if is_frozen or (is_idle and silence >= IDLE_SILENT_AFTER):
+            return "it does not respond"
+        if child.is_stuck and silence < RETIRING_SILENT_AFTER:
             return ""
         stuck_before = timing.monotonic_ms() - CANCEL_GRACE_MS
         if any((m.delivery.deadline or math.inf) < stuck_before for m in unfinished):
             return "one of its attempts exceeded its timeout"
-        if self._options.in_main_thread and any(
-            message.claimed_token in child.discarded for message in unfinished
-        ):
-            return "its message was discarded"
-        return ""
+        discards = (child.discarded.get(message.claimed_token, now) for message in unfinished)
+        is_discarded = now - min(discards, default=now) > CANCEL_GRACE_MS / 1_000
+        return "its message was discarded" if is_discarded else ""
 
     def _missing_places(self) -> list[int]:
         if self._shutdown.requested or self._is_closing:
@@ -354,6 +383,8 @@ class Supervisor:
                 self._deliveries.on_change()
             return
         with self.guard:
+            earlier = (c for c in self.children if c.place == place and not c.is_stuck)
+            child.predecessors = [] if child.is_extra else [c.messages for c in earlier]
             self.children.append(child)
         self._selector.register(child.channel, selectors.EVENT_READ, child)
 

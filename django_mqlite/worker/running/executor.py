@@ -4,7 +4,7 @@ An exception fails only the delivery that raised it, even if its attributes or `
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,9 +16,15 @@ from ...extensions.tasks import extension_for, handler_of
 from ...handlers import Handler
 from ...message import TASK, timeout_ms_of
 from ...models import Message
+from ...utils.foreign_code import run_guarded
 from ...utils.tracing import delivery_span
 from .cancellation import Activity
-from .cleanup import clean_up_delivery, clear_frame_locals, close_old_connections
+from .cleanup import (
+    clean_up_connections,
+    clean_up_delivery,
+    clear_frame_locals,
+    close_old_connections,
+)
 from .context import DeliveryContexts, DeliveryThread
 from .handler_calls import handle, handle_async, is_overdue
 from .result import DeliveryResult, failed
@@ -85,6 +91,12 @@ class Executor:
             return result
         finally:
             del result  # its error refers to this frame, and the cycle would keep the body alive
+
+    def send_signals(self, send: Callable[[], object]) -> None:
+        """Call receivers in the surroundings of a delivery, and clean up after them."""
+        close_old_connections()
+        self.contexts.call(run_guarded, send)
+        clean_up_connections()
 
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
         with Activity(message.delivery).as_current() as activity:

@@ -13,16 +13,14 @@ from ...libsql import query_cost
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
-from ...utils.foreign_code import get_logger
 from ...verbs.delivery.progress import write_newest_progress
 from ...verbs.statistics.workers import ended_leases
+from ..brief_calls import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown
 from .own_holds import HoldRenewal
 from .pool import Pool
 from .result import is_settled
-
-logger = get_logger("django_mqlite.worker")
 
 MAX_CHECK_INTERVAL = 0.1
 """Maximum seconds until a new message is checked: a third of the shortest renewable lease."""

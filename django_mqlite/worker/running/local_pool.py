@@ -59,6 +59,7 @@ def local_pool(
             threads=options.threads,
             on_finished=on_finished,
             is_async=executor.is_async,
+            send_signals=executor.send_signals,
             loop=loop,
             using=using,
             in_main_thread=in_main_thread,

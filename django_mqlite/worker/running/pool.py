@@ -39,7 +39,10 @@ class Pool(ABC):
     """Seconds after the shutdown timeout for which the worker waits while `is_saving`."""
 
     is_retiring = False
-    """True if this process has to end, because a handler is stuck in it."""
+    """True if this process has to end, because a handler is stuck or no file can be opened."""
+
+    may_have_enqueued = False
+    """Set when receivers return, so that a burst looks for messages again."""
 
     def __init__(self, on_finished: Callable[[], None]) -> None:
         """Call `on_finished`, in any thread, when take_finished() has something to return."""
@@ -76,7 +79,12 @@ class Pool(ABC):
 
     @property
     def is_busy(self) -> bool:
-        return bool(self._running)
+        return bool(self._running) or self.has_receivers
+
+    @property
+    def has_receivers(self) -> bool:
+        """True until the receivers of all settled messages have returned."""
+        return False
 
     @property
     def is_spent(self) -> bool:

@@ -1,8 +1,9 @@
 """The threads in which handlers run, in a worker's only process or in one of its children."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import cache, partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -11,14 +12,17 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
-from ...utils.foreign_code import get_logger
+from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
-from ...verbs.delivery.settle import Settlement
+from ...verbs.delivery.settle import Settlement, send_dead_lettered
 from ...verbs.delivery.state import Delivery
+from ..brief_calls import call_briefly
+from ..upkeep.process_limits import can_open_files
 from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
-from .pool import Pool
+from .pool import Pool, unstarted
+from .receivers import PendingReceivers, is_completion_observed
 from .result import DeliveryResult
 from .stacks import sample_stacks
 from .watcher import Watcher
@@ -32,7 +36,10 @@ LARGE_BLOCK = 4 * 1024 * 1024
 class Parent(Protocol):
     """The reports of a child process to the main process, which can kill and replace it."""
 
-    def report_start(self, delivery: Delivery) -> None: ...
+    def report_start(self, delivery: Delivery) -> bool:
+        """Return False if it is too late to start, so that the message must be given back."""
+
+    def report_signals_sent(self, delivery: Delivery) -> None: ...
 
     def report_deadline(self, delivery: Delivery) -> None: ...
 
@@ -54,6 +61,7 @@ class ThreadPool(Pool):
         threads: int,
         on_finished: Callable[[], None],
         is_async: Callable[[Message], bool] = lambda message: False,
+        send_signals: Callable[[Callable[[], object]], None] = run_guarded,
         loop: EventLoop | None = None,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
         using: str = DEFAULT_DB_ALIAS,
@@ -65,6 +73,11 @@ class ThreadPool(Pool):
         self._slots = threads
         self._using = using
         self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
+        self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
+        self._unsent: deque[tuple[Message, Callable[[], object]]] = deque()
+        self._receivers = PendingReceivers()
+        # Cached, because a settle calls equal callbacks only once for all its messages.
+        self._in_threads = cache(partial(partial, self._send_completed))
         self._run = run
         self._is_async = is_async
         self._loop = loop
@@ -115,7 +128,23 @@ class ThreadPool(Pool):
 
     @property
     def free(self) -> int:
-        return max(0, self._slots - len(self._running))
+        return max(0, self._slots - len(self._running) - len(self._receivers.slow))
+
+    @property
+    def by_process(self) -> list[list[Message]]:
+        return [[*self.running, *self._receivers.slow]]
+
+    @property
+    def has_receivers(self) -> bool:
+        """False if all threads are stuck, because only close() can call the receivers then."""
+        return bool(self._receivers) and len(self._given_up) < self._slots
+
+    def _check_open_files(self) -> None:
+        """Retire if handlers have leaked so many descriptors that the next ones would fail."""
+        if not (self.is_retiring or can_open_files()):
+            self.is_retiring = True
+            self._on_finished()
+            logger.error("too many open files; this process will exit after its other work")
 
     @property
     def is_spent(self) -> bool:
@@ -135,6 +164,34 @@ class ThreadPool(Pool):
             system.release_freed_blocks(LARGE_BLOCK)
         self._waiting.append(message)
         self._wake_thread()
+
+    def send_signals(
+        self, message: Message, send: Callable[..., object], *arguments: object
+    ) -> None:
+        """Call `send` for a settled message in the next free thread, before any handler."""
+        self._receivers.add(message)
+        self._unsent.append((message, partial(send, *arguments)))
+        self._wake_thread()
+
+    def _send_completed(self, send: Callable[..., object], messages: Sequence[Message]) -> None:
+        if is_completion_observed(messages[0]):
+            for message in messages:
+                self.send_signals(message, send, [message])
+
+    def _send_unsent(self, call: Callable[[Callable[[], object]], None]) -> None:
+        while self._unsent:
+            try:
+                message, send = self._unsent.popleft()
+            except IndexError:
+                return
+            self._wake_thread()
+            call(send)
+            self.may_have_enqueued = True
+            was_slow = self._receivers.remove(message.claimed_token)
+            if self._parent is not None:
+                self._parent.report_signals_sent(message.delivery)
+            elif was_slow or not self.is_busy:
+                self._on_finished()
 
     def _watch(self, delivery: Delivery) -> None:
         self._watcher.watch(delivery)
@@ -161,15 +218,17 @@ class ThreadPool(Pool):
         self._is_closed = True
         for _ in range(self._slots):
             self._wakeups.put(False)
-        if not self._running:
+        if self._unsent:
+            call_briefly(partial(self._send_unsent, run_guarded), self.save_timeout)
+        if not self.is_busy:
             for thread in self._threads:
                 thread.join()
         if self._loop is not None:
             self._loop.close()
 
     def _wake_thread(self) -> None:
-        """Wake an idle thread if a message waits, unless one is already waking."""
-        if self._waiting and not self._is_waking:
+        """Wake an idle thread if work waits, unless one is already waking."""
+        if (self._waiting or self._unsent) and not self._is_waking:
             self._is_waking = True
             self._wakeups.put(True)
 
@@ -188,6 +247,7 @@ class ThreadPool(Pool):
 
     def _run_waiting(self) -> None:
         while True:
+            self._send_unsent(self._send_signals)
             try:
                 message = self._waiting.popleft()
             except IndexError:
@@ -199,8 +259,10 @@ class ThreadPool(Pool):
         """Run the handler. is_async is called here because it may import the module of a task."""
         delivery = message.delivery
         delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
-        if self._parent is not None:
-            self._parent.report_start(delivery)
+        if self._parent is not None and not self._parent.report_start(delivery):
+            delivery.end()
+            self._report(unstarted(message))
+            return
         try:
             is_async = self._loop is not None and self._is_async(message)
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
@@ -213,16 +275,29 @@ class ThreadPool(Pool):
             self._finish(self._run(message))
 
     def _finish(self, finished: DeliveryResult) -> None:
-        finished.message.delivery.end()
+        (delivery := finished.message.delivery).end()
+        if finished.error is not None or delivery.has_retry:
+            self._check_open_files()
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
+        if self._parent is None:  # a child learns of the settle from the main process
+            self._divert_signals(settlement)
         if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
             if is_in_loop:  # a handler thread would take the next message itself
                 self._wake_thread()
         else:
             self._report(settlement)
+
+    def _divert_signals(self, settlement: Settlement) -> None:
+        """Keep the main loop from calling the receivers that follow this settle."""
+        message = settlement.message
+        if settlement.error is not None:
+            send = partial(send_dead_lettered, self._using, replace(settlement))
+            settlement.on_dead_lettered = partial(self.send_signals, message, send)
+        elif message.delivery.on_completed is not None:
+            message.delivery.on_completed = self._in_threads(message.delivery.on_completed)
 
 
 def _log_failed_after_settle(finished: DeliveryResult) -> None:

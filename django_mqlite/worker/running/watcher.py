@@ -20,15 +20,13 @@ from weakref import WeakKeyDictionary
 from ...exceptions import Discarded, LockLost
 from ...logs import CurrentMessage, log_name
 from ...models import Message
-from ...utils.foreign_code import get_logger
 from ...verbs.delivery.state import Delivery
+from ..brief_calls import logger
 from .cancellation import REPEAT_AFTER
 from .handler_calls import is_overdue
 from .handler_connections import abort_transactions
 from .interrupts import interrupt
 from .result import is_settled
-
-logger = get_logger("django_mqlite.worker")
 
 CHECK_INTERVAL = 0.05
 

@@ -11,12 +11,10 @@ from django.db import Error, connections
 from ...sqlite3.paths import absolute_name
 from ...store import for_connection
 from ...transactions.doorbell import database_path, sidecar
-from ...utils.foreign_code import get_logger
 from ...utils.platforms import system
+from ..brief_calls import logger
 from ..shutdown import Shutdown
 from .orphans import Orphans
-
-logger = get_logger("django_mqlite.worker")
 
 CHECK_INTERVAL = 1.0
 """Seconds between two checks."""
