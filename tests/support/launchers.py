@@ -3,6 +3,7 @@
 import ctypes
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -10,6 +11,8 @@ import sys
 import pytest
 
 from tests.support.machines import be_on_machine
+
+UNSHARE = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
 
 PR_CAPBSET_DROP = 24
 FILE_MODE_CAPABILITIES = {"CAP_DAC_OVERRIDE": 1, "CAP_DAC_READ_SEARCH": 2}
@@ -34,8 +37,21 @@ def child(arguments: list[str]) -> None:
 
 def container(arguments: list[str]) -> None:
     """Run the program as the first process of a new PID namespace."""
-    options = ["--map-root-user", "--pid", "--fork", "--mount-proc"]
-    os.execvp("unshare", ["unshare", *options, sys.executable, *arguments])
+    os.execvp("unshare", [*UNSHARE, sys.executable, *arguments])
+
+
+def skip_without_containers() -> None:
+    if not shutil.which("unshare") or subprocess.call([*UNSHARE, "true"]):
+        pytest.skip("PID 1 NOT TESTED: this system does not allow new PID namespaces")
+
+
+def full_pipe(arguments: list[str]) -> None:
+    """Become the program, whose output blocks once it has filled a pipe that nobody reads."""
+    reader, writer = os.pipe()
+    os.set_inheritable(reader, True)
+    for stream in (1, 2):
+        os.dup2(writer, stream)
+    os.execv(sys.executable, [sys.executable, *arguments])
 
 
 def full_disk(arguments: list[str]) -> None:
@@ -81,7 +97,7 @@ def machine(arguments: list[str]) -> None:
     execute_from_command_line(arguments[1:])
 
 
-LAUNCHERS = (own_group, child, container, full_disk, file_modes, constants, machine)
+LAUNCHERS = (own_group, child, container, full_disk, full_pipe, file_modes, constants, machine)
 
 if __name__ == "__main__":
     launch = {launcher.__name__: launcher for launcher in LAUNCHERS}

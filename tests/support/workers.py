@@ -447,10 +447,16 @@ def long_grace(set_constants) -> None:
 
 
 @pytest.fixture
+def short_repeat_period(set_constants) -> None:
+    """Let a second TERM end a worker as soon as a second INT does."""
+    set_constants({"worker.shutdown.TERM_REPEAT_PERIOD": 0.1})
+
+
+@pytest.fixture
 def quick_watchdogs(set_constants) -> None:
     """Let workers check their parent, their files and their memory more than once a second."""
     set_constants(
-        {f"worker.upkeep.{name}.CHECK_INTERVAL": 0.05 for name in ("watchdogs", "memory_limit")}
+        {f"worker.upkeep.{name}.CHECK_INTERVAL": 0.05 for name in ("watchdogs", "process_limits")}
     )
 
 

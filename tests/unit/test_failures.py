@@ -207,7 +207,7 @@ def grouped(error):
         (lambda: raised(BrokenNotes("fine")), "fine"),
         (lambda: chained(ValueError("inner")), "outer"),
         (lambda: circular(ValueError("fine")), "fine"),
-        (lambda: grouped(ValueError("inner")), "outer"),
+        (lambda: grouped(ValueError("inner")), "ValueError: inner [outer"),
     ],
     ids=["repr raises", "notes raise", "deep chain", "circular chain", "nested groups"],
 )

@@ -131,3 +131,59 @@ def test_exception_classes_are_a_class_or_several(given, stored):
 def test_invalid_retry_option_is_refused_by_name(name, value):
     with pytest.raises((TypeError, ValueError), match=name):
         retry_policy(**{name: value})
+
+
+def group(*members):
+    return ExceptionGroup("several", members)
+
+
+def not_retried(members, count):
+    text = f"ExceptionGroup: {members} [several ({count})]"
+    return Rejection(reason="NotRetried", description=text)
+
+
+@pytest.mark.parametrize(
+    ("error", "options", "outcome"),
+    [
+        (
+            group(group(BrokenPipeError()), ConnectionError()),
+            {"retry_on": ConnectionError},
+            Abandonment(),
+        ),
+        (
+            group(OSError("a"), ValueError("b")),
+            {"retry_on": OSError},
+            not_retried("OSError: a; ValueError: b", "2 sub-exceptions"),
+        ),
+        (
+            group(OSError("a"), OSError("a")),
+            {"give_up_on": OSError},
+            not_retried("OSError: a", "2 sub-exceptions"),
+        ),
+        (group(OSError()), {"retry_on": ExceptionGroup}, Abandonment()),
+        (
+            group(OSError("a")),
+            {"give_up_on": ExceptionGroup},
+            not_retried("OSError: a", "1 sub-exception"),
+        ),
+        (
+            group(OSError(), Retry(), group(Reject("R", "why"))),
+            {},
+            Rejection(reason="R", description="why"),
+        ),
+        (
+            group(Retry(delay=1), Retry(delay=2, counts=False)),
+            {"give_up_on": Exception},
+            Abandonment(delay_ms=2_000),
+        ),
+        (group(Retry(delay=2, counts=False)), {}, Abandonment(delay_ms=2_000, counts=False)),
+        (
+            group(OSError(), Retry(delay=2, counts=False)),
+            {"retry_on": OSError},
+            Abandonment(delay_ms=2_000),
+        ),
+        (group(OSError(), Retry()), {}, Abandonment()),
+    ],
+)
+def test_exception_group_is_judged_by_its_members(error, options, outcome):
+    assert outcome_of(error, retry_policy(**options)) == outcome

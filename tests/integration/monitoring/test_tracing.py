@@ -259,7 +259,7 @@ def test_worker_makes_spans_for_functions_and_coroutines(queue, exporter):
 def _run(executor, message):
     import asyncio  # noqa: PLC0415
 
-    asyncio.run(executor.run_async(message))
+    executor.contexts.new_context().run(asyncio.run, executor.run_async(message))
 
 
 @pytest.mark.rule("22.2")

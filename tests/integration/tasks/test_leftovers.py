@@ -1,7 +1,5 @@
 """A delivery that ends by a timeout or a death leaves nothing running, and harms no other."""
 
-import shutil
-import subprocess
 from pathlib import Path
 
 import psutil
@@ -11,6 +9,7 @@ from django.test import override_settings
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.claiming.poison_messages import MAX_WAIT
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
+from tests.support.launchers import skip_without_containers
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
@@ -161,13 +160,14 @@ def test_stuck_handler_keeps_its_lease_until_its_neighbours_have_ended(
 def test_subprocesses_of_a_killed_worker_end_unless_they_are_detached(database, begin):
     killed = database.start()
     attached, detached = begin(hang, "subprocess"), begin(hang, "detached")
+    with_env = begin(hang, "own environment")
     Queue.objects.named("default").pause()
 
     killed.kill()
     database.start()
 
     wait_until(lambda: not Message.objects.filter(state="locked"), "the release of its leases")
-    wait_until(lambda: not is_running(attached), "the subprocess to end")
+    wait_until(lambda: not any(map(is_running, (attached, with_env))), "the subprocesses to end")
     assert is_running(detached)
 
 
@@ -199,10 +199,8 @@ def test_task_that_kills_its_process_does_not_take_a_neighbour_with_it(database,
 
 
 @pytest.mark.sqlite_only("in a user namespace, root cannot open the socket of the server")
-def test_first_process_of_a_container_leaves_no_zombies(database):
-    unshare = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc", "true"]
-    if not shutil.which("unshare") or subprocess.call(unshare):
-        pytest.skip("PID 1 NOT TESTED: this system does not allow new PID namespaces")
+def test_first_process_of_a_container_leaves_no_zombies(database, quick_watchdogs):
+    skip_without_containers()
     worker = database.start(launcher="container")
     worker.wait_ready()
     (init,) = psutil.Process(worker.pid).children()
@@ -211,7 +209,7 @@ def test_first_process_of_a_container_leaves_no_zombies(database):
     wait_until(Path(database.file("orphan")).exists, "the orphan to end")
     database.wait_empty()
 
-    wait_until(lambda: len(init.children(recursive=True)) == 1, "the orphan to be waited for")
+    wait_until(lambda: not init.children(), "the orphan to be waited for")
     result.refresh()
     assert result.return_value == 3
     init.terminate()

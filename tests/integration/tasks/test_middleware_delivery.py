@@ -293,7 +293,9 @@ def test_cancelled_coroutine_still_exits_the_middleware(use, moment, expected, h
         wait_at("exit")
 
     async def run_and_cancel():
-        delivery = asyncio.create_task(executor.run_async(message))
+        delivery = asyncio.create_task(
+            executor.run_async(message), context=executor.contexts.new_context()
+        )
         await asyncio.to_thread(reached.wait, PATIENCE)
         for _ in range(3):
             delivery.cancel()

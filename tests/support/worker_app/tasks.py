@@ -6,8 +6,10 @@ import os
 import signal
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psutil
 from asgiref.sync import sync_to_async
 from django.db import connection
 
@@ -77,6 +79,8 @@ def block(how, started):
             cursor.execute(ENDLESS[connection.vendor])
     elif how == "subprocess":
         subprocess.run(sleeper(started), check=True)
+    elif how == "own environment":
+        subprocess.run(sleeper(started), check=True, env={"PATH": os.defpath})
     elif how == "orphan":
         subprocess.run(["sh", "-c", '"$@" &', "sh", *sleeper(started)], check=True)
     elif how == "fork":
@@ -119,10 +123,19 @@ def hang_atomically(how, started):
 
 @task()
 def leave_an_orphan(started):
-    """Start a process that ends after its parent; return the exit code of that parent."""
-    return subprocess.run(
-        ["sh", "-c", '(sleep 0.1; touch "$0") & exit 3', started], check=False
-    ).returncode
+    """Start a process that ends after its parent; return the exit code of that parent.
+
+    The thread that has started the parent ends, so the main thread adopts both processes. The code
+    is read only after the worker has waited for the orphan.
+    """
+    command = ["sh", "-c", '(sleep 0.3; touch "$0") & exit 3', started]
+    with ThreadPoolExecutor() as thread:
+        parent = thread.submit(subprocess.Popen, command).result()
+    wait_for(Path(started))
+    waiting.wait_for_condition(
+        lambda: all(c.pid == parent.pid for c in psutil.Process().children())
+    )
+    return parent.wait()
 
 
 @task(takes_context=True)

@@ -25,8 +25,16 @@ def test_shutdown_request_wakes_every_loop():
     assert calls == ["first", "second"]
 
 
-@pytest.mark.parametrize(("gap", "codes"), [(0, []), (0.09, []), (0.11, [143])])
-def test_signals_at_the_same_time_count_as_one(monkeypatch, gap, codes):
+@pytest.mark.parametrize(
+    ("second", "gap", "codes"),
+    [
+        (signal.SIGINT, 0.09, []),
+        (signal.SIGINT, 0.11, [130]),
+        (signal.SIGTERM, 4.9, []),
+        (signal.SIGTERM, 5, [143]),
+    ],
+)
+def test_quickly_repeated_signals_count_as_one(monkeypatch, second, gap, codes):
     now, shutdown, exits = [0.0], Shutdown(), []
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now[0]))
     monkeypatch.setattr(shutdown, "exit_now", exits.append)
@@ -35,14 +43,14 @@ def test_signals_at_the_same_time_count_as_one(monkeypatch, gap, codes):
         signal.raise_signal(signal.SIGTERM)
         wait_until(lambda: shutdown.requested, "the first signal")
         now[0] += gap
-        signal.raise_signal(signal.SIGTERM)
+        signal.raise_signal(second)
 
     assert exits == codes
 
 
 def test_first_signal_does_not_exit_when_a_handler_holds_the_gil(monkeypatch):
     shutdown, exits = Shutdown(), []
-    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=count().__next__))
+    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=count(step=10).__next__))
     monkeypatch.setattr(shutdown, "exit_now", exits.append)
 
     with shutdown_on_signals(shutdown):

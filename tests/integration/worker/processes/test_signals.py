@@ -171,7 +171,7 @@ def test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect(database, proce
     assert database.effects() == []
 
 
-@pytest.mark.usefixtures("jobs")
+@pytest.mark.usefixtures("jobs", "short_repeat_period")
 @cross_product(processes=[1, 2], second=STOPS)
 def test_second_signal_ends_a_busy_worker_and_keeps_its_leases(
     database, busy_processes, processes, second
@@ -194,7 +194,7 @@ def test_second_signal_ends_a_busy_worker_and_keeps_its_leases(
     assert rows_of(database, held.values()) == [("locked", 1, 0)] * processes
 
 
-@pytest.mark.usefixtures("jobs")
+@pytest.mark.usefixtures("jobs", "short_repeat_period")
 def test_second_signal_ends_a_worker_whose_output_cannot_be_written(database):
     database.enqueue_waiting("jobs")
     worker = database.start("--skip-checks", launcher="full_disk")

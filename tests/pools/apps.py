@@ -1,0 +1,20 @@
+"""The startup of the project, in the processes that the tests start."""
+
+import logging
+import os
+from importlib import import_module
+
+from django.apps import AppConfig
+
+from django_mqlite.task_backend.compat import signals
+
+
+class PoolsConfig(AppConfig):
+    name = "tests.pools"
+
+    def ready(self):
+        project = import_module("tests.pools.project")
+        signals.task_finished.connect(project.after_task)
+        logging.getLogger("django_mqlite.worker").addFilter(project.delay_log_line)
+        if "MQLITE_TEST_PROBES" in os.environ:
+            project.probes.set_up(with_thread=os.environ["MQLITE_TEST_PROBES"] == "thread")

@@ -1,0 +1,110 @@
+"""Tasks of each kind, which call a function of this module by its name."""
+
+import asyncio
+import ctypes
+import json
+import os
+import random
+import resource
+import stat
+import sys
+from contextlib import suppress
+from uuid import uuid4
+
+from asgiref.sync import sync_to_async
+from django.core.cache import caches
+
+from django_mqlite import Reject, task
+from tests.celery.workers import project as celery
+from tests.celery.workers.project import file, note
+from tests.support.worker_app.waiting import LONGEST_WAIT, wait_for
+
+from . import probes
+
+
+@task
+def call(name, *arguments):
+    return globals()[name](*arguments)
+
+
+@task
+async def call_async(name, *arguments):
+    return await sync_to_async(globals()[name])(*arguments)
+
+
+@celery.task
+def call_in_celery(name, *arguments):
+    return globals()[name](*arguments)
+
+
+@task(retry_on=ConnectionError, max_attempts=5, takes_context=True)
+async def fail_in_a_group(context):
+    async def fail():
+        raise ConnectionError("refused") if context.attempt == 1 else Reject("NoStock", "sold out")
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(fail())
+
+
+def probe(number=0):
+    """Wait for a partner, so that both slots are used at once."""
+    if number:
+        file(f"probe-{number}").touch()
+        wait_for(file(f"probe-{number ^ 1}"))
+    print("printed by a task")
+    facts = {
+        "seen": probes.read_and_spoil(),
+        "cache": vars(caches["default"]).setdefault("id", uuid4().hex),
+        "random": [random.random(), sys.modules["numpy.random"].random()],
+    }
+    note(json.dumps(facts))
+
+
+def wait(name):
+    note(f"{name} in {os.getpid()}")
+    wait_for(file("go-on"))
+
+
+def hold_the_gil():
+    note(f"holding in {os.getpid()}")
+    ctypes.PyDLL(None).sleep(int(LONGEST_WAIT))
+
+
+def leak_files():
+    note("damage")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (200, 200))
+    while True:
+        os.open(os.devnull, os.O_RDONLY)
+
+
+def write_to_sockets():
+    note("damage")
+    for descriptor in range(3, 100):
+        with suppress(OSError):
+            if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+                os.write(descriptor, b"stray output\n")
+
+
+def flood_stderr():
+    note("flooding")
+    sys.stderr.write("x" * 10_000_000)
+
+
+def crash():
+    os._exit(3)
+
+
+def reject(text):
+    raise Reject("Wrong", text)
+
+
+def after_task(task_result, **_):
+    if "slow receiver" in task_result.args:
+        wait("receiver")
+        call.enqueue("note", "from the receiver")
+
+
+def delay_log_line(record):
+    if file("slow log").exists() and "exited with code 3" in record.getMessage():
+        wait("log")
+    return True
