@@ -37,6 +37,17 @@ def _log_ignored(error: BaseException) -> None:
     logger.error("a listener raised %s; the error is ignored", type(error).__name__, exc_info=error)
 
 
+def call_briefly(function: Callable[[], object], seconds: float) -> None:
+    """Call the function in a new thread, and wait for it at most this long."""
+    thread = threading.Thread(target=function, name="mqlite-call", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:  # the interpreter is exiting, or has too many threads
+        function()
+    else:
+        thread.join(seconds)
+
+
 def safe_repr(value: object) -> str:
     """Return the `repr` of a value for an error message, even if its `__repr__` raises."""
     return call_guarded(
@@ -76,8 +87,12 @@ class GuardedLogger(logging.LoggerAdapter[logging.Logger]):
         except BaseException as error:
             if is_interrupt(error):
                 raise
-            with contextlib.suppress(Exception):
-                sys.stderr.write(f"a log handler raised {type(error).__name__}: {msg}\n")
+            report_log_error(msg, error)
+
+
+def report_log_error(msg: object, error: BaseException) -> None:
+    with contextlib.suppress(Exception):
+        sys.stderr.write(f"a log handler raised {type(error).__name__}: {msg}\n")
 
 
 def get_logger(name: str) -> GuardedLogger:

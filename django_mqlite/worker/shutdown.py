@@ -14,8 +14,8 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from ..logs import flush_streams
+from ..utils.foreign_code import call_briefly
 from ..utils.platforms import system
-from .brief_calls import call_briefly
 
 SIGNALS = (signal.SIGTERM, *system.CONSOLE_SIGNALS)
 DEFAULTS: Mapping[signal.Signals, Any] = {

@@ -11,6 +11,7 @@ processes that a handler has forked in a worker without children.
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from weakref import WeakValueDictionary
 
 import psutil
 
@@ -21,6 +22,9 @@ MARK = "MQLITE_WORKER"
 
 UNREADABLE = (psutil.Error, OSError)
 """The errors of psutil if a process has ended, or if this one has too many open files."""
+
+started_processes: WeakValueDictionary[int, object] = WeakValueDictionary()
+"""The subprocesses whose exit codes may still be read, by pid."""
 
 
 def mark_subprocesses(worker: str) -> None:

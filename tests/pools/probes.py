@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import sentry_sdk
 from asgiref.local import Local
 from django import urls
+from django.core.cache import cache
 from django.db import connection
 from django.utils import timezone, translation
 
@@ -27,6 +28,7 @@ thread = threading.Thread(target=threading.Event().wait, daemon=True)
 
 def set_up(*, with_thread):
     variable.set("startup")
+    cache.get("startup")
     items.set(["startup"])
     of_thread.value = "startup"
     decimal.getcontext().rounding = decimal.ROUND_UP

@@ -9,6 +9,7 @@ import resource
 import stat
 import sys
 from contextlib import suppress
+from threading import get_ident
 from uuid import uuid4
 
 from asgiref.sync import sync_to_async
@@ -46,6 +47,15 @@ async def fail_in_a_group(context):
         group.create_task(fail())
 
 
+@task
+async def use_cache_in_a_thread():
+    await asyncio.to_thread(lambda: note(f"{get_ident()} {cache_id()}"))
+
+
+def cache_id():
+    return vars(caches["default"]).setdefault("id", uuid4().hex)
+
+
 def probe(number=0):
     """Wait for a partner, so that both slots are used at once."""
     if number:
@@ -54,7 +64,7 @@ def probe(number=0):
     print("printed by a task")
     facts = {
         "seen": probes.read_and_spoil(),
-        "cache": vars(caches["default"]).setdefault("id", uuid4().hex),
+        "cache": cache_id(),
         "random": [random.random(), sys.modules["numpy.random"].random()],
     }
     note(json.dumps(facts))
@@ -63,6 +73,12 @@ def probe(number=0):
 def wait(name):
     note(f"{name} in {os.getpid()}")
     wait_for(file("go-on"))
+
+
+def grow_and_wait(name):
+    ballast = b"x" * 300_000_000
+    wait(name)
+    del ballast
 
 
 def hold_the_gil():
@@ -99,6 +115,8 @@ def reject(text):
 
 
 def after_task(task_result, **_):
+    if "observed" in task_result.args:
+        note("finished")
     if "slow receiver" in task_result.args:
         wait("receiver")
         call.enqueue("note", "from the receiver")

@@ -70,6 +70,46 @@ def test_hanging_receiver_does_not_outlast_the_shutdown_timeout(pool):
     assert worker.exit_code() == 0
 
 
+@pools("threads", "processes")
+def test_task_behind_a_slow_receiver_is_given_back_without_counting(pool, database):
+    project.call.enqueue("note", "slow receiver")
+    once.enqueue("note", "next")
+    worker = database.start(f"--pool={pool.name}", "--processes=1", "--threads=1", "--burst")
+    process_of("receiver")
+
+    wait_until(Message.objects.filter(state="active", delivery_count=0).exists, "the task's return")
+    database.go_on()
+
+    assert worker.exit_code() == 0
+    assert notes()[2:] == ["next", "from the receiver"]
+    assert "stopped after 3 messages" in worker.output
+
+
+@pools(rarely=["threads", "children"])
+def test_signals_do_not_wait_for_a_long_prefetched_task(pool):
+    for _ in range(10):
+        project.call.enqueue("note", "observed")
+    for name in "ab":
+        pool.call(project.wait, name)
+
+    pool.start("--prefetch=16")
+
+    wait_until(lambda: notes().count("finished") == 10, "the signals")
+
+
+@pools(rarely=["children"])
+def test_child_beyond_max_memory_is_replaced_while_its_task_runs(pool):
+    worker = pool.start("--threads=2", "--max-memory=300")
+    pool.call(project.grow_and_wait, "large")
+    large = process_of("large")
+    pool.call(project.wait, "other")
+    process_of("other")
+
+    run_quick_tasks(pool)
+
+    assert large in worker.wait_ready(3).children
+
+
 @rule
 @pools("children")
 @pytest.mark.parametrize(

@@ -59,3 +59,15 @@ def test_task_group_follows_the_retry_policy(pool, database):
     assert (letter.dead_letter_reason, letter.delivery_count) == ("NoStock", 2)
     assert letter.errors[0]["message"].startswith("ConnectionError: refused [")
     assert "after attempt 1: ExceptionGroup: ConnectionError: refused" in worker.output
+
+
+@pools("async")
+def test_each_thread_of_to_thread_has_one_cache_client(pool, database):
+    for _ in range(20):
+        project.use_cache_in_a_thread.enqueue()
+
+    pool.start()
+    database.wait_empty()
+
+    threads, clients = map(set, zip(*map(str.split, notes()), strict=True))
+    assert len(threads) == len(clients) == len(set(notes())) < 20

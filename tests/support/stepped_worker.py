@@ -10,6 +10,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.transactions.doorbell import postgresql
+from django_mqlite.utils.foreign_code import run_guarded
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.executor import Executor
@@ -47,6 +48,7 @@ class SteppedWorker:
     def poll(self) -> None:
         self.consumer._queues.expect_messages()  # SQLite reports only the commits of others
         self.consumer.poll()
+        self.pool.signals.send(run_guarded)
 
     def run_handlers(self) -> None:
         self.pool._run_waiting()

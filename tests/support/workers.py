@@ -456,7 +456,7 @@ def short_repeat_period(set_constants) -> None:
 def quick_watchdogs(set_constants) -> None:
     """Let workers check their parent, their files and their memory more than once a second."""
     set_constants(
-        {f"worker.upkeep.{name}.CHECK_INTERVAL": 0.05 for name in ("watchdogs", "process_limits")}
+        {f"worker.upkeep.{name}.CHECK_INTERVAL": 0.05 for name in ("watchdogs", "memory_limit")}
     )
 
 

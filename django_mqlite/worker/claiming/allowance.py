@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable
 
 from ..options import WorkerOptions
-from ..upkeep.process_limits import Memory
+from ..upkeep.memory_limit import Memory
 
 
 class Allowance:

@@ -12,7 +12,7 @@ from multiprocessing.process import BaseProcess
 import psutil
 
 from ...models import Message
-from ..brief_calls import logger
+from ..brief_logger import logger
 from ..options import WorkerOptions
 from ..running.receivers import PendingReceivers
 from ..subprocesses import UNREADABLE, children_of, kill, mark_of_child, marked_by, with_descendants
@@ -47,7 +47,7 @@ class Child:
         self.predecessors: list[dict[protocol.Token, Message]] = []
         """The `messages` of the retiring children in its place, which use up its slots."""
         self.lease_seconds = 0.0
-        """The longest lock duration of the messages that it has received."""
+        """The longest lock duration of its messages since it was last idle."""
         self.stacks: dict[str, list[str]] = {}
         self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
         self.is_ready = self.is_retiring = self.is_stuck = self.is_leaving = False

@@ -40,7 +40,7 @@ from ..running.receivers import is_completion_observed
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
-from ..upkeep.process_limits import Memory
+from ..upkeep.memory_limit import Memory
 from ..upkeep.watchdogs import make_names_absolute
 from . import protocol
 from .channel import Channel
@@ -185,9 +185,9 @@ class ChildRunner:
             settlement.on_written(answer.is_committed)
         elif texts := self._dead_letters.pop(answer.token, None):
             send = partial(send_dead_lettered, self._options.using, settlement, *texts)
-            self._pool.send_signals(message, send)
+            self._pool.signals.add(message, send)
         elif message.state == State.COMPLETED and message.delivery.on_completed is not None:
-            self._pool.send_signals(message, message.delivery.on_completed, [message])
+            self._pool.signals.add(message, message.delivery.on_completed, [message])
         else:
             self.report_signals_sent(message.delivery)
 
@@ -261,6 +261,7 @@ class ChildRunner:
 
     def _beat(self) -> None:
         self._channel.send(protocol.Heartbeat(self._pool.stacks()))
+        self._pool.relieve(gives_back=False)
         if any(map(has_unwritten, self._pool.running)) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(
                 lambda _: self._shutdown.exit_now(1), self._options.using

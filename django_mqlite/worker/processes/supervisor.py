@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from ... import timing
 from ...types import Death
 from ...verbs.statistics.deaths import lost_run
-from ..brief_calls import logger
+from ..brief_logger import logger
 from ..options import WorkerOptions
 from ..running.watcher import CANCEL_GRACE_MS
 from ..shutdown import Shutdown
@@ -47,8 +47,11 @@ RETIRING_SILENT_AFTER = 300.0
 """The longer limit for a child that has reported a stuck handler. A healthy handler may be holding
 the GIL now, and killing the child would repeat its work."""
 
-IDLE_SILENT_AFTER = 30.0
-"""The limit for a child without work, in which a leftover thread may be holding the GIL."""
+LONG_SILENT_AFTER = 30.0
+"""The limit for a child in which other code than a discarded handler may be holding the GIL."""
+
+DISCONNECTED = "its connection to the main process is broken"
+"""The reason for a kill that counts as a crash, because a handler has caused it."""
 
 STALL = 1.0
 """Seconds between two checks beyond which the supervisor itself must have been held up."""
@@ -190,7 +193,7 @@ class Supervisor:
     def _handle(self, child: Child, report: Any) -> None:
         match report:
             case protocol.Started(token):
-                del child.unstarted[token]
+                self._record_start(child, token)
             case protocol.Heartbeat(stacks):
                 child.stacks = stacks
             case protocol.Ready():
@@ -209,6 +212,11 @@ class Supervisor:
                 self._deliveries.on_signals_sent(child, token)
             case _:
                 self._deliveries.on_report(child, report)
+
+    def _record_start(self, child: Child, token: protocol.Token) -> None:
+        del child.unstarted[token]
+        if not (child.messages_left or child.unstarted):
+            self.retire(child)
 
     def _disconnect(self, child: Child) -> None:
         """Await the exit of a child whose channel is closed. A handler may have closed it."""
@@ -247,7 +255,8 @@ class Supervisor:
                 child.heard_at, child.kill_at = min(now, child.heard_at + gap), child.kill_at + gap
             if self._reason_to_kill(child, now) or min(child.unstarted.values(), default=now) < now:
                 self._receive_all(child)
-                for token in (token for token, by in child.unstarted.items() if by < now):
+                unstarted = {} if child in self._disconnected else child.unstarted
+                for token in (token for token, by in unstarted.items() if by < now):
                     self._deliveries.on_report(child, protocol.Declined(token))
                 if reason := self._reason_to_kill(child, now):
                     child.kill(reason)
@@ -331,21 +340,22 @@ class Supervisor:
         unfinished = child.unfinished
         is_late = self._shutdown.seconds_left(self._options.shutdown_timeout + KILL_AFTER) <= 0
         if now >= child.kill_at or (unfinished and is_late):
-            return "it did not exit in time"
+            is_broken = child in self._disconnected and not child.is_leaving
+            return DISCONNECTED if is_broken else "it did not exit in time"
         silence = now - child.heard_at
         if silence < SILENT_AFTER or child.is_leaving or not child.is_ready:
             return ""
-        is_idle = not (unfinished or child.receivers)
         is_frozen = silence >= (child.lease_seconds if unfinished else 0) and child.is_stopped
-        if is_frozen or (is_idle and silence >= IDLE_SILENT_AFTER):
+        if is_frozen or (silence >= LONG_SILENT_AFTER and not unfinished):
             return "it does not respond"
         if child.is_stuck and silence < RETIRING_SILENT_AFTER:
             return ""
         stuck_before = timing.monotonic_ms() - CANCEL_GRACE_MS
         if any((m.delivery.deadline or math.inf) < stuck_before for m in unfinished):
             return "one of its attempts exceeded its timeout"
-        discards = (child.discarded.get(message.claimed_token, now) for message in unfinished)
-        is_discarded = now - min(discards, default=now) > CANCEL_GRACE_MS / 1_000
+        before = now - CANCEL_GRACE_MS / 1_000
+        discards = [child.discarded.get(m.claimed_token, now) < before for m in unfinished]
+        is_discarded = any(discards) and (all(discards) or silence >= LONG_SILENT_AFTER)
         return "its message was discarded" if is_discarded else ""
 
     def _missing_places(self) -> list[int]:

@@ -12,7 +12,6 @@ from functools import partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
 from typing import Any, Self, TypeVar
-from weakref import WeakValueDictionary
 
 import psutil
 from django.db import Error, connections
@@ -20,7 +19,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...transactions.own_connections import own_wrapper
 from ...verbs.delivery.state import Delivery
-from ..subprocesses import MARK, kill, with_descendants
+from ..subprocesses import MARK, kill, started_processes, with_descendants
 
 T = TypeVar("T")
 
@@ -161,10 +160,6 @@ def track(future: asyncio.Future[Any] | Future[Any]) -> None:
     """Add the task or call to the current delivery's activity."""
     if (activity := current_activity.get()) is not None:
         activity.add_future(future)
-
-
-started_processes: WeakValueDictionary[int, object] = WeakValueDictionary()
-"""The subprocesses whose exit codes may still be read, by pid."""
 
 
 def track_subprocesses() -> None:

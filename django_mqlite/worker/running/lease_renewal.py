@@ -15,7 +15,7 @@ from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
 from ...verbs.delivery.progress import write_newest_progress
 from ...verbs.statistics.workers import ended_leases
-from ..brief_calls import logger
+from ..brief_logger import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown
 from .own_holds import HoldRenewal

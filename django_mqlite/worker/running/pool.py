@@ -41,6 +41,9 @@ class Pool(ABC):
     is_retiring = False
     """True if this process has to end, because a handler is stuck or no file can be opened."""
 
+    given_back = 0
+    """The number of unstarted messages that take_finished() has returned, until it is reset."""
+
     may_have_enqueued = False
     """Set when receivers return, so that a burst looks for messages again."""
 
@@ -119,6 +122,9 @@ class Pool(ABC):
     def stacks(self) -> dict[str, list[str]]:
         """Return the stacks of slow handlers, each with the fingerprints of their leases."""
 
+    def relieve(self, *, gives_back: bool) -> None:  # noqa: B027 - each child does this itself
+        """Send the signals that lack a thread, or give back messages that wait behind receivers."""
+
     def announce_stop(self) -> None:
         """Let the handlers of this process see that the worker is shutting down."""
         for message in self.running:
@@ -152,6 +158,7 @@ class Pool(ABC):
             if isinstance(outcome, Unfinished) or not outcome.is_awaited:
                 del self._running[id(outcome.message)]
                 self._free_slot(outcome.message)
+            self.given_back += isinstance(outcome, Settlement) and outcome.outcome is UNSTARTED
         return outcomes
 
     @abstractmethod

@@ -13,6 +13,7 @@ from contextlib import suppress
 from contextvars import Context, ContextVar, copy_context
 from copy import copy
 from dataclasses import dataclass
+from functools import partial
 from threading import local
 from typing import Any, TypeVar
 
@@ -25,6 +26,8 @@ T = TypeVar("T")
 STALE_AFTER = 1.0
 """Seconds without use after which a server or a firewall may have dropped a cache connection."""
 
+_thread_caches = local()
+
 
 def isolated_context() -> Context:
     """Return a copy of the current context, with its own decimal context and Sentry scopes."""
@@ -34,7 +37,12 @@ def isolated_context() -> Context:
 def _mutable_values(*containers: type) -> dict[ContextVar[Any], Any]:
     """Return a snapshot of the current context's values that code changes in place."""
     kinds = (decimal.Context, getattr(sys.modules.get("sentry_sdk"), "Scope", None), *containers)
-    return {name: copy(value) for name, value in copy_context().items() if type(value) in kinds}
+    return {
+        variable: copy(value)
+        for variable, value in copy_context().items()
+        # Older versions of asgiref keep each Local in a dict, including that of the cache clients.
+        if type(value) in kinds and variable.name != "asgiref.local"
+    }
 
 
 def _copy(context: Context, mutable: dict[ContextVar[Any], Any]) -> Context:
@@ -42,6 +50,23 @@ def _copy(context: Context, mutable: dict[ContextVar[Any], Any]) -> Context:
     for variable, value in mutable.items():
         context.run(variable.set, copy(value))
     return context
+
+
+def with_thread_caches(function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+    """Call the function. If asyncio.to_thread() has bound it to a context, give that context this
+    thread's cache clients, because each call would open its own otherwise."""
+    context = getattr(function.func, "__self__", None) if type(function) is partial else None
+    if isinstance(context, Context):
+        for alias in caches:
+            with suppress(Exception):  # a broken backend fails only the tasks that use it
+                context.run(caches.__setitem__, alias, _thread_cache(alias))
+    return function(*args, **kwargs)
+
+
+def _thread_cache(alias: str) -> Any:
+    if alias not in (clients := vars(_thread_caches)):
+        clients[alias] = caches.create_connection(alias)
+    return clients[alias]
 
 
 @dataclass(slots=True)

@@ -1,9 +1,9 @@
 """The threads in which handlers run, in a worker's only process or in one of its children."""
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -14,15 +14,14 @@ from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
-from ...verbs.delivery.settle import Settlement, send_dead_lettered
+from ...verbs.delivery.settle import Settlement
 from ...verbs.delivery.state import Delivery
-from ..brief_calls import call_briefly
-from ..upkeep.process_limits import can_open_files
+from .cleanup import can_open_files
 from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
-from .receivers import PendingReceivers, is_completion_observed
+from .receivers import Caller, SignalQueue
 from .result import DeliveryResult
 from .stacks import sample_stacks
 from .watcher import Watcher
@@ -61,7 +60,7 @@ class ThreadPool(Pool):
         threads: int,
         on_finished: Callable[[], None],
         is_async: Callable[[Message], bool] = lambda message: False,
-        send_signals: Callable[[Callable[[], object]], None] = run_guarded,
+        send_signals: Caller = run_guarded,
         loop: EventLoop | None = None,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
         using: str = DEFAULT_DB_ALIAS,
@@ -74,10 +73,9 @@ class ThreadPool(Pool):
         self._using = using
         self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
         self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
-        self._unsent: deque[tuple[Message, Callable[[], object]]] = deque()
-        self._receivers = PendingReceivers()
-        # Cached, because a settle calls equal callbacks only once for all its messages.
-        self._in_threads = cache(partial(partial, self._send_completed))
+        self._send_aside = send_signals
+        self.signals = SignalQueue(using, self._wake_thread, self._on_signals_sent)
+        self._receivers = self.signals.pending
         self._run = run
         self._is_async = is_async
         self._loop = loop
@@ -143,6 +141,7 @@ class ThreadPool(Pool):
         """Retire if handlers have leaked so many descriptors that the next ones would fail."""
         if not (self.is_retiring or can_open_files()):
             self.is_retiring = True
+            self.prefetch.expire()
             self._on_finished()
             logger.error("too many open files; this process will exit after its other work")
 
@@ -165,33 +164,28 @@ class ThreadPool(Pool):
         self._waiting.append(message)
         self._wake_thread()
 
-    def send_signals(
-        self, message: Message, send: Callable[..., object], *arguments: object
-    ) -> None:
-        """Call `send` for a settled message in the next free thread, before any handler."""
-        self._receivers.add(message)
-        self._unsent.append((message, partial(send, *arguments)))
-        self._wake_thread()
+    def _on_signals_sent(self, message: Message) -> None:
+        self.may_have_enqueued = True
+        was_slow = self._receivers.remove(message.claimed_token)
+        if self._parent is not None:
+            self._parent.report_signals_sent(message.delivery)
+        elif was_slow or not self.is_busy:
+            self._on_finished()
 
-    def _send_completed(self, send: Callable[..., object], messages: Sequence[Message]) -> None:
-        if is_completion_observed(messages[0]):
-            for message in messages:
-                self.send_signals(message, send, [message])
+    def relieve(self, *, gives_back: bool) -> None:
+        if not (slow := len(self._receivers.slow)):
+            return
+        # No thread is sending, for example because prefetched messages have taken them all.
+        if self._threads and len(self.signals.unsent) == len(self._receivers):
+            self.signals.send_aside(self._send_aside, 0)
+        elif gives_back:
+            with suppress(IndexError):
+                for _ in range(len(self._running) - len(self._finished) + slow - self._slots):
+                    self._give_back(self._waiting.pop())
 
-    def _send_unsent(self, call: Callable[[Callable[[], object]], None]) -> None:
-        while self._unsent:
-            try:
-                message, send = self._unsent.popleft()
-            except IndexError:
-                return
-            self._wake_thread()
-            call(send)
-            self.may_have_enqueued = True
-            was_slow = self._receivers.remove(message.claimed_token)
-            if self._parent is not None:
-                self._parent.report_signals_sent(message.delivery)
-            elif was_slow or not self.is_busy:
-                self._on_finished()
+    def _give_back(self, message: Message) -> None:
+        message.delivery.end()
+        self._report(unstarted(message))
 
     def _watch(self, delivery: Delivery) -> None:
         self._watcher.watch(delivery)
@@ -218,8 +212,7 @@ class ThreadPool(Pool):
         self._is_closed = True
         for _ in range(self._slots):
             self._wakeups.put(False)
-        if self._unsent:
-            call_briefly(partial(self._send_unsent, run_guarded), self.save_timeout)
+        self.signals.send_aside(self._send_aside, self.save_timeout)
         if not self.is_busy:
             for thread in self._threads:
                 thread.join()
@@ -228,7 +221,7 @@ class ThreadPool(Pool):
 
     def _wake_thread(self) -> None:
         """Wake an idle thread if work waits, unless one is already waking."""
-        if (self._waiting or self._unsent) and not self._is_waking:
+        if (self._waiting or self.signals.unsent) and not self._is_waking:
             self._is_waking = True
             self._wakeups.put(True)
 
@@ -247,7 +240,7 @@ class ThreadPool(Pool):
 
     def _run_waiting(self) -> None:
         while True:
-            self._send_unsent(self._send_signals)
+            self.signals.send(self._send_signals)
             try:
                 message = self._waiting.popleft()
             except IndexError:
@@ -260,8 +253,7 @@ class ThreadPool(Pool):
         delivery = message.delivery
         delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
         if self._parent is not None and not self._parent.report_start(delivery):
-            delivery.end()
-            self._report(unstarted(message))
+            self._give_back(message)
             return
         try:
             is_async = self._loop is not None and self._is_async(message)
@@ -282,22 +274,13 @@ class ThreadPool(Pool):
             _log_failed_after_settle(finished)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
         if self._parent is None:  # a child learns of the settle from the main process
-            self._divert_signals(settlement)
+            self.signals.divert(settlement)
         if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
             if is_in_loop:  # a handler thread would take the next message itself
                 self._wake_thread()
         else:
             self._report(settlement)
-
-    def _divert_signals(self, settlement: Settlement) -> None:
-        """Keep the main loop from calling the receivers that follow this settle."""
-        message = settlement.message
-        if settlement.error is not None:
-            send = partial(send_dead_lettered, self._using, replace(settlement))
-            settlement.on_dead_lettered = partial(self.send_signals, message, send)
-        elif message.delivery.on_completed is not None:
-            message.delivery.on_completed = self._in_threads(message.delivery.on_completed)
 
 
 def _log_failed_after_settle(finished: DeliveryResult) -> None:

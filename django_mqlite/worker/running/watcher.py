@@ -21,7 +21,7 @@ from ...exceptions import Discarded, LockLost
 from ...logs import CurrentMessage, log_name
 from ...models import Message
 from ...verbs.delivery.state import Delivery
-from ..brief_calls import logger
+from ..brief_logger import logger
 from .cancellation import REPEAT_AFTER
 from .handler_calls import is_overdue
 from .handler_connections import abort_transactions

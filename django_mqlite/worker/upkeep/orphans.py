@@ -8,14 +8,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ..running.cancellation import started_processes, track_subprocesses
+from ..subprocesses import started_processes
 
 
 class Orphans:
     """The children of the main thread, which adopts orphans, except the known subprocesses."""
 
     def __init__(self) -> None:
-        track_subprocesses()
         self._earlier = _main_thread_children()
         self._seen: set[int] = set()
 

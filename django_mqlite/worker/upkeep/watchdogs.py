@@ -12,7 +12,7 @@ from ...sqlite3.paths import absolute_name
 from ...store import for_connection
 from ...transactions.doorbell import database_path, sidecar
 from ...utils.platforms import system
-from ..brief_calls import logger
+from ..brief_logger import logger
 from ..shutdown import Shutdown
 from .orphans import Orphans
 

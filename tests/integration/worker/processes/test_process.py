@@ -14,7 +14,7 @@ from django_mqlite.models import Message
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.shutdown import Shutdown
-from django_mqlite.worker.upkeep.process_limits import Memory
+from django_mqlite.worker.upkeep.memory_limit import Memory
 from tests.support.steps import PARALLEL_FLAVOURS, Work, run_handler
 from tests.support.subsets import cross_product
 from tests.support.systems import posix_only

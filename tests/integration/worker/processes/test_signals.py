@@ -6,12 +6,14 @@ PROOFS, at the end, names the tests of each row.
 import os
 import re
 import signal
+import time
 from pathlib import Path
 from pkgutil import resolve_name
 
 import psutil
 import pytest
 
+from django_mqlite.worker.shutdown import REPEAT_PERIOD
 from tests.support.source import ROOT
 from tests.support.subsets import cross_product
 from tests.support.waiting import HOUR, wait_until
@@ -68,6 +70,19 @@ def test_idle_worker_exits_on_a_signal(database, number):
 
     assert worker.ended_well()
     assert "stopped after 0 messages" in worker.output
+
+
+def test_repeated_term_lets_the_running_handler_finish(database, busy):
+    worker, message = busy()
+    worker.terminate()
+    worker.wait_said("no more claims")
+    time.sleep(2 * REPEAT_PERIOD)
+
+    worker.terminate()
+    database.go_on()
+
+    assert worker.ended_well()
+    assert database.state(message) == "gone"
 
 
 def test_second_signal_ends_an_idle_worker(database):
@@ -349,7 +364,8 @@ PROOFS = {
     "that timeout expires during a transaction": [
         test_atomic_handler_beyond_shutdown_timeout_leaves_no_effect
     ],
-    "a second signal": [
+    "another TERM within 5 s": [test_repeated_term_lets_the_running_handler_finish],
+    "any other second signal": [
         test_second_signal_ends_an_idle_worker,
         test_second_signal_ends_a_busy_worker_and_keeps_its_leases,
     ],

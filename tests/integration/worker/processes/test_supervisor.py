@@ -164,6 +164,38 @@ def test_start_is_delayed_only_after_a_child_that_was_never_ready(monkeypatch, h
     assert [later - earlier for earlier, later in pairwise(starts)] == pytest.approx(delays)
 
 
+@pytest.mark.parametrize(
+    ("discarded", "stall", "killed_after"),
+    [([], 0, 30), ([], 100, 30), ([True], 0, 5), ([True, False], 0, 30), ([False], 0, None)],
+    ids=["idle", "own stall", "discarded", "beside a healthy one", "healthy"],
+)
+def test_silent_child_is_killed_after_its_limit(queue, monkeypatch, discarded, stall, killed_after):
+    now, ends, kills = SimpleNamespace(at=0.0), [], []
+    process = SimpleNamespace(pid=NO_PID, exitcode=None, close=lambda: None)
+    monkeypatch.setattr(child, "_spawn", lambda end, _: ends.append(end.dup()) or process)
+    monkeypatch.setattr(child.Child, "kill", lambda *_: kills.append(now.at - stall))
+    monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=lambda: now.at))
+    options = WorkerOptions(using="default", queues=(), children=1)
+    parent = ProcessPool(options, Shutdown(), on_finished=lambda: None).supervisor
+    parent.poll()
+    (silent,) = parent.children
+    silent.is_ready, silent.heard_at = True, 0.0
+    for is_discarded in discarded:
+        Message.objects.enqueue("jobs", None)
+        (message,) = Message.objects.claim("jobs")
+        silent.messages[message.claimed_token] = message
+        silent.discarded |= {message.claimed_token: -1} if is_discarded else {}
+
+    for second in range(stall, stall + 400):
+        now.at = second
+        parent.poll()
+    parent.children.pop().close()
+    ends[0].close()
+    close_unstarted(parent)
+
+    assert min(kills, default=None) == killed_after
+
+
 def test_supervisor_with_an_unusable_database_exits_with_its_children(database):
     worker = database.start(*TWO, **with_constants(database_errors__GIVE_UP_AFTER=0.1))
     children = worker.wait_ready(2).children

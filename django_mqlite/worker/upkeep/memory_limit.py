@@ -1,28 +1,13 @@
-"""The limits of a process: its memory, for --max-memory, and its open files."""
+"""The limit on the memory of a process: --max-memory."""
 
-import errno
 import os
 import time
-from contextlib import ExitStack
 
-from ..brief_calls import logger
+from ..brief_logger import logger
 from .registry import resident_memory
 
 CHECK_INTERVAL = 1.0
 """Seconds between two measurements."""
-
-SPARE_FILES = 8
-"""The descriptors that a task needs to connect to the database and start a subprocess."""
-
-
-def can_open_files() -> bool:
-    with ExitStack() as files:
-        try:
-            for _ in range(SPARE_FILES):
-                files.callback(os.close, os.open(os.devnull, os.O_RDONLY))
-        except OSError as error:
-            return error.errno != errno.EMFILE
-    return True
 
 
 class Memory:

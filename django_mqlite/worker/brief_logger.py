@@ -1,35 +1,28 @@
-"""Calls and log lines for threads that must not wait: a log handler may send mail, or block."""
+"""The logger for threads that must not wait: a log handler may send mail, or block."""
 
 import logging
 import sys
-from collections.abc import Callable
 from contextlib import suppress
-from threading import Thread, get_ident
+from functools import partial
+from threading import get_ident
 from typing import Any
 
 from django.db import connections
 
+from ..utils.foreign_code import call_briefly, call_guarded, report_log_error
+
 LOG_TIMEOUT = 0.1
 
 
-def call_briefly(function: Callable[[], object], seconds: float) -> None:
-    """Call the function in a new thread, and wait for it at most this long."""
-    thread = Thread(target=function, name="mqlite-call", daemon=True)
-    try:
-        thread.start()
-    except RuntimeError:  # the interpreter is exiting, or has too many threads
-        function()
-    else:
-        thread.join(seconds)
-
-
 class BriefLogger(logging.LoggerAdapter[logging.Logger]):
-    """A logger that waits at most LOG_TIMEOUT for the log handlers, and ignores their errors."""
+    """A logger that waits at most LOG_TIMEOUT for the log handlers.
+
+    `exc_info` always stands for the exception that is being handled.
+    """
 
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
         def handle() -> None:
-            with suppress(BaseException):
-                self.logger.handle(record)
+            call_guarded(partial(self.logger.handle, record), partial(report_log_error, msg))
             if get_ident() != caller:
                 connections.close_all()  # a log handler may write to the database
 
