@@ -15,6 +15,7 @@ class PoolsConfig(AppConfig):
     def ready(self):
         project = import_module("tests.pools.project")
         signals.task_finished.connect(project.after_task)
-        logging.getLogger("django_mqlite.worker").addFilter(project.delay_log_line)
+        for name in ("django_mqlite", "django_mqlite.worker"):
+            logging.getLogger(name).addFilter(project.delay_log_line)
         if "MQLITE_TEST_PROBES" in os.environ:
             project.probes.set_up(with_thread=os.environ["MQLITE_TEST_PROBES"] == "thread")

@@ -12,6 +12,7 @@ from contextlib import suppress
 from threading import get_ident
 from uuid import uuid4
 
+import sentry_sdk
 from asgiref.sync import sync_to_async
 from django.core.cache import caches
 
@@ -111,10 +112,13 @@ def crash():
 
 
 def reject(text):
+    sentry_sdk.set_user({"id": text})
     raise Reject("Wrong", text)
 
 
 def after_task(task_result, **_):
+    if "customer" in task_result.args:
+        note(probes.event_of(sentry_sdk.get_isolation_scope())[0])
     if "observed" in task_result.args:
         note("finished")
     if "slow receiver" in task_result.args:

@@ -230,7 +230,7 @@ def test_supervisor_survives_a_lack_of_descriptors(pool):
 
 
 @pools("processes", rarely=["children", "celery prefork"])
-def test_slow_log_line_of_the_supervisor_delays_no_task(pool, database):
+def test_slow_log_line_about_a_crash_delays_no_task(pool, database):
     file("slow log").touch()
     pool.start()
     project.call.using(timeout=HOUR).enqueue("wait", "healthy")

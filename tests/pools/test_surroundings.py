@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.celery.workers.project import notes
+from tests.support.waiting import wait_until
 
 from . import project
 from .conftest import ARGUMENTS, pools
@@ -71,3 +72,14 @@ def test_each_thread_of_to_thread_has_one_cache_client(pool, database):
 
     threads, clients = map(set, zip(*map(str.split, notes()), strict=True))
     assert len(threads) == len(clients) == len(set(notes())) < 20
+
+
+@pools("threads", rarely=["async", "processes"])
+def test_only_the_report_of_a_failure_has_its_sentry_user(pool):
+    pool.start(MQLITE_TEST_PROBES="")
+
+    pool.call(project.reject, "customer")
+    pool.call(project.note, "customer")
+    wait_until(lambda: len(notes()) == 3, "both receivers")
+
+    assert sorted(notes()) == ["None", "customer", "{'id': 'customer'}"]

@@ -100,6 +100,9 @@ class Delivery:
 
     One call may cover several messages."""
 
+    failure_context: Sequence[tuple[Any, Any]] = ()
+    """The context variables with the Sentry scopes of a failed handler, for the report of it."""
+
     follow_up: Callable[[Sequence[Any]], object] | None = None
     """Like `on_completed`, but for the package's own work. It runs in the process that settles."""
 

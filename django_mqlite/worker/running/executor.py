@@ -28,6 +28,7 @@ from .cleanup import (
 from .context import DeliveryContexts, DeliveryThread
 from .handler_calls import handle, handle_async, is_overdue
 from .result import DeliveryResult, failed
+from .surroundings import mutable_values
 
 POLICY_TIMEOUT = 2.0
 """Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
@@ -86,11 +87,16 @@ class Executor:
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
             finish(result.error)
-        self.contexts.leave(has_failed=result.error is not None)
+        self._leave(result)
         try:
             return result
         finally:
             del result  # its error refers to this frame, and the cycle would keep the body alive
+
+    def _leave(self, result: DeliveryResult) -> None:
+        if has_failed := result.error is not None:
+            result.message.delivery.failure_context = list(mutable_values().items())
+        self.contexts.leave(has_failed=has_failed)
 
     def send_signals(self, send: Callable[[], object]) -> None:
         """Call receivers in the surroundings of a delivery, and clean up after them."""
@@ -114,7 +120,7 @@ class Executor:
         with delivery_span(message) as finish:
             result = await self._run_async(message, own_thread)
             finish(result.error)
-        self.contexts.leave(has_failed=result.error is not None)
+        self._leave(result)
         return result
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:

@@ -61,8 +61,13 @@ class SignalQueue:
         self._diverted = cache(lambda send: partial(self._add_completed, send))
 
     def add(self, message: Message, send: Callable[..., object], *arguments: object) -> None:
+        def call() -> None:
+            for variable, value in message.delivery.failure_context:
+                variable.set(value)
+            send(*arguments)
+
         self.pending.add(message)
-        self.unsent.append((message, partial(send, *arguments)))
+        self.unsent.append((message, call))
         self._wake_thread()
 
     def divert(self, settlement: Settlement) -> None:

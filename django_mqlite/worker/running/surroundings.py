@@ -31,10 +31,10 @@ _thread_caches = local()
 
 def isolated_context() -> Context:
     """Return a copy of the current context, with its own decimal context and Sentry scopes."""
-    return _copy(copy_context(), _mutable_values())
+    return _copy(copy_context(), mutable_values())
 
 
-def _mutable_values(*containers: type) -> dict[ContextVar[Any], Any]:
+def mutable_values(*containers: type) -> dict[ContextVar[Any], Any]:
     """Return a snapshot of the current context's values that code changes in place."""
     kinds = (decimal.Context, getattr(sys.modules.get("sentry_sdk"), "Scope", None), *containers)
     return {
@@ -92,7 +92,7 @@ class Surroundings:
     """The context of the thread that creates this, for deliveries in any thread."""
 
     def __init__(self) -> None:
-        self._context, self._mutable = copy_context(), _mutable_values(dict, list, set)
+        self._context, self._mutable = copy_context(), mutable_values(dict, list, set)
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
         self._script_prefix, self._urlconf = urls.get_script_prefix(), urls.get_urlconf()
