@@ -24,7 +24,7 @@ from ...models import Message
 from ...transactions.doorbell import database_path
 from ...types import State
 from ...utils.error_text import is_requested
-from ...utils.foreign_code import get_logger
+from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.formatting import queue_labels
 from ...verbs.delivery.progress import has_unwritten, write_newest_progress
 from ...verbs.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
@@ -247,7 +247,7 @@ class ChildRunner:
     def report_start(self, delivery: Delivery) -> bool:
         start_by = self._start_by.pop(delivery.token)
         self._channel.send(protocol.Started(delivery.token))
-        return time.monotonic() < start_by
+        return time.monotonic() < start_by  # only after the report; see protocol.Start
 
     def report_signals_sent(self, delivery: Delivery) -> None:
         self._channel.send(protocol.SignalsSent(delivery.token))
@@ -266,7 +266,7 @@ class ChildRunner:
             self._side_thread = self._side_thread or SyncThread(
                 lambda _: self._shutdown.exit_now(1), self._options.using
             )
-            self._side_call = self._side_thread.submit(self._write_progress)
+            self._side_call = self._side_thread.submit(partial(run_guarded, self._write_progress))
         if self._has_run and self._memory.exceeded:
             self._retire()
 

@@ -48,7 +48,7 @@ RETIRING_SILENT_AFTER = 300.0
 the GIL now, and killing the child would repeat its work."""
 
 LONG_SILENT_AFTER = 30.0
-"""The limit for a child in which other code than a discarded handler may be holding the GIL."""
+"""The limit for a child in which code other than a discarded handler may be holding the GIL."""
 
 DISCONNECTED = "its connection to the main process is broken"
 """The reason for a kill that counts as a crash, because a handler has caused it."""

@@ -134,7 +134,7 @@ class ThreadPool(Pool):
 
     @property
     def has_receivers(self) -> bool:
-        """False if all threads are stuck, because only close() can call the receivers then."""
+        """False if all threads are stuck, so that the process does not wait for one of them."""
         return bool(self._receivers) and len(self._given_up) < self._slots
 
     def _check_open_files(self) -> None:
