@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from django.apps import AppConfig
-from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections, router
 from django.db.backends.signals import connection_created
@@ -12,13 +11,12 @@ from django.db.migrations import Migration
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
-from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
-from .extensions import optional_apps
+from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
+from .extensions.tasks import imported_backends
 from .logs import enable_loggers, escape_tracebacks
-from .migrations._0002_format_1 import UpgradeFormat1, is_format_1
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
 from .transactions.ids import advance_ids
@@ -31,8 +29,12 @@ from .transactions.schema_check import (
     upgrade_if_migrating,
 )
 from .verbs.delivery.failure_logs import connect_logging
+from .verbs.schedules.dispatcher import SchedulesExtension
+from .verbs.sending.match_counts import TopicsExtension
+from .verbs.statistics.observer import MonitoringExtension
 from .verbs.upkeep.copies import note_loaded_row, record_first_home
 from .verbs.upkeep.loaddata import keep_ids, reserve_original_id
+from .verbs.workers import running_workers
 
 
 class MqliteConfig(AppConfig):
@@ -50,6 +52,8 @@ class MqliteConfig(AppConfig):
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
         register_mail()
+        for feature in (MonitoringExtension, SchedulesExtension, TopicsExtension):
+            register_extension(feature())
         connection_created.connect(track_cursors)
         connection_created.connect(skip_collations)
         pre_save.connect(keep_ids, sender=Message)
@@ -63,23 +67,6 @@ class MqliteConfig(AppConfig):
         # flush sends post_migrate as well, so tests that truncate keep their queues.
         post_migrate.connect(sync_queues, sender=self)
         post_migrate.connect(check_home_and_ids, sender=self)
-
-
-def imported_backends() -> dict[str, Any]:
-    """Import the backends in TASKS and return them by alias.
-
-    A backend that cannot be imported is skipped: the tasks framework reports it when it is used.
-    The package's own backend raises an error that names the package to install.
-    """
-    backends = {}
-    for alias, options in getattr(settings, "TASKS", {}).items():
-        path = str(options.get("BACKEND"))
-        try:
-            backends[alias] = import_string(path)
-        except Exception:  # a module may raise anything when it is imported
-            if path.startswith("django_mqlite."):
-                raise
-    return backends
 
 
 def create_schema_without_migrations(*, using: str, **_: Any) -> None:
@@ -122,7 +109,7 @@ def prepare_upgrade(
 
     The code of that release fails on parts of the new tables.
     """
-    from .worker.upkeep.registry import running_workers  # noqa: PLC0415 - the registry is ready only now
+    from .migrations._0002_format_1 import UpgradeFormat1, is_format_1  # noqa: PLC0415 - slow
 
     operations = (operation for migration, _ in plan for operation in migration.operations)
     upgrade = next((step for step in operations if isinstance(step, UpgradeFormat1)), None)

@@ -17,7 +17,7 @@ from .exceptions import MqliteError, Restorable
 from .limits import read_rate
 from .message.mail import is_mail_queue
 from .message.size_limits import DEFAULT_MAX_BODY_BYTES
-from .schedules import Schedule, read_schedule
+from .recurrence import Schedule, read_schedule
 from .timing import Duration, milliseconds
 from .types import OrderingMode, QueueConfig
 from .utils.foreign_code import safe_repr

@@ -451,3 +451,7 @@ class Retry(Restorable):
         self.delay = delay
         self.counts = counts
         super().__init__(message or "retry requested")
+
+
+class NotPossible(MqliteError):
+    """Maintenance such as a backup is not possible; the message says why, and what to do."""

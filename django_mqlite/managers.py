@@ -16,10 +16,13 @@ from .verbs.dead_letters import DeadLetterVerbs
 from .verbs.delivery.claim import ClaimVerbs
 from .verbs.discard import DiscardVerbs
 from .verbs.inspection.find import FindVerbs
+from .verbs.lookup import LookupVerbs
 from .verbs.queues import QueueVerbs
 from .verbs.schedules.control import SCHEDULE_ROWS, ScheduleVerbs
 from .verbs.sending.enqueue import EnqueueVerbs
+from .verbs.sending.topic_publish import PublishVerbs
 from .verbs.sending.topics import TopicVerbs
+from .verbs.statistics.queues import QueueStatsVerbs
 from .verbs.support.base import M, MessageT
 from .verbs.upkeep.empty_and_prune import DeletionVerbs
 
@@ -34,8 +37,10 @@ __all__ = [
 
 
 class MessageManager(
+    PublishVerbs[MessageT],
     EnqueueVerbs[MessageT],
     ClaimVerbs[MessageT],
+    LookupVerbs[MessageT],
     DiscardVerbs[MessageT],
     ActivateVerbs[MessageT],
     DeletionVerbs[MessageT],
@@ -69,7 +74,7 @@ class DeadLetterManager(DeadLetterVerbs[MessageT]):
         return super().get_queryset().filter(state=State.DEAD_LETTERED)
 
 
-class QueueManager(QueueVerbs[M]):
+class QueueManager(QueueVerbs[M], QueueStatsVerbs[M]):
     """Create, configure and count queues: `Queue.objects`.
 
     - Configure: create_queue(), configure(), create_or_configure(), delete_queue(), and sync() for

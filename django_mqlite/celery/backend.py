@@ -25,7 +25,7 @@ from ..transactions.outages import optional_write
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
-from ..verbs.inspection.waiting import next_ring, poll_pause
+from ..verbs.waiting import next_ring, poll_pause
 from .callers import as_broker
 from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported

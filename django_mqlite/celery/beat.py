@@ -20,9 +20,9 @@ from django.apps import apps
 from django.db import Error, connections
 
 from ..models import Message
-from ..schedules import Schedule
-from ..schedules.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
-from ..store import for_connection
+from ..recurrence import Schedule
+from ..recurrence.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
+from ..store.schedules import schedules_store
 from ..timing import epoch_ms
 from ..utils.validation import NAME
 from .callers import reconnecting
@@ -121,9 +121,13 @@ def _leave_ticks_to_workers(scheduler: Any) -> None:
 
 
 def _may_be_stored(name: str) -> bool:
-    store = for_connection(connections[Message.objects.database])
     with suppress(Error):
-        return reconnecting(partial(store.schedules.record, name)) is not None
+        return (
+            reconnecting(
+                partial(schedules_store(connections[Message.objects.database]).record, name)
+            )
+            is not None
+        )
     return True
 
 

@@ -10,9 +10,8 @@ from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Error, Info, Warning
 from kombu import serialization
 
-from ..checks.settings import handlers_can_be_read
 from ..conf import get_settings
-from ..handlers.discovery import broken_modules
+from ..handlers.discovery import broken_modules, handlers_can_be_read
 from ..utils.foreign_code import safe_repr
 from ..verbs.upkeep.dead_letter_limits import queues_without_bounds
 from .beat import read_entries, runs_own_beat

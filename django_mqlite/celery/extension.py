@@ -11,7 +11,7 @@ from ..handlers import Handler
 from ..message import CELERY
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
-from ..schedules import Schedule
+from ..recurrence import Schedule
 from .beat import beat_schedules
 from .catalog import known_tasks, signature_named
 from .envelope import request_of

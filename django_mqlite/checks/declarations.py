@@ -21,9 +21,8 @@ from django.core.checks import CheckMessage, Info, Warning
 
 from ..extensions.tasks import SET_TASKS, get_known_tasks, queues_of_backends
 from ..handlers import get_handlers
-from ..handlers.discovery import broken_modules, is_excluded, module_names
+from ..handlers.discovery import broken_modules, handlers_can_be_read, is_excluded, module_names
 from ..handlers.periodic import declared_schedules
-from .settings import handlers_can_be_read
 
 DECORATORS = {
     "django_mqlite.handler": "handler",

@@ -20,7 +20,7 @@ from ..transactions.schema_check import missing_app_table, needs_migration, sche
 from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
 from ..verbs.schedules.control import stored_definitions
-from ..verbs.statistics.workers import live_workers
+from ..verbs.workers import live_workers
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode
@@ -150,7 +150,7 @@ def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMes
     declared = get_settings().queues
     store = for_connection(connection)
     for name in sorted(declared.keys() | required_queues()):
-        owner = store.topics.name_owner(name)
+        owner = store.queues.name_owner(name)
         if owner == "a topic" or (owner == "a subscription" and name in declared):
             yield _taken(name, owner)
         elif name in declared:

@@ -19,13 +19,13 @@ from ..exceptions import HandlersNotImported
 from ..extensions import optional_apps
 from ..extensions.tasks import SET_TASKS, prepare_task
 from ..handlers import Handler, get_handlers
-from ..handlers.discovery import broken_modules
+from ..handlers.discovery import broken_modules, handlers_can_be_read
 from ..handlers.periodic import all_schedules
 from ..message import new_message
+from ..recurrence import Schedule
+from ..recurrence.cron import Cron
+from ..recurrence.cron_spellings import surprises
 from ..routers import APP_LABEL, queue_alias
-from ..schedules import Schedule
-from ..schedules.cron import Cron
-from ..schedules.cron_spellings import surprises
 from ..store import VENDORS
 from . import checked_connection, settings_are_valid
 
@@ -233,15 +233,6 @@ def check_cron_expressions(**_: Any) -> list[CheckMessage]:
         if isinstance(schedule.ticks, Cron) and not schedule.enqueue_call  # not from a crontab()
         for surprise in surprises(schedule.ticks.expression)
     ]
-
-
-def handlers_can_be_read() -> bool:
-    """Return whether get_handlers() succeeds. Other checks report why it does not."""
-    try:
-        broken_modules()
-    except (HandlersNotImported, ImproperlyConfigured):
-        return False
-    return True
 
 
 def imported_handlers() -> Mapping[str, Handler]:

@@ -3,12 +3,13 @@
 from typing import TYPE_CHECKING
 
 from ..message.task_properties import WORKFLOW_ROLE
-from .base import Extension
+from .base import Extension, TickDispatcher
+from .observer import Observer
 
 if TYPE_CHECKING:
     from ..models import Message
 
-__all__ = ["Extension", "extensions", "optional_apps", "register_extension", "workflow_extensions"]
+__all__ = ["Extension"]
 
 extensions: dict[str, Extension] = {}
 """The extensions by label."""
@@ -28,3 +29,11 @@ def workflow_extensions(message: "Message") -> list[Extension]:
     """Return all extensions if the message has the property WORKFLOW_ROLE, and otherwise none."""
     has_workflow_role = isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
     return list(extensions.values()) if has_workflow_role else []
+
+
+def new_observer(using: str) -> Observer:
+    return next(filter(None, (extension.observer(using) for extension in extensions.values())))
+
+
+def new_dispatcher(using: str) -> TickDispatcher:
+    return next(filter(None, (extension.dispatcher(using) for extension in extensions.values())))

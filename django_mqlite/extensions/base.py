@@ -1,4 +1,4 @@
-"""The base class through which the task backend and the optional apps extend the core."""
+"""The base class through which the task backend and the features extend the core."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from django.db.models import Q
 
-from ..schedules import Schedule
+from ..recurrence import Schedule
 from ..store.base.rows import MessageStatus
 from ..types import Explanation, RunWait, TaskWarning
+from .observer import Observer
 
 if TYPE_CHECKING:
     from ..handlers import Handler
@@ -23,6 +24,14 @@ class ShutdownEvents(Protocol):
     failed: bool
 
     def on_request(self, wake: Callable[[], None]) -> None: ...
+
+
+class TickDispatcher(Protocol):
+    """The object that enqueues the ticks of schedules for a reaper."""
+
+    def poll(self) -> float | None: ...
+
+    def dispatch_created(self, until: int) -> bool: ...
 
 
 class Extension:
@@ -48,6 +57,9 @@ class Extension:
 
     logged_reasons: tuple[str, ...] = ()
     """The reasons of dead letters that it logs as errors itself; the core logs a warning."""
+
+    housekeeping: Mapping[str, Callable[..., int]] = {}
+    """Sweeps that only free space, and so run rarely, by the name of what they count."""
 
     admin_hooks: str | None = None
     """The path of a subclass of AdminHooks, which is in `admin/messages/page.py`."""
@@ -181,6 +193,14 @@ class Extension:
         An idle sweep must only read.
         """
         return 0
+
+    def observer(self, using: str) -> Observer | None:
+        """Return a new observer of workers. Monitoring only."""
+        return None
+
+    def dispatcher(self, using: str) -> TickDispatcher | None:
+        """Return a new dispatcher of the project's schedules. Schedules only."""
+        return None
 
     def observes_completions(self) -> bool:
         """Return False if `on_completed` would do nothing, so that a child need not wait for it."""

@@ -6,8 +6,10 @@ from datetime import UTC, datetime
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
+from django.utils.module_loading import import_string
 
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported, NoHandler
@@ -16,7 +18,9 @@ from ..handlers.known_tasks import Enqueue, KnownTask
 from ..handlers.periodic import all_schedules
 from ..handlers.retries import postpone
 from ..message import CELERY, TASK
-from ..schedules import Schedule
+from ..recurrence import Schedule
+from ..store.base.rows import HeldRow, Released
+from ..types import LostRun
 from . import Extension, extensions
 
 if TYPE_CHECKING:
@@ -27,6 +31,23 @@ SET_TASKS = (
     "settings, and run `manage.py migrate`"
 )
 """The advice for a project without the tasks backend."""
+
+
+def imported_backends() -> dict[str, Any]:
+    """Import the backends in TASKS and return them by alias.
+
+    A backend that cannot be imported is skipped: the tasks framework reports it when it is used.
+    The package's own backend raises an error that names the package to install.
+    """
+    backends = {}
+    for alias, options in getattr(settings, "TASKS", {}).items():
+        path = str(options.get("BACKEND"))
+        try:
+            backends[alias] = import_string(path)
+        except Exception:  # a module may raise anything when it is imported
+            if path.startswith("django_mqlite."):
+                raise
+    return backends
 
 
 def task_content_types() -> list[str]:
@@ -40,6 +61,12 @@ def extension_for(content_type: str | None) -> Extension | None:
         if content_type and extension.content_type == content_type:
             return extension
     return None
+
+
+def lost_run(message: "Message | HeldRow | Released") -> LostRun:
+    """Return the run of a message. The subject of a plain message may be private."""
+    task = message.subject if extension_for(message.content_type) else None
+    return LostRun(message.queue, message.id, task)
 
 
 def type_and_name_of(task: Any) -> tuple[str, str] | None:

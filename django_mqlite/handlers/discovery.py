@@ -18,6 +18,7 @@ from typing import Any
 
 from django.apps import apps
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.utils.autoreload import BaseReloader, autoreload_started
 from django.utils.module_loading import module_has_submodule
@@ -205,3 +206,12 @@ def _forget(*, setting: str, **_: Any) -> None:
 
 setting_changed.connect(_forget, dispatch_uid="django_mqlite.discovery")
 autoreload_started.connect(_watch_broken, dispatch_uid="django_mqlite.discovery")
+
+
+def handlers_can_be_read() -> bool:
+    """Return whether get_handlers() succeeds. Other checks report why it does not."""
+    try:
+        broken_modules()
+    except (HandlersNotImported, ImproperlyConfigured):
+        return False
+    return True

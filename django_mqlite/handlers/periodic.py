@@ -10,7 +10,7 @@ from django.utils.module_loading import import_string
 from ..conf import configured_schedule, get_settings
 from ..extensions import extensions
 from ..message.former_names import original_path
-from ..schedules import Schedule, ScheduleOptions
+from ..recurrence import Schedule, ScheduleOptions
 from . import SourceLocation, get_handlers, is_reload, registering_location
 from .discovery import broken_modules, declares_work
 

@@ -35,10 +35,16 @@ from ..utils.foreign_code import get_logger
 from ..verbs.health import find_problems
 from ..verbs.schedules.statuses import declared_statuses
 from ..verbs.statistics.client_counts import ClientCounts
-from ..verbs.statistics.delivery_stats import OUTCOMES, DurationTotals, delivery_totals
+from ..verbs.statistics.delivery_stats import (
+    OUTCOMES,
+    DurationTotals,
+    counted_deliveries,
+    delivery_totals,
+)
+from ..verbs.statistics.slots import busy_slots
 from ..verbs.statistics.task_stats import counted_runs, stats_by_task
-from ..verbs.statistics.workers import busy_slots, counted_deliveries, live_workers
 from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
+from ..verbs.workers import live_workers
 
 try:
     from prometheus_client import CollectorRegistry, Histogram, generate_latest, start_http_server

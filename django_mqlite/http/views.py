@@ -19,7 +19,7 @@ from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
 from ..transactions.pools import release_pooled_connections
-from ..verbs.inspection.waiting import wait_for_task
+from ..verbs.waiting import wait_for_task
 from .broker import Broker, Reply, record_request
 from .dispatch import Dispatch
 from .errors import invalid_argument

@@ -1,4 +1,4 @@
-"""SQL and invariants, by subject. `for_connection(connection).claim` is the subject "claim".
+"""The SQL of the core, by subject. `for_connection(connection).claim` is the subject "claim".
 
 A subject is a file with the shared class, followed by the classes for SQLite and PostgreSQL. A
 large subject is a folder with a file for each of the three. `stores.py` lists the subjects,
@@ -8,13 +8,16 @@ A method performs one complete operation. The verbs choose the transaction and t
 """
 
 from collections.abc import Callable
+from typing import Generic, TypeVar
 
 from ..exceptions import UnsupportedDatabase
 from .base.connection_state import state_of
 from .base.statement import Connection
 from .stores import PostgreSQLStore, SQLiteStore, Store
 
-__all__ = ["VENDORS", "for_connection"]
+__all__ = ["VENDORS", "FeatureStore", "for_connection"]
+
+S = TypeVar("S")
 
 VENDORS: dict[str, Callable[[Connection], Store]] = {
     "sqlite": SQLiteStore,
@@ -31,3 +34,15 @@ def for_connection(connection: Connection) -> Store:
             raise UnsupportedDatabase(connection.vendor)
         store = state.store = VENDORS[connection.vendor](connection)
     return store
+
+
+class FeatureStore(Generic[S]):
+    """The SQL of a feature. Call it with a connection to get the subject for that database."""
+
+    def __init__(self, sqlite: type[S], postgresql: type[S]) -> None:
+        self.vendors: dict[str, Callable[..., S]] = {"sqlite": sqlite, "postgresql": postgresql}
+
+    def __call__(self, connection: Connection) -> S:
+        if connection.vendor not in self.vendors:
+            raise UnsupportedDatabase(connection.vendor)
+        return self.vendors[connection.vendor](connection)

@@ -1,5 +1,6 @@
 """The access keys of the HTTP broker: their digests, never their secrets."""
 
+from . import FeatureStore
 from .base.statement import Connection, Statement
 
 
@@ -46,3 +47,6 @@ class AccessKeys:
     def names(self) -> list[str]:
         """Return the names of all keys."""
         return [name for (name,) in self.KEY_NAMES.all(self.connection)]
+
+
+access_keys_store = FeatureStore[AccessKeys](AccessKeys, AccessKeys)

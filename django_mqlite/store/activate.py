@@ -1,10 +1,10 @@
-"""Make messages claimable ahead of their time: scheduled ones, and deferred ones."""
+"""Make deferred messages claimable."""
 
 from collections.abc import Sequence
 from typing import Protocol
 
+from . import FeatureStore
 from .base.postgresql import PostgreSQL
-from .base.rules import FREE_DEBOUNCED_KEY
 from .base.sqlite import SQLite
 from .base.statement import Statement
 from .base.subject import Subject
@@ -12,15 +12,6 @@ from .base.subject import Subject
 
 class Activate(Subject, Protocol):
     ACTIVATE: Statement
-
-    RUN_NOW: Statement = Statement(f"""
-        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s, {FREE_DEBOUNCED_KEY}
-         WHERE id = %(id)s AND state = 'scheduled'
-    """)
-
-    def run_now(self, id: int, *, now: int) -> bool:
-        """Make a scheduled message due; return False if the message is not scheduled."""
-        return self.RUN_NOW.run(self.connection, id=id, now=now) > 0
 
     def activate(self, ids: Sequence[int], *, now: int, queue: str | None = None) -> int:
         """Make those of the messages active that are deferred; return their number.
@@ -51,3 +42,6 @@ class PostgreSQLActivate(PostgreSQL, Activate):
          WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'deferred'
            AND (%(queue)s::text IS NULL OR queue = %(queue)s::text)
     """)
+
+
+activate_store = FeatureStore[Activate](SQLiteActivate, PostgreSQLActivate)

@@ -8,8 +8,9 @@ from typing import NamedTuple, Protocol
 from ..message.mail import MAIL
 from ..message.task_properties import CELERY_OWN, WORKFLOW_ROLE
 from ..utils.validation import MAX_INTEGER
+from . import FeatureStore
 from .base.postgresql import PostgreSQL
-from .base.rows import CallGroup, MessageStatus, RunningMessage
+from .base.rows import MessageStatus
 from .base.rules import COUNT_AHEAD_TO, IS_HELD, TASK_TYPES
 from .base.sqlite import SQLite
 from .base.statement import Statement, Template
@@ -72,6 +73,33 @@ BY_PERIOD = "SELECT visible_at / %(period_ms)s AS period, count(*) AS messages"
 
 CLAIMABLE = """FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false"""
+
+
+class RunningMessage(NamedTuple):
+    """A message under a lease. `task` is None for a plain message."""
+
+    id: int
+    queue: str
+    task: str | None
+    locked_at: int
+    is_run: int | None
+
+
+class CallGroup(NamedTuple):
+    """The messages of a task, or the plain ones, among the first `limit` of a queue and state.
+
+    `postponed` of them have had an uncounted retry. `first` and `first_postponed` are ids.
+    """
+
+    queue: str
+    state: str
+    task: str | None
+    messages: int
+    first: int
+    postponed: int
+    first_postponed: int | None
+    content_type: str | None
+    limit: int
 
 
 class Calls(Subject, Protocol):
@@ -184,3 +212,6 @@ POSTGRESQL_GROUPS = groups_text(
 
 class PostgreSQLCalls(PostgreSQL, Calls):
     GROUPS = Statement(POSTGRESQL_GROUPS)
+
+
+calls_store = FeatureStore[Calls](SQLiteCalls, PostgreSQLCalls)

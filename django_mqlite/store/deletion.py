@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Protocol
 
+from . import FeatureStore
 from .base.postgresql import PostgreSQL
 from .base.rows import Finish
 from .base.sqlite import SQLite
@@ -96,3 +97,6 @@ class PostgreSQLDeletion(PostgreSQL, Deletion):
          WHERE id = ANY(%(ids)s::bigint[])
            AND state IN ('active', 'scheduled', 'deferred', 'dead_lettered')
     """)
+
+
+deletion_store = FeatureStore[Deletion](SQLiteDeletion, PostgreSQLDeletion)

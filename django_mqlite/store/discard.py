@@ -4,25 +4,20 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Protocol
 
+from . import FeatureStore, for_connection
 from .base.postgresql import PostgreSQL
 from .base.rows import Released
 from .base.rules import OF_WORKER, TASK_TYPES, UNFINISHED
 from .base.sqlite import SQLite
-from .base.statement import Connection, Statement
+from .base.statement import Statement
 from .base.subject import Subject
-from .holds import Holds
 from .leases import postgresql, sqlite
 from .leases.common import NO_LEASE
 
 
 class Discard(Subject, Protocol):
-    holds: Holds
-
     DISCARD: Statement
     UNFINISHED_IDS_OF_CLASS: Statement
-
-    def __init__(self, connection: Connection, holds: Holds) -> None:
-        self.connection, self.holds = connection, holds
 
     # A message that waits for a retry or after a redrive is scheduled too, but has been delivered
     # before: it has a delivery count or `errors`, and cannot be cancelled.
@@ -68,12 +63,13 @@ class Discard(Subject, Protocol):
         )
         rows = discard(of_workers=False)
         # RETURNING lacks the old lease, so it is read first, but only if a message is left.
-        if len(rows) < len(ids) and (holds := self.holds.of_leases(ids, now=now)):
+        store = for_connection(self.connection)
+        if len(rows) < len(ids) and (holds := store.holds.of_leases(ids, now=now)):
             rows += discard(of_workers=True)
             discarded = {Released._make(row[:-1]).id for row in rows}
             for hold in holds:
                 if hold.id in discarded:
-                    self.holds.write(hold)
+                    store.holds.write(hold)
         return [(Released._make(columns), description) for *columns, description in rows]
 
     # Served by the partial index of each state. A state that is not asked for is not read. The
@@ -197,3 +193,6 @@ class PostgreSQLDiscard(PostgreSQL, Discard):
                 OR subject = %(task)s::text AND content_type IN {TASK_TYPES})
            AND (%(state)s::text IS NULL OR state = %(state)s::text)
     """)
+
+
+discard_store = FeatureStore[Discard](SQLiteDiscard, PostgreSQLDiscard)

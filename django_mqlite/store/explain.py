@@ -4,22 +4,30 @@ Each statement finds its rows by id or through one index, so its cost does not g
 """
 
 import json
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ..message.task_properties import WORKFLOW_ROLE
+from . import FeatureStore
 from .base.postgresql import PostgreSQL
-from .base.rows import LastSettlement, MessageStatus
+from .base.rows import MessageStatus
 from .base.rules import COUNT_AHEAD_TO
 from .base.sqlite import ERRORS, SQLite
 from .base.statement import Statement, Template
 from .base.subject import Subject
 
 
+class LastSettlement(NamedTuple):
+    """The receipt of a settled delivery."""
+
+    queue: str
+    verb: str
+    expires_at: int
+
+
 class Explain(Subject, Protocol):
     MESSAGE_STATUS: Statement
     HEAD_OF_LINE: Statement
     IDS_HAVE_GAPS: bool
-    NEWEST_ID: Statement
 
     def message_status(self, id: int) -> MessageStatus | None:
         """Return the status of the message, or None if it does not exist."""
@@ -51,10 +59,6 @@ class Explain(Subject, Protocol):
             limit=COUNT_AHEAD_TO + 1,
         )
         return min(row[0], COUNT_AHEAD_TO + 1) if row else 0
-
-    def newest_id(self) -> int:
-        """Return the id of the message that was stored last, even if it is deleted; 0 for none."""
-        return self.NEWEST_ID.value(self.connection) or 0
 
     # Served by the primary key (message, lock_token): one entry per delivery of the last 30
     # minutes.
@@ -115,9 +119,6 @@ class SQLiteExplain(SQLite, Explain):
     IDS_HAVE_GAPS = False
     """A transaction that is rolled back gives its ids back."""
 
-    # sqlite_sequence has one row per table with AUTOINCREMENT, so a scan of it is cheap.
-    NEWEST_ID = Statement("SELECT seq FROM sqlite_sequence WHERE name = 'mqlite_messages'")
-
 
 class PostgreSQLExplain(PostgreSQL, Explain):
     # The message of the error is selected as JSON, because PostgreSQL has no text for U+0000.
@@ -153,13 +154,12 @@ class PostgreSQLExplain(PostgreSQL, Explain):
     IDS_HAVE_GAPS = True
     """An id is taken when a message is stored, also by a transaction that is rolled back later."""
 
-    NEWEST_ID = Statement(
-        "SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM mqlite_messages_id_seq"
-    )
-
 
 def _as_text(document: str | None) -> str | None:
     """Return the JSON string as text, and any other document as its JSON."""
     if document is None or document == "null":
         return None
     return str(json.loads(document)) if document.startswith('"') else document
+
+
+explain_store = FeatureStore[Explain](SQLiteExplain, PostgreSQLExplain)

@@ -1,23 +1,22 @@
-"""Read the signs that work has stopped, and keep the records of alerts and dropped ticks.
+"""Read the signs that work has stopped, and keep the record of alerts.
 
 A worker runs these statements at intervals, so none of them counts finished or scheduled messages.
 """
 
 from abc import abstractmethod
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from ..limits import QueueLimits
 from ..message import CELERY_RETRY
 from ..message.task_properties import WORKFLOW_ROLE
+from . import FeatureStore
 from .base.meta import MetaRows
 from .base.postgresql import PostgreSQL
-from .base.rows import DueQueue, FailedMessage
 from .base.sqlite import SQLite
-from .base.statement import Connection, Statement
+from .base.statement import Statement
 from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
-from .key_usage import KeyUsage
 from .limits import LIMIT_COLUMNS, queue_limits
-from .queues.common import due_behind_keys
+from .queue_counts import due_behind_keys
 
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""
@@ -60,13 +59,44 @@ def failures_text(join: str, *, failure_times: str) -> str:
     return f"WITH {','.join(shares)}{'UNION ALL'.join(parts)}"
 
 
+class DueQueue(NamedTuple):
+    """The times since which a queue's messages could be claimed, or wait for the reaper."""
+
+    name: str
+    claimable_since: int | None
+    unswept_since: int | None
+    oldest_blocked: int | None
+    held_by_keys: int
+    has_leases: bool
+    limits: QueueLimits
+
+
+class FailedMessage(NamedTuple):
+    """A message that has failed, or else has been postponed. `task` is None for a plain one."""
+
+    id: int
+    queue: str
+    task: str | None
+    content_type: str | None
+    state: str
+    delivery_count: int
+    uncounted_retries: int
+    enqueued_at: int
+    visible_at: int
+    finished_at: int
+    first_failure: object
+    last_failure: object
+    """The times of the stored errors, unless another program has written something else."""
+    error_class: str | None
+    reason: str | None
+    has_failed: int | None
+    tick_properties: str | None
+    """The properties as JSON, if they may be those of a schedule's tick."""
+    has_workflow_role: int | None
+
+
 class Health(MetaRows, Protocol):
-    key_usage: KeyUsage
-
     FAILURES: Statement
-
-    def __init__(self, connection: Connection, key_usage: KeyUsage) -> None:
-        self.connection, self.key_usage = connection, key_usage
 
     @abstractmethod
     def avoid_jit(self) -> None:
@@ -102,7 +132,7 @@ class Health(MetaRows, Protocol):
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
         name, since, blocked, claimable, scheduled, first_expiry, level, taken_at, *columns = row
         limits = queue_limits(columns, now=now)
-        held, since = due_behind_keys(self.key_usage, name, limits, claimable, since)
+        held, since = due_behind_keys(self.connection, name, limits, claimable, since)
         if since is not None:
             since = max(since, _first_token_at(limits, level, taken_at))
         unswept = [at for at in (scheduled, first_expiry) if at is not None and at <= now]
@@ -141,13 +171,6 @@ class Health(MetaRows, Protocol):
     def replace_alerts(self, alerts: str, *, before: str | None, now: int) -> bool:
         """Store the alerts if the stored ones are still `before`, None for no row."""
         return self.REPLACE_ALERTS.run(self.connection, alerts=alerts, before=before, now=now) > 0
-
-    def dropped_ticks(self) -> str | None:
-        """Return the schedules whose ticks have expired recently, as JSON."""
-        return self._read("dropped-ticks")
-
-    def write_dropped_ticks(self, schedules: str, *, now: int) -> None:
-        self._write("dropped-ticks", schedules, now=now)
 
     def last_stop(self) -> int:
         """Return the time at which a worker last stopped as requested, or 0."""
@@ -202,3 +225,6 @@ class PostgreSQLHealth(PostgreSQL, Health):
 
     def avoid_jit(self) -> None:
         self.AVOID_JIT.run(self.connection)
+
+
+health_store = FeatureStore[Health](SQLiteHealth, PostgreSQLHealth)

@@ -3,17 +3,18 @@
 Nothing here relies on which messages are admitted, because a key's note may not have been handled.
 """
 
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ..limits import KeyLimits
 from ..types import KeyStats
+from . import FeatureStore, for_connection
 from .base.postgresql import PostgreSQL
-from .base.rows import KeyStatus, MessageStatus
+from .base.rows import MessageStatus
 from .base.rules import COUNT_KEY_AHEAD_TO, IS_HELD
 from .base.sqlite import SQLite
-from .base.statement import Connection, Statement, Template
+from .base.statement import Statement, Template
 from .base.subject import Subject
-from .turns.common import IN_KEY_INDEX, KEY, Turns
+from .turns.common import IN_KEY_INDEX, KEY
 
 OLDEST_KEYS = 100
 """The number of keys whose tokens backlog() reads."""
@@ -25,12 +26,19 @@ ACTIVE, LOCKED = "m.state || '' = 'active'", "m.state || '' = 'locked'"
 FIRST = "ORDER BY m.turn, m.priority DESC, m.id LIMIT %(limit)s"
 
 
+class KeyStatus(NamedTuple):
+    """The other messages of a message's limit key that decide when it runs.
+
+    `leases` has the end of each lease by id, and `scheduled` the time of each message that waits
+    for a token. `ahead` has the ids of the active messages that come first, in their order.
+    """
+
+    leases: dict[int, int]
+    scheduled: dict[int, int]
+    ahead: list[int]
+
+
 class KeyUsage(Subject, Protocol):
-    turns: Turns
-
-    def __init__(self, connection: Connection, turns: Turns) -> None:
-        self.connection, self.turns = connection, turns
-
     # Four ranges of mqlite_messages_key.
     FIRST_OF_KEY: Statement = Statement(f"""
         SELECT id, state, turn, priority, locked_until FROM {OF_KEY} AND {LOCKED}
@@ -133,7 +141,8 @@ class KeyUsage(Subject, Protocol):
         )
         held, with_turn = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
-        buckets = self.turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
+        turns = for_connection(self.connection).turns
+        buckets = turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
         empty = {f"key:{key}" for key, bucket in buckets.items() if not bucket.tokens}
         held += sum(count for key, count, since, *_ in rows if since is not None and key in empty)
         times = [since for key, _, since, *_ in rows if key not in empty]
@@ -150,3 +159,6 @@ class SQLiteKeyUsage(SQLite, KeyUsage):
 
 class PostgreSQLKeyUsage(PostgreSQL, KeyUsage):
     """The shared statements, with their templates filled in for PostgreSQL."""
+
+
+key_usage_store = FeatureStore[KeyUsage](SQLiteKeyUsage, PostgreSQLKeyUsage)

@@ -17,6 +17,7 @@ class Retention(Subject, Protocol):
     PRUNE_KEYS: Statement
     COMPLETED_TO_PRUNE: Statement
     PRUNE_COMPLETED: Statement
+    PURGE: Statement
     SIZES_BEFORE: Statement
     DEAD_UNTIL: Statement
     PRUNE_RECEIPTS: Statement
@@ -88,6 +89,10 @@ class Retention(Subject, Protocol):
         )
         return [(id, size) for *_, id, size in rows]
 
+    def purge(self, ids: Sequence[int]) -> int:
+        """Delete these dead letters; return their number."""
+        return self.PURGE.run(self.connection, ids=self.array(ids))
+
     def prune_records(self, *, now: int, limit: int) -> int:
         """Delete at most `limit` expired records of each kind; return the largest number."""
         statements = (self.PRUNE_RECEIPTS, self.PRUNE_ATTEMPTS, self.PRUNE_KEYS)
@@ -135,6 +140,11 @@ class SQLiteRetention(SQLite, Retention):
            AND id <= %(id)s
          ORDER BY finished_at, id
          LIMIT %(limit)s
+    """)
+
+    PURGE = Statement("""
+        DELETE FROM mqlite_messages NOT INDEXED
+         WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'dead_lettered'
     """)
 
     # Served by mqlite_attempts_expiry (expires_at). The batch is bounded by count only, although
@@ -217,6 +227,15 @@ class PostgreSQLRetention(PostgreSQL, Retention):
          LIMIT (SELECT %(limit)s)
            FOR UPDATE SKIP LOCKED
     """)
+
+    PURGE = Statement("""
+        DELETE FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
+    """)
+
+    def purge(self, ids: Sequence[int]) -> int:
+        lock_rows(self.connection, ids, now=0)
+        return super().purge(ids)
 
     PRUNE_ATTEMPTS = Statement(f"""
         DELETE FROM mqlite_receive_attempts

@@ -17,29 +17,13 @@ Only the first row decides what is enqueued. It is locked before the others are 
 from abc import abstractmethod
 from typing import Protocol
 
+from . import FeatureStore
 from .base.meta import MetaRows
 from .base.postgresql import PostgreSQL
 from .base.rules import RUNTIME_PREFIX
 from .base.sqlite import SQLite
 from .base.statement import Statement
-
-FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
-                     WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
-"""The key of the schedule that is due first, from one seek."""
-
-
-def due_key(at: int, name: str) -> str:
-    return f"runtime-due:{at:015d}:{name}"
-
-
-def time_of(key: str, *, now: int) -> int | None:
-    """Return the time of a due key. A damaged key is due once it sorts before the present."""
-    return now if key < due_key(now + 1, "") else _written_time(key)
-
-
-def _written_time(key: str) -> int | None:
-    digits = key.split(":")[1]
-    return int(digits) if len(digits) == 15 and digits.isdecimal() else None
+from .sweeps import due_key, written_time
 
 
 class Schedules(MetaRows, Protocol):
@@ -178,7 +162,7 @@ class Schedules(MetaRows, Protocol):
         """Delete the earliest due rows that nobody has locked; return name, time and `was_held`."""
         rows = self.TAKE_DUE.all(self.connection, before=due_key(until + 1, ""), limit=limit)
         return [
-            (key.rpartition(":")[2], _written_time(key) or until, bool(value))
+            (key.rpartition(":")[2], written_time(key) or until, bool(value))
             for key, value in sorted(rows)
         ]
 
@@ -205,7 +189,7 @@ class Schedules(MetaRows, Protocol):
                 paused.append(name)
             elif key.startswith("runtime-failing:"):
                 errors[name] = value
-            elif (at := _written_time(key)) is not None:
+            elif (at := written_time(key)) is not None:
                 due[name] = at
         return paused, errors, due
 
@@ -264,3 +248,6 @@ class PostgreSQLSchedules(PostgreSQL, Schedules):
 
     def limit_lock_waits(self) -> None:
         self.LIMIT_LOCK_WAITS.all(self.connection)
+
+
+schedules_store = FeatureStore[Schedules](SQLiteSchedules, PostgreSQLSchedules)

@@ -5,21 +5,38 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from ..utils.validation import MAX_INTEGER
+from .base.meta import MetaRows
 from .base.postgresql import IN_ANY_QUEUE, PostgreSQL
 from .base.postgresql_locks import LINE_IS_FREE
 from .base.rows import NextEvents, Released
 from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement
-from .base.subject import Subject
 from .holds import IS_HOLD
 from .leases import postgresql, sqlite
 from .leases.common import released_rows
 from .retention import Retention
-from .schedules import FIRST_DUE_KEY, time_of
+
+FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
+                     WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
+"""The key of the run-time schedule that is due first. It shares the query for the next sweep."""
 
 
-class Sweeps(Subject, Protocol):
+def due_key(at: int, name: str) -> str:
+    return f"runtime-due:{at:015d}:{name}"
+
+
+def time_of(key: str, *, now: int) -> int | None:
+    """Return the time of a due key. A damaged key is due once it sorts before the present."""
+    return now if key < due_key(now + 1, "") else written_time(key)
+
+
+def written_time(key: str) -> int | None:
+    digits = key.split(":")[1]
+    return int(digits) if len(digits) == 15 and digits.isdecimal() else None
+
+
+class Sweeps(MetaRows, Protocol):
     retention: Retention
 
     ACTIVATE_DUE: Statement
@@ -67,6 +84,22 @@ class Sweeps(Subject, Protocol):
         """
         ((sweep_at, key, *took),) = self.NEXT_EVENT.all(self.connection, since=since, until=until)
         return NextEvents(sweep_at, None if key is None else time_of(key, now=now), *took)
+
+    RUN_NOW: Statement = Statement(f"""
+        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s, {FREE_DEBOUNCED_KEY}
+         WHERE id = %(id)s AND state = 'scheduled'
+    """)
+
+    def run_now(self, id: int, *, now: int) -> bool:
+        """Make a scheduled message due; return False if the message is not scheduled."""
+        return self.RUN_NOW.run(self.connection, id=id, now=now) > 0
+
+    def dropped_ticks(self) -> str | None:
+        """Return the schedules whose ticks have expired recently, as JSON."""
+        return self._read("dropped-ticks")
+
+    def write_dropped_ticks(self, schedules: str, *, now: int) -> None:
+        self._write("dropped-ticks", schedules, now=now)
 
 
 class SQLiteSweeps(SQLite, Sweeps):

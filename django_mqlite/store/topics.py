@@ -1,12 +1,19 @@
 """Topics and their subscriptions. A topic is the set of its subscriptions and stores nothing."""
 
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
+from . import FeatureStore
 from .base.postgresql import PostgreSQL
-from .base.rows import Route
 from .base.sqlite import SQLite
 from .base.statement import Statement
 from .base.subject import Subject
+
+
+class Route(NamedTuple):
+    """A subscription and its filter; '' matches everything. Its queue has the same name."""
+
+    subscription: str
+    filter: str
 
 
 class Topics(Subject, Protocol):
@@ -30,27 +37,6 @@ class Topics(Subject, Protocol):
     def topic_names(self) -> list[str]:
         """Return the names of all topics, sorted."""
         return [topic for (topic,) in self.TOPIC_NAMES.all(self.connection)]
-
-    # Queues, subscriptions and topics share one namespace.
-    NAME_OWNER: Statement = Statement("""
-        SELECT CASE kind WHEN 'queue' THEN 'a queue' ELSE 'a subscription' END
-          FROM mqlite_queues WHERE name = %(name)s
-         UNION ALL
-        SELECT 'a topic' FROM mqlite_subscriptions WHERE topic = %(name)s
-         LIMIT 1
-    """)
-
-    def name_owner(self, name: str) -> str | None:
-        """Return "a queue", "a subscription" or "a topic", or None if the name is free."""
-        return self.NAME_OWNER.text(self.connection, name=name)
-
-    SUBSCRIPTION_TOPIC: Statement = Statement(
-        "SELECT topic FROM mqlite_subscriptions WHERE subscription = %(subscription)s"
-    )
-
-    def topic_of(self, subscription: str) -> str | None:
-        """Return the topic of the subscription, or None if there is no such subscription."""
-        return self.SUBSCRIPTION_TOPIC.text(self.connection, subscription=subscription)
 
     # Subscribing again replaces the filter and nothing else; NULL keeps it. `expression` is the
     # filter in the language in which a client of the HTTP broker wrote it.
@@ -142,3 +128,6 @@ class PostgreSQLTopics(PostgreSQL, Topics):
                                   FOR UPDATE SKIP LOCKED))
         RETURNING value, 1
     """)
+
+
+topics_store = FeatureStore[Topics](SQLiteTopics, PostgreSQLTopics)

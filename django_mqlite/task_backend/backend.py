@@ -25,7 +25,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
-from ..schedules import Schedule
+from ..recurrence import Schedule
 from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage

@@ -7,8 +7,8 @@ from django.apps import apps
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
-from ..checks.settings import handlers_can_be_read
 from ..conf import TASK_FLAGS, TASK_OPTIONS, get_settings
+from ..handlers.discovery import handlers_can_be_read
 from ..message.former_names import all_paths
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks

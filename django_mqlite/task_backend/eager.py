@@ -14,7 +14,7 @@ from django.core.checks import CheckMessage, Warning, register
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
-from ..apps import imported_backends
+from ..extensions.tasks import imported_backends
 from ..message.task_properties import REPLY_TO
 from ..transactions import after_commit
 from ..transactions.django_internals import after_test_transaction, is_in_test_case

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..apps import imported_backends
 from ..extensions import Extension
+from ..extensions.tasks import imported_backends
 from ..message import TASK
 from .backend import MqliteBackend, prepare_call
 from .catalog import known_tasks

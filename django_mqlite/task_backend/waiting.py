@@ -19,8 +19,8 @@ from ..transactions import in_callers_transaction, is_in_transaction
 from ..transactions.django_internals import is_test_run
 from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
-from ..verbs.inspection.waiting import await_task, wait_for_task
-from ..verbs.statistics.workers import LIVE_WITHIN_MS, registered_workers
+from ..verbs.waiting import await_task, wait_for_task
+from ..verbs.workers import LIVE_WITHIN_MS, registered_workers
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
 from .compat import AnyResult, TaskResultDoesNotExist, TaskResultStatus
 

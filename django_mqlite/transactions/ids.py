@@ -45,7 +45,7 @@ def find_lag(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> Lag |
 
 
 def _lag_in(connection: BaseDatabaseWrapper, tables: set[str]) -> Lag | None:
-    newest_id = for_connection(connection).explain.newest_id
+    newest_id = for_connection(connection).lookup.newest_id
     assigned = newest_id()
     used = ids.highest_id(connection, tables, above=assigned)
     if used > assigned:

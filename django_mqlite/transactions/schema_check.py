@@ -16,8 +16,6 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from ..exceptions import MigrationRequired, SchemaVersionMismatch
 from ..extensions import optional_apps
-from ..migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite
-from ..migrations._0002_format_1 import is_format_1
 from ..migrations._vendor_sql import (
     RunVendorSQL,
     altering_sqlite_table,
@@ -88,6 +86,10 @@ def upgrade_if_migrating() -> None:
 
 def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
     """Add what this code needs to tables of format 2. The migrations can repeat these steps."""
+    # Only `migrate` gets here, and importing the migrations would slow down django.setup().
+    from ..migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite  # noqa: PLC0415
+    from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415
+
     if not needs_migration(connection) or is_format_1(connection):
         return
     statements = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]

@@ -20,6 +20,10 @@ MAX_MEMBERS = 10
 """Distinct members of an exception group that its text shows."""
 
 
+DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
+"""The errors of a delivery whose worker died. Another machine only sees the lease expire."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErrorDetails:
     """The texts of an error, evaluated once; `short` fits on one line."""

@@ -14,7 +14,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..store import for_connection
+from ..store.access_keys import access_keys_store
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
@@ -96,7 +96,7 @@ class KeyVerbs(Verbs[KeyT]):
         )
         secret = f"mqk_{secrets.token_hex(32)}"
         with write_transaction(self.database) as (connection, now):
-            added = for_connection(connection).access_keys.add(
+            added = access_keys_store(connection).add(
                 name,
                 digest_of(secret),
                 rights=json.dumps({right: names for right, names in rights.items() if names}),
@@ -170,7 +170,7 @@ class KeyVerbs(Verbs[KeyT]):
         key.last_used_at = timing.moment(now)
         try:
             with write_transaction(self.database) as (connection, now):
-                for_connection(connection).access_keys.record_use(
+                access_keys_store(connection).record_use(
                     key.digest, interval=USE_INTERVAL_MS, now=now
                 )
         except DatabaseError as error:
@@ -186,10 +186,10 @@ class KeyVerbs(Verbs[KeyT]):
         """
         name = checked_text(name, "name")
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            revoked = store.access_keys.revoke(name, now=now)
+            store = access_keys_store(connection)
+            revoked = store.revoke(name, now=now)
             if not revoked:
-                names = store.access_keys.names()
+                names = store.names()
                 if name not in names:
                     raise AccessKeyNotFound(name, names)
         return revoked

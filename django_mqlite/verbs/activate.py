@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from ..store import for_connection
+from ..store.activate import activate_store
 from ..transactions import write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import UNFINISHED, State
@@ -27,7 +28,7 @@ class ActivateVerbs(Verbs[M]):
         if (number := sequence_number(self.connection, id, UNFINISHED)) is None:
             return False
         with write_transaction(self.database) as (connection, now):
-            activated = for_connection(connection).activate.run_now(number, now=now)
+            activated = for_connection(connection).sweeps.run_now(number, now=now)
             if activated:
                 ring_after_commit(self.connection)
         return activated
@@ -77,7 +78,7 @@ class ActivateVerbs(Verbs[M]):
     @verb(retries=True)
     def _activate(self, ids: Sequence[int], queue: str | None = None) -> int:
         with write_transaction(self.database) as (connection, now):
-            count = for_connection(connection).activate.activate(ids, now=now, queue=queue)
+            count = activate_store(connection).activate(ids, now=now, queue=queue)
             if count:
                 ring_after_commit(self.connection)
         return count

@@ -13,6 +13,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Max, QuerySet
 
 from ..store import for_connection
+from ..store.deletion import deletion_store
+from ..store.discard import discard_store
 from ..types import UNFINISHED, BulkCount, State
 from ..utils.validation import MAX_INTEGER
 from .activate import ActivateVerbs
@@ -69,8 +71,9 @@ def prepare_activate(
 
 def prepare_empty(messages: DeletionVerbs[M], queue: str) -> PendingChange:
     """Select the messages that empty_queue() would delete now."""
-    store = for_connection(messages.connection)
-    ids = store.deletion.waiting_ids(queue, kept=(), newest=MAX_INTEGER, limit=MAX_INTEGER)
+    ids = deletion_store(messages.connection).waiting_ids(
+        queue, kept=(), newest=MAX_INTEGER, limit=MAX_INTEGER
+    )
     return PendingChange(messages.database, ids, messages.delete_waiting)
 
 
@@ -132,5 +135,6 @@ def _prepare_deletion(
 
 
 def _unfinished_ids(messages: Verbs[M], queue: str, state: State | None, limit: int) -> list[int]:
-    store = for_connection(messages.connection)
-    return store.discard.unfinished_ids(queue, state, newest=MAX_INTEGER, limit=limit)
+    return discard_store(messages.connection).unfinished_ids(
+        queue, state, newest=MAX_INTEGER, limit=limit
+    )

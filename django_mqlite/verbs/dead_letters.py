@@ -17,7 +17,9 @@ from ..limits import read_rate
 from ..message import check_body_size, encode_again
 from ..signals import send_count_after_commit
 from ..store import for_connection
-from ..store.base.rows import Finish, Redelivery
+from ..store.base.rows import Finish
+from ..store.dead_letters import dead_letters_store
+from ..store.dead_letters.common import Redelivery
 from ..timing import Duration, milliseconds, moment
 from ..transactions import write_transaction
 from ..transactions.doorbell import ring_after_commit
@@ -111,7 +113,9 @@ class DeadLetterVerbs(Verbs[MessageT]):
         limit = checked_integer(limit, "limit")
         if queue is not None:
             require_queue(self.connection, queue)
-        return self._store.dead_letters.count_by_error(queue, newest=MAX_COUNTED, limit=limit)
+        return dead_letters_store(self.connection).count_by_error(
+            queue, newest=MAX_COUNTED, limit=limit
+        )
 
     acount_by_error = async_twin(count_by_error)
 
@@ -230,12 +234,12 @@ class DeadLetterVerbs(Verbs[MessageT]):
                 return None
             require_unreferenced(connection, id, "redrive_with")
             _check_new_ids(connection, [id])
-            new_id = store.dead_letters.copy_edited(id, body, content_type, now=now)
+            new_id = dead_letters_store(connection).copy_edited(id, body, content_type, now=now)
             if new_id is None:
                 if not letters.filter(pk=id).exists():
                     return None
                 raise _key_taken(connection, letter)
-            store.dead_letters.purge([id])
+            store.retention.purge([id])
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
@@ -298,7 +302,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
         connection = self.connection
-        rows = self._store.find.peek_dead_letters(queue, limit=limit)
+        rows = dead_letters_store(self.connection).peek_dead_letters(queue, limit=limit)
         if not rows:
             require_queue(connection, queue)
         return from_rows(self.model, self.database, rows)
@@ -318,7 +322,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
         def step(size: int, done: BulkCount) -> tuple[int, int]:
             nonlocal last
-            batch = self._store.dead_letters.next_batch(
+            batch = dead_letters_store(self.connection).next_batch(
                 queue,
                 after=last,
                 finished_before=finished_before,
@@ -345,7 +349,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         require_queue(self.connection, queue)
         if finished_before is not None:
             return finished_before
-        return self._store.dead_letters.newest_finished_at(queue)
+        return dead_letters_store(self.connection).newest_finished_at(queue)
 
     def _redrive_action(
         self, into: str | None, rate: float | str | None, delay_ms: int = 0, *, force: bool
@@ -396,14 +400,14 @@ class DeadLetterVerbs(Verbs[MessageT]):
         _check_new_ids(connection, ids)
         referenced_ids = self._referenced(connection, ids)
         ids = [id for id in ids if id not in referenced_ids]
-        duplicates = self._store.dead_letters.duplicates_in_queue(ids, into)
+        duplicates = dead_letters_store(self.connection).duplicates_in_queue(ids, into)
         kept = {*referenced_ids, *duplicates}
         redeliveries = [redelivery for redelivery in redeliveries if redelivery.id not in kept]
         ids = [redelivery.id for redelivery in redeliveries]
-        ungrouped = self._store.dead_letters.ungrouped_dead_letter(ids, into)
+        ungrouped = dead_letters_store(self.connection).ungrouped_dead_letter(ids, into)
         if ungrouped is not None:
             raise GroupRequired(into, dead_letter=ungrouped)
-        redriven = self._store.dead_letters.redrive_into(redeliveries, into, now=now)
+        redriven = dead_letters_store(self.connection).redrive_into(redeliveries, into, now=now)
         return BulkCount(redriven, referenced_ids, duplicates)
 
     @verb(retries=True)
@@ -412,7 +416,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             app.before_purge(self.database, ids)
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
-            purged = for_connection(connection).dead_letters.purge(
+            purged = for_connection(connection).retention.purge(
                 [id for id in ids if id not in kept]
             )
             send_count_after_commit(self.database, signals.messages_purged, self.model, purged)
@@ -428,12 +432,12 @@ class DeadLetterVerbs(Verbs[MessageT]):
 def _redrive_in_place(
     connection: BaseDatabaseWrapper, redeliveries: Sequence[Redelivery], *, now: int
 ) -> BulkCount:
-    store = for_connection(connection)
-    redriven = store.dead_letters.redrive(redeliveries, now=now)
+    store = dead_letters_store(connection)
+    redriven = store.redrive(redeliveries, now=now)
     if redriven == len(redeliveries):
         return BulkCount(redriven)
     ids = [redelivery.id for redelivery in redeliveries]
-    return BulkCount(redriven, duplicates=store.dead_letters.skipped_duplicates(ids))
+    return BulkCount(redriven, duplicates=store.skipped_duplicates(ids))
 
 
 def _moved_on(

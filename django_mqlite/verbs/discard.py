@@ -8,6 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..signals import send_dead_letter_after_commit
 from ..store import for_connection
+from ..store.discard import discard_store
 from ..transactions import write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import UNFINISHED, State
@@ -33,7 +34,7 @@ class DiscardVerbs(Verbs[M]):
         if (number := sequence_number(self.connection, id, UNFINISHED, queue)) is None:
             return False
         with write_transaction(self.database) as (connection, _):
-            return for_connection(connection).discard.cancel(number, queue=queue)
+            return discard_store(connection).cancel(number, queue=queue)
 
     acancel = async_twin(cancel)
 
@@ -113,7 +114,7 @@ class DiscardVerbs(Verbs[M]):
             state = _unfinished_state(state)
         connection = self.connection
         require_queue(connection, queue)
-        return self._store.discard.unfinished_ids_of_class(
+        return discard_store(self.connection).unfinished_ids_of_class(
             queue, state, error_class=error_class, task=task_path(connection, task)
         )
 
@@ -139,8 +140,9 @@ def discard_rows(
     """Discard those of the messages that are in one of `states`; return their number."""
     using = messages.database
     with write_transaction(using) as (connection, now):
-        store = for_connection(connection)
-        discarded = store.discard.discard(ids, states, now=now, last_error=last_error, queue=queue)
+        discarded = discard_store(connection).discard(
+            ids, states, now=now, last_error=last_error, queue=queue
+        )
         for message, description in discarded:
             send_dead_letter_after_commit(
                 using, message, messages.model, reason="Discarded", description=description
@@ -164,11 +166,11 @@ def change_unfinished(
     using = connection.alias
     require_queue(connection, queue)
     store = for_connection(connection)
-    newest = store.explain.newest_id()
+    newest = store.lookup.newest_id()
 
     def step(size: int, done: int) -> tuple[int, int]:
         with write_transaction(using):
-            ids = store.discard.unfinished_ids(queue, state, newest=newest, limit=size)
+            ids = discard_store(connection).unfinished_ids(queue, state, newest=newest, limit=size)
             batch = within_bytes(using, ids)
             return size if len(batch) < len(ids) else len(ids), change(batch)
 

@@ -1,7 +1,7 @@
-"""Create, configure, pause and count queues."""
+"""Create, configure, pause and delete queues."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -9,34 +9,21 @@ from typing import TYPE_CHECKING, Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .. import timing
 from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions import extensions
-from ..extensions.tasks import (
-    queue_settings,
-    required_queues,
-)
-from ..limits import QueueLimits, Rate
+from ..extensions.tasks import queue_settings, required_queues
+from ..limits import Rate
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import (
-    BlockingHead,
-    KeyStats,
     OrderingMode,
     QueueConfig,
-    QueueOverview,
-    QueueStats,
-    State,
-    WorkerRecord,
 )
 from ..utils.foreign_code import get_logger, safe_repr
-from ..utils.validation import checked_integer, checked_name, checked_text
-from .statistics.delivery_stats import delivery_times, periods
-from .statistics.slots import BusySlots, slots_for
-from .statistics.workers import counted_deliveries, live_workers
+from ..utils.validation import checked_name, checked_text
 from .support.base import M, Verbs, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, verb
@@ -50,7 +37,7 @@ KINDS = ("queue", "subscription")
 
 
 class QueueVerbs(Verbs[M]):
-    """Create, configure, pause and count queues."""
+    """Create, configure, pause and delete queues."""
 
     @verb
     def create_queue(self, name: str, **options: Any) -> M:
@@ -150,7 +137,7 @@ class QueueVerbs(Verbs[M]):
                 f"it is in {setting}, and `migrate` would create it again; remove it there first",
             )
         connection = self.connection
-        if self._store.topics.name_owner(name) == "a subscription":
+        if self._store.queues.name_owner(name) == "a subscription":
             raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
         _check_without_work(connection, name, everything)
 
@@ -194,104 +181,6 @@ class QueueVerbs(Verbs[M]):
         return changed
 
     @verb
-    def limits(self, name: str) -> QueueLimits:
-        """Return the queue's limits and their current use. Raises QueueNotFound."""
-        name = checked_text(name, "name")
-        limits = self._store.limits.limits_of([name], now=timing.now_ms())
-        if name not in limits:
-            raise QueueNotFound(name, self._store.queues.queue_names())
-        return limits[name]
-
-    alimits = async_twin(limits)
-
-    @verb
-    def busiest_keys(self, name: str, *, limit: int = 10) -> list[KeyStats]:
-        """Return the queue's limit keys with the most messages; in a fair queue, groups too.
-
-        A message counts as waiting if it is active, is scheduled for its key's next token, or is
-        behind another of its group. The cost grows with the number of these messages. The list is
-        empty unless the queue is fair or has a limit per key. Raises QueueNotFound.
-        """
-        name, limit = checked_text(name, "name"), checked_integer(limit, "limit")
-        keys = self.limits(name).keys
-        return self._store.key_usage.busiest(name, groups=keys.fair, limit=limit) if keys else []
-
-    abusiest_keys = async_twin(busiest_keys)
-
-    @verb
-    def stats(self) -> list[QueueStats]:
-        """Return the number of messages per state for every queue, sorted by queue name."""
-        all_stats = self._store.queues.queue_stats(now=timing.now_ms())
-        return [_with_retries(self.database, stats) for stats in all_stats]
-
-    astats = async_twin(stats)
-
-    @verb
-    def stats_of(self, name: str) -> QueueStats:
-        """Return the number of messages per state for one queue. Raises QueueNotFound."""
-        name = checked_text(name, "name")
-        stats = self._store.queues.stats_of(name, now=timing.now_ms())
-        if stats is None:
-            raise QueueNotFound(name, self._store.queues.queue_names())
-        return _with_retries(self.database, stats)
-
-    astats_of = async_twin(stats_of)
-
-    def oldest_enqueued_at(self, name: str) -> int | None:
-        """Return when the oldest active or locked message of a queue was enqueued.
-
-        The time is in epoch milliseconds, None if there is no such message.
-        """
-        name = checked_text(name, "name")
-        return self._store.queues.oldest_enqueued_at(name)
-
-    @verb
-    def overview(
-        self, workers: Sequence[WorkerRecord] | None = None, *, queue: str | None = None
-    ) -> list[QueueOverview]:
-        """Return each queue's depth, workers, and deliveries in the last hour and day.
-
-        Sorted by name. Workers count the deliveries: messages settled by other programs are not
-        included, and the last 15 seconds may be missing. `workers` are the live workers, if the
-        caller has read them already. With `queue`, only that queue is counted; raises
-        QueueNotFound.
-        """
-        if workers is not None and not (
-            isinstance(workers, Sequence)
-            and all(isinstance(worker, WorkerRecord) for worker in workers)
-        ):
-            raise TypeError(f"workers must be a sequence of WorkerRecord, not {safe_repr(workers)}")
-        now = timing.now_ms()
-        tallies = counted_deliveries(self.database)
-        workers = live_workers(self.database) if workers is None else workers
-        busy = BusySlots(self.database, workers)
-        all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
-        heads = self._blocking_heads(all_stats)
-        overviews = []
-        for stats in all_stats:
-            serving = [worker for worker in workers if stats.queue in worker.queues]
-            overviews.append(
-                QueueOverview(
-                    stats=stats,
-                    workers=len(serving),
-                    slots=slots_for(stats.queue, serving),
-                    busy=busy.of(stats.queue, serving),
-                    head=heads.get(stats.oldest_blocked or 0),
-                    minutes=periods(tallies, "minutes", stats.queue, now=now),
-                    half_hours=periods(tallies, "half_hours", stats.queue, now=now),
-                    wait=delivery_times(tallies, "waits", stats.queue),
-                    run=delivery_times(tallies, "runs", stats.queue),
-                )
-            )
-        return overviews
-
-    aoverview = async_twin(overview)
-
-    def _blocking_heads(self, all_stats: list[QueueStats]) -> dict[int, BlockingHead]:
-        ids = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
-        return self._store.queues.blocking_heads(ids) if ids else {}
-
-    @verb
     def named(self, name: str) -> M:
         """Return the queue with this name. Raises QueueNotFound, which suggests a similar name."""
         name = checked_text(name, "name")
@@ -302,7 +191,7 @@ class QueueVerbs(Verbs[M]):
 
 
 def _check_owner(connection: BaseDatabaseWrapper, name: str, kind: str) -> None:
-    owner = for_connection(connection).topics.name_owner(name)
+    owner = for_connection(connection).queues.name_owner(name)
     if owner not in (None, f"a {kind}"):
         raise NameConflict(name, owner)
 
@@ -324,7 +213,7 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
         with write_transaction(using) as (connection, _):
             store = for_connection(connection)
             config = store.queues.queue_config(name)
-            if config is None or config.kind != kind or store.topics.topic_of(name) is not None:
+            if config is None or config.kind != kind or store.queues.topic_of(name) is not None:
                 return 0, 0
             if keep_work:
                 lock_queue(connection, name)
@@ -412,11 +301,3 @@ def _keep_tokens(
         return
     rate = config.rate
     store.limits.write_bucket(name, None if rate is None else bucket.with_rate(rate))
-
-
-def _with_retries(using: str, stats: QueueStats) -> QueueStats:
-    """Add the retries that are new messages, which the store counts only as scheduled."""
-    if (scheduled := stats.counts[State.SCHEDULED]) == stats.retrying:
-        return stats
-    retries = sum(app.count_retries(using, stats.queue) for app in extensions.values())
-    return replace(stats, retrying=min(stats.retrying + retries, scheduled))

@@ -15,6 +15,7 @@ from ..message import check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..store import for_connection
 from ..store.base.rules import BATCH_BYTES
+from ..store.dead_letters import dead_letters_store
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import NewMessage, OrderingMode, State
 from ..utils.formatting import format_duration
@@ -177,7 +178,7 @@ class Import:
                 messages = [_new_message(columns) for columns in batch if columns["queue"] == queue]
                 store.enqueue.check_rules(queue, messages)
             for columns in batch:
-                store.dead_letters.store_imported(columns)
+                dead_letters_store(connection).store_imported(columns)
 
 
 def _fingerprint(queue: str, body: bytes, origin: object) -> bytes:

@@ -16,9 +16,9 @@ from django.db import connections
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import register, registered_workers, unregister
+from django_mqlite.verbs.workers import registered_workers, unregister
 from example_project.processes import Child, Processes
-from tests.support.verbs import tallies
+from tests.support.verbs import register_counted, tallies
 from tests.support.waiting import wait_until
 
 ALIAS = "shop"
@@ -104,7 +104,7 @@ class Site:
             in_flight=0,
             started_at=0,
         )
-        register(ALIAS, record, tallies(QUEUE, *minutes))
+        register_counted(ALIAS, record, tallies(QUEUE, *minutes))
         unregister(ALIAS, record.worker)
 
     def claim(self, **options: Any) -> Message:

@@ -10,9 +10,9 @@ from django_mqlite.models import Message, Queue, Task
 from django_mqlite.testing import FakeClock
 from django_mqlite.verbs.statistics.delivery_stats import Tally
 from django_mqlite.verbs.statistics.task_counter import TaskCounter
-from django_mqlite.verbs.statistics.workers import register, unregister
+from django_mqlite.verbs.workers import register, unregister
 from tests.support.task_runs import json_call, write
-from tests.support.verbs import record
+from tests.support.verbs import record, register_counted
 
 from .site import ALIAS, QUEUE
 from .test_accessibility import serious_faults
@@ -102,7 +102,7 @@ def shop(site, log_in):
         record(worker, names, host=worker[:5], slots=8, in_flight=busy)
         for worker, busy in zip(WORKERS, (2, 0), strict=True)
     )
-    register(ALIAS, first, deliveries, stacks={STACK: [report.lease_fingerprint]})
+    register_counted(ALIAS, first, deliveries, stacks={STACK: [report.lease_fingerprint]})
     register(ALIAS, second)
     yield
     for worker in WORKERS:

@@ -16,7 +16,7 @@ from django_mqlite.migrations import _0005_postgresql
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.transactions.doorbell import BY_VENDOR
-from django_mqlite.verbs.inspection import waiting
+from django_mqlite.verbs import waiting
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.startup import check_writable
 from tests.support.engines import Running, execute

@@ -88,7 +88,7 @@ def test_runs_are_counted_by_name_and_a_retry_is_no_success(clock, flaky, add, t
     chord([add.s(1, 2), add.s(3, 4)], total.s()).delay()
     entry = new_entry()
     for message in drain():
-        entry.count(message)
+        entry.observer.delivery_ended(message)
     entry.remove()
 
     runs = {row["task"]: row["last_runs"] for row in answer("tasks")["tasks"] if row["runs"]}

@@ -23,11 +23,11 @@ def main(kind: str, clock: str, schedules: str) -> None:
 
     from django_mqlite.handlers import Handler  # noqa: PLC0415
     from django_mqlite.timing import use_clock  # noqa: PLC0415
+    from django_mqlite.verbs.schedules.dispatcher import Dispatcher  # noqa: PLC0415
     from django_mqlite.worker.options import WorkerOptions  # noqa: PLC0415
     from django_mqlite.worker.processes.process import run_worker_process  # noqa: PLC0415
     from django_mqlite.worker.shutdown import Shutdown  # noqa: PLC0415
     from django_mqlite.worker.upkeep import reaper  # noqa: PLC0415
-    from django_mqlite.worker.upkeep.dispatcher import Dispatcher  # noqa: PLC0415
 
     settings.MQLITE = {"SCHEDULES": json.loads(schedules)}
     reaper.MAX_POLL_INTERVAL = reaper.STANDALONE_POLL_INTERVAL = POLL_INTERVAL

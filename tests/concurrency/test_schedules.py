@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from django_mqlite.schedules import read_schedule
+from django_mqlite.recurrence import read_schedule
 from django_mqlite.timing import epoch_ms
 from tests.support.files import running
 from tests.support.subsets import short_and_long

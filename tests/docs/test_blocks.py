@@ -24,7 +24,7 @@ from django.template import Template
 
 import django_mqlite
 from django_mqlite.message import MessageOptions
-from django_mqlite.schedules import ScheduleOptions
+from django_mqlite.recurrence import ScheduleOptions
 from tests.support.pages import Block, blocks_of, calls_of, every_block, pages, statements_of
 from tests.support.schema import GOLDEN
 from tests.support.source import ROOT

@@ -11,7 +11,7 @@ from django.apps import apps
 import django_mqlite
 from django_mqlite import conf, managers, models, signals, sqlite3, task_backend, testing, workflows
 from django_mqlite.message import MessageOptions
-from django_mqlite.schedules import ScheduleOptions
+from django_mqlite.recurrence import ScheduleOptions
 from django_mqlite.types import QueueConfig, State
 from tests.support.source import ROOT
 

@@ -13,7 +13,7 @@ from importlib.util import find_spec
 import grimp
 import pytest
 
-from tests.support.source import PACKAGE, ROOT, python_files, tree_of
+from tests.support.source import PACKAGE, ROOT, store_files, tree_of
 
 FORBIDDEN_IN_STORE = {"datetime", "django", "os", "random", "secrets", "time", "uuid"}
 
@@ -31,7 +31,7 @@ def imported_packages(tree: ast.Module) -> Iterator[str]:
 def test_store_module_has_no_django_clock_or_random():
     imports = [
         (path.relative_to(PACKAGE), package)
-        for path in python_files(PACKAGE / "store")
+        for path in store_files()
         for package in imported_packages(tree_of(path))
     ]
 

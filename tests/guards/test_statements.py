@@ -13,10 +13,8 @@ import pytest
 from django_mqlite.store import VENDORS
 from django_mqlite.store.base.statement import Template
 from django_mqlite.store.stores import Store
-from tests.support.source import PACKAGE, python_files, tree_of
-from tests.support.statements import owners, statements
-
-STORES = (PACKAGE / "store", PACKAGE / "workflows" / "store", PACKAGE / "celery" / "store.py")
+from tests.support.source import PACKAGE, python_files, store_files, tree_of
+from tests.support.statements import FEATURE_STORES, owners, statements, subjects
 
 each_store = pytest.mark.parametrize("store", VENDORS)
 
@@ -25,7 +23,7 @@ SUBJECTS = {
     name: (get_args(declared) or [declared])[0]  # a subject may be optional
     for name, declared in Store.__annotations__.items()
     if name != "connection"
-}
+} | {name: get_args(store.__orig_class__)[0] for name, store in FEATURE_STORES.items()}
 
 
 def names_read(tree: ast.AST) -> set[str]:
@@ -69,13 +67,21 @@ def test_templates_are_filled_in(store):
 
 
 def chains_read(paths: Iterable[Path]) -> set[str]:
-    """Return the last two parts of each chain of attributes in these files: `claim.CLAIM`."""
-    return {
-        f"{getattr(node.value, 'attr', getattr(node.value, 'id', ''))}.{node.attr}"
-        for path in paths
-        for node in ast.walk(tree_of(path))
-        if isinstance(node, ast.Attribute)
-    }
+    """Return the last two parts of each chain of attributes in these files: `claim.CLAIM`.
+
+    `health_store(connection)`, and a variable `store` in a file that calls it, count as `health`.
+    """
+    chains = set()
+    for path in paths:
+        called = names_read(tree_of(path))
+        features = [name for name in FEATURE_STORES if f"{name}_store" in called]
+        for node in ast.walk(tree_of(path)):
+            if isinstance(node, ast.Attribute):
+                value = getattr(node.value, "func", node.value)
+                owner = getattr(value, "attr", getattr(value, "id", ""))
+                names = features if owner in ("store", "_store") else [owner.removesuffix("_store")]
+                chains.update(f"{name}.{node.attr}" for name in names)
+    return chains
 
 
 def subject_of(path: Path) -> str:
@@ -86,7 +92,7 @@ def test_operation_of_the_store_is_used():
     used = chains_read(python_files(PACKAGE))
     used_in_subject = {
         f"{subject_of(path)}.{chain.removeprefix('self.')}"
-        for path in python_files(PACKAGE / "store")
+        for path in store_files()
         for chain in chains_read([path])
     }
     operations = {
@@ -105,20 +111,20 @@ def test_operation_of_the_store_is_used():
 @pytest.mark.parametrize("vendor", VENDORS)
 def test_public_method_of_a_database_overrides_a_declared_one(vendor):
     """mypy accepts a misspelled override, and the shared method would run without its lock."""
-    subjects = vars(VENDORS[vendor](None))
+    stores = subjects(vendor)
 
     assert [
         f"{name}.{method}"
         for name, declared in SUBJECTS.items()
-        if subjects[name] is not None
-        for method in vars(type(subjects[name]))
+        if stores[name] is not None
+        for method in vars(type(stores[name]))
         if method.islower() and not method.startswith("_")
         if not hasattr(declared, method)
     ] == []
 
 
 def test_no_statement_is_used_outside_the_store():
-    outside = [path for path in python_files(PACKAGE) if not set(STORES) & {path, *path.parents}]
+    outside = sorted({*python_files(PACKAGE)} - {*store_files()})
     attributes = chains_read(outside)
     classes = {"Statement", "Template"}
 
@@ -157,8 +163,7 @@ def test_statements_are_not_formatted_at_run_time():
     """Statements are put together from literals at import: values can only be bound parameters."""
     formatted = [
         f"{path.name}: {ast.unparse(node)}"
-        for store in STORES
-        for path in ([store] if store.is_file() else python_files(store))
+        for path in store_files()
         for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Name)

@@ -14,8 +14,7 @@ from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.broker import Broker
 from django_mqlite.verbs.queues import QueueVerbs
 from django_mqlite.verbs.sending import topic_filters
-from django_mqlite.verbs.statistics.delivery_stats import delivery_totals
-from django_mqlite.verbs.statistics.workers import counted_deliveries
+from django_mqlite.verbs.statistics.delivery_stats import counted_deliveries, delivery_totals
 from tests.http.serving import TOKEN, Client, start_server
 from tests.support.workers import ALIAS
 

@@ -24,7 +24,7 @@ from django_mqlite.models import AccessKey, Message, Queue
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 from django_mqlite.types import RIGHTS
-from django_mqlite.verbs.inspection import waiting
+from django_mqlite.verbs import waiting
 from tests.http.in_process import serve_in_process
 from tests.http.polls import ENDLESS_MS, observe_polls
 from tests.http.serving import TOKEN

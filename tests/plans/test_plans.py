@@ -97,9 +97,9 @@ EXPECTED = {
     "find.CONTAINING": {BY_ID},
     "find.ENVELOPES": {BY_ID},
     "find.FIRST_ID_SINCE": {"INTEGER PRIMARY KEY (rowid>?)"},
-    "find.PEEK": {"INDEX mqlite_messages_active (queue=?)"},
-    "find.TOTAL_BYTES": {BY_ID},
-    "find.PEEK_DEAD_LETTERS": {DEAD},
+    "lookup.PEEK": {"INDEX mqlite_messages_active (queue=?)"},
+    "lookup.TOTAL_BYTES": {BY_ID},
+    "dead_letters.PEEK_DEAD_LETTERS": {DEAD},
     "discard.CANCEL": {BY_ID},
     "dead_letters.NEWEST_FINISHED_AT": {DEAD},
     "retention.KEEP_LONGER": {BY_ID},
@@ -129,7 +129,7 @@ EXPECTED = {
         "INTEGER PRIMARY KEY (rowid<?)",
         "INTEGER PRIMARY KEY (rowid>?)",
     },
-    "explain.NEWEST_ID": set(),
+    "lookup.NEWEST_ID": set(),
     "key_usage.FIRST_OF_KEY": {
         "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>? AND turn<?)",
         "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>?)",
@@ -152,24 +152,24 @@ EXPECTED = {
         "INDEX mqlite_messages_correlation_id (correlation_id=?)",
     },
     "find.SUBJECT_IDS": {"INDEX mqlite_messages_subject (subject>? AND subject<?)"},
-    "find.TASK_PATHS": {
+    "lookup.TASK_PATHS": {
         "INDEX mqlite_messages_subject (subject>?)",
         "INDEX mqlite_messages_subject (subject=?)",
     },
     "find.TASK_IDS": {"INDEX mqlite_messages_subject (subject=? AND rowid>? AND rowid<?)"},
     "find.TASK_IDS_AMONG": {BY_ID},
-    "find.WITH_MESSAGE_IDS": {"INDEX mqlite_messages_message_id (message_id=?)"},
+    "lookup.WITH_MESSAGE_IDS": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "explain.MESSAGE_STATUS": {BY_ID},
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
     "retention.DEAD_LETTER_BOUNDS": {"INDEX mqlite_messages_dead (queue>?)"},
     "retention.PRUNE_COMPLETED": {BY_ID},
-    "find.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
+    "lookup.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "retention.DEAD_UNTIL": {DEAD_SINCE, DEAD_AT},
     "retention.SIZES_BEFORE": {DEAD_SINCE, DEAD_AT},
     "queues.ORDERED_MESSAGES": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
-    "queues.QUEUE_STATS": STATS,
-    "queues.STATS_OF_QUEUE": STATS,
-    "queues.BLOCKING_HEADS": {BY_ID, "INDEX mqlite_messages_head (queue=? AND line=?)"},
+    "queue_counts.QUEUE_STATS": STATS,
+    "queue_counts.STATS_OF_QUEUE": STATS,
+    "queue_counts.BLOCKING_HEADS": {BY_ID, "INDEX mqlite_messages_head (queue=? AND line=?)"},
     "schedules.UNFINISHED_STATE": {BY_ID},
     "sweeps.ACTIVATE_DUE": {BY_ID, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
     "sweeps.DEAD_LETTER_TTL_EXPIRED": {BY_ID},
@@ -191,9 +191,9 @@ EXPECTED = {
     },
     "limits.LIMITS": {LEASES, LIVE_LEASES},
     "leases.RELEASE_WORKER": {BY_ID, "INDEX mqlite_messages_locked (queue=?)"},
-    "workers.BUSY_SLOTS": {LEASES},
+    "statistics.BUSY_SLOTS": {LEASES},
     "workers.HELD_LEASES": {LEASES},
-    "workers.LAST_FAILURES": {BY_ID},
+    "statistics.LAST_FAILURES": {BY_ID},
     "leases.LATE_LEASES": {"INDEX mqlite_messages_locked (queue=? AND locked_until<?)"},
     "claim.CLAIMED_ROW": {BY_ID},
     "dead_letters.COPY_DEAD_LETTERS": {BY_ID},
@@ -207,7 +207,7 @@ EXPECTED = {
         "INDEX mqlite_messages_completed (queue=? AND finished_at>? AND finished_at<?)"
     },
     "dead_letters.IMPORT": set(),
-    "dead_letters.PURGE": {BY_ID},
+    "retention.PURGE": {BY_ID},
     "dead_letters.DUPLICATES_IN_QUEUE": {BY_ID, UNIQUE_KEY},
     "dead_letters.SKIPPED_DUPLICATES": {BY_ID},
     "dead_letters.REDRIVE": {BY_ID, UNIQUE_KEY},
@@ -218,7 +218,7 @@ EXPECTED = {
     "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix
     "activate.ACTIVATE": {BY_ID},
     "discard.DISCARD": {BY_ID},
-    "activate.RUN_NOW": {BY_ID},
+    "sweeps.RUN_NOW": {BY_ID},
     "discard.UNFINISHED_IDS": UNFINISHED,
     "discard.UNFINISHED_IDS_OF_CLASS": UNFINISHED,
     "holds.OF_LEASES": {BY_ID},
@@ -238,7 +238,7 @@ EXPECTED = {
     "leases.SET_PROGRESS": {BY_ID},
     "leases.KEEP_PROGRESS": {BY_ID},
     "settle.RETAIN": {BY_ID},
-    "queues.OLDEST_ENQUEUED_AT": {
+    "queue_counts.OLDEST_ENQUEUED_AT": {
         BY_ID,
         "INDEX mqlite_messages_active (queue=?)",
         "INDEX mqlite_messages_locked (queue=?)",
@@ -365,9 +365,9 @@ def test_every_statement_on_messages_has_an_expected_plan():
             name
             for name in STATEMENTS
             if name.startswith("find.")
-            and name not in ("find.IDENTIFIER_IDS", "find.BROWSE_SIZES", "find.NEWEST_TASK")
+            and name not in ("find.IDENTIFIER_IDS", "find.BROWSE_SIZES", "lookup.NEWEST_TASK")
         ),
-        "queues.QUEUE_STATS",
+        "queue_counts.QUEUE_STATS",
         "dead_letters.NEXT_BATCH",
         "deletion.COMPLETED_BATCH",
     ],

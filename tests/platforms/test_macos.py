@@ -11,9 +11,9 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.types import WorkerRecord
+from django_mqlite.utils import process_identity
 from django_mqlite.utils.platforms import system
-from django_mqlite.verbs.statistics.workers import register
-from django_mqlite.worker.upkeep import identity
+from django_mqlite.verbs.workers import register
 from django_mqlite.worker.upkeep.registry import other_machine, release_dead_workers
 from tests.support.verbs import claim_one, state_of
 
@@ -45,13 +45,17 @@ class Mac:
 
     def start_process(self):
         """Forget the identity, as a new process would."""
-        for function in (identity.boot_id, identity.pid_namespace, identity._process):
+        for function in (
+            process_identity.boot_id,
+            process_identity.pid_namespace,
+            process_identity._process,
+        ):
             function.cache_clear()
 
     def register(self, pid, **facts):
         """Register a worker of this Mac as it is now."""
         self.start_process()
-        me = identity.this_process()
+        me = process_identity.this_process()
         values = {"host": me.host, "boot_id": me.boot_id, "pid_namespace": me.pid_namespace}
         record = WorkerRecord(
             worker="w2", pid=pid, process_started_at=me.started_at, queues=("jobs",), slots=1,
@@ -70,7 +74,7 @@ def mac(monkeypatch, clock):
     monkeypatch.setattr(socket, "gethostname", lambda: mac.host)
     monkeypatch.setattr(psutil, "MACOS", True)
     monkeypatch.setattr(psutil, "boot_time", lambda: clock.ms / 1000 - 3_600)
-    monkeypatch.setattr(identity, "_boot_times", [])
+    monkeypatch.setattr(process_identity, "_boot_times", [])
     monkeypatch.setattr(psutil.Process, "create_time", lambda _: STARTED + mac.clock_error)
     yield mac
     mac.start_process()

@@ -21,7 +21,7 @@ from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.migrations import _0002_format_1
 from django_mqlite.models import Message, Queue
 from django_mqlite.transactions.schema_check import needs_migration
-from django_mqlite.worker.upkeep.identity import this_process
+from django_mqlite.utils.process_identity import this_process
 from tests.releases.releases import contents, environment_for
 from tests.support.schema import golden, schema_of
 from tests.support.source import ROOT

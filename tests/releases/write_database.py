@@ -20,7 +20,7 @@ import django
 os.environ["DJANGO_SETTINGS_MODULE"] = "tests.settings"
 django.setup()
 
-from django_mqlite.worker.upkeep.identity import boot_id  # noqa: E402
+from django_mqlite.utils.process_identity import boot_id  # noqa: E402
 from example_project.postgresql import running_server  # noqa: E402
 from tests.releases.releases import DIRECTORY, FORMAT_1, check_out, features, project_environment  # noqa: E402
 from tests.support.postgresql import database_settings  # noqa: E402

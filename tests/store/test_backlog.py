@@ -14,11 +14,11 @@ from django_mqlite.verbs.inspection.explain import waiting
 from django_mqlite.verbs.inspection.explain.message import explain as why
 from django_mqlite.verbs.statistics import backlog
 from django_mqlite.verbs.statistics.backlog import majority_of, trend_of
-from django_mqlite.verbs.statistics.delivery_stats import client_tallies
-from django_mqlite.verbs.statistics.workers import keep_tallies, register
+from django_mqlite.verbs.statistics.delivery_stats import client_tallies, keep_tallies
+from django_mqlite.verbs.workers import register
 from tests.support.backlogs import Traffic, arrive, mqlite_output
 from tests.support.task_runs import json_call
-from tests.support.verbs import claim_as_worker, record, tallies
+from tests.support.verbs import claim_as_worker, record, register_counted, tallies
 
 pytestmark = pytest.mark.usefixtures("db", "queue")
 
@@ -176,7 +176,7 @@ def test_history_begins_after_the_deliveries_of_an_earlier_release(traffic, cloc
     arrive(100)
     traffic.run(minutes=3, completions=12)
 
-    register("default", record("old"), tallies("jobs", (clock.ms // 60_000 - 2, 5, 0)))
+    register_counted("default", record("old"), tallies("jobs", (clock.ms // 60_000 - 2, 5, 0)))
 
     assert (len(trend().minutes), trend().rates, trend().forecast) == (2, None, "")
 

@@ -8,12 +8,12 @@ from django.db import connection
 from django_mqlite.models import Message, MetaEntry, Queue
 from django_mqlite.types import LostRun
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.statistics import workers
+from django_mqlite.verbs.statistics import observer
 from django_mqlite.verbs.statistics.deaths import recent_deaths
 from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from django_mqlite.verbs.statistics.task_stats import task_stats
-from django_mqlite.verbs.statistics.workers import register, registered_workers, unregister
 from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
+from django_mqlite.verbs.workers import register, registered_workers, unregister
 from django_mqlite.worker.upkeep import registry
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.integration.worker.upkeep.test_registry import ELSEWHERE, NO_PID, record
@@ -84,7 +84,7 @@ def test_worker_that_removed_itself_is_not_reported():
 
 
 def test_only_the_most_recent_deaths_are_kept(monkeypatch):
-    monkeypatch.setattr(workers, "MAX_DEATHS", 2)
+    monkeypatch.setattr("django_mqlite.verbs.statistics.deaths.MAX_DEATHS", 2)
 
     for name in ("c", "a", "b"):
         die(name)
@@ -230,12 +230,12 @@ def test_damaged_crashes_are_left_out(queue, clock, text):
 
 
 def test_busy_worker_writes_its_memory_early_if_it_grows(monkeypatch):
-    monkeypatch.setattr(registry, "MEMORY_INTERVAL", 0)
+    monkeypatch.setattr(observer, "MEMORY_INTERVAL", 0)
     monkeypatch.setattr(registry, "WRITE_INTERVAL", 3_600)
     entry, written = new_entry(), []
 
     for size, in_flight in [(100, 0), (900, 0), (140, 1), (900, 1)]:
-        monkeypatch.setattr(registry, "resident_memory", lambda pid, size=size: size)
+        monkeypatch.setattr(observer, "resident_memory", lambda pid, size=size: size)
         entry.refresh(in_flight=in_flight)
         written.append(registered_workers("default")[0].memory)
 

@@ -10,7 +10,7 @@ from django_mqlite import handler
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import WorkerRecord
 from django_mqlite.verbs.inspection.explain import message as explain
-from django_mqlite.verbs.statistics.workers import LIVE_WITHIN_MS, register
+from django_mqlite.verbs.workers import LIVE_WITHIN_MS, register
 from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, reap
 
 pytestmark = pytest.mark.django_db

@@ -8,7 +8,7 @@ from django_mqlite import enqueue, enqueue_many, timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.models import Message, Queue
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.workers import register
 from tests.support.verbs import activate, claim_ids, claim_one, record
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("clock")]

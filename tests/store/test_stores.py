@@ -8,6 +8,7 @@ from django.db import connections
 
 from django_mqlite.exceptions import UnsupportedDatabase
 from django_mqlite.store import VENDORS, for_connection
+from django_mqlite.store.health import health_store
 
 
 def test_each_connection_keeps_a_store_of_its_own():
@@ -18,9 +19,10 @@ def test_each_connection_keeps_a_store_of_its_own():
     assert for_connection(second).claim.connection is second
 
 
-def test_other_databases_are_refused():
+@pytest.mark.parametrize("store_of", [for_connection, health_store])
+def test_other_databases_are_refused(store_of):
     with pytest.raises(UnsupportedDatabase, match="SQLite or PostgreSQL, not in mysql"):
-        for_connection(SimpleNamespace(vendor="mysql"))
+        store_of(SimpleNamespace(vendor="mysql"))
 
     assert list(VENDORS) == ["sqlite", "postgresql"]
 

@@ -9,7 +9,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, Task
-from django_mqlite.store import for_connection
+from django_mqlite.store.statistics import statistics_store
 from django_mqlite.verbs.statistics import task_counter
 from django_mqlite.verbs.statistics.task_counter import OTHER, TaskCounter
 from django_mqlite.verbs.statistics.task_counts import DAY, HOUR, LAST_RUNS
@@ -71,7 +71,9 @@ def test_wait_for_the_settle_is_not_run_time(clock):
         SimpleNamespace(take_finished=lambda: finished),
         WorkerOptions(using="default", queues=("jobs",)),
     )
-    settles = PendingSettles(options, pool, handlers={}, entry=entry, on_retry=lambda: None)
+    settles = PendingSettles(
+        options, pool, handlers={}, observer=entry.observer, on_retry=lambda: None
+    )
 
     clock.advance(5)
     settles.collect()
@@ -99,7 +101,7 @@ def test_deferral_counts_in_the_totals_only(clock):
     enqueue_call("shop.mail")
     (message,) = Message.objects.claim("jobs")
     message.defer()
-    entry.count(message)
+    entry.observer.delivery_ended(message)
 
     entry.remove()
 
@@ -233,9 +235,9 @@ def test_odd_names_are_kept_or_counted_together(clock):
 )
 def test_damaged_row_starts_again(damage):
     record("shop.mail", ONE_RUN)
-    workers = for_connection(connection).workers
-    text = damage(workers.task_counts("shop.mail", "jobs"))
-    workers.write_task_counts("shop.mail", "jobs", text, now=0)
+    store = statistics_store(connection)
+    text = damage(store.task_counts("shop.mail", "jobs"))
+    store.write_task_counts("shop.mail", "jobs", text, now=0)
 
     assert task_stats("default") == []
     record("shop.mail", ONE_RUN)

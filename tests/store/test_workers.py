@@ -14,10 +14,17 @@ from django_mqlite.verbs.statistics.delivery_stats import (
     merge_tallies,
     periods,
 )
-from django_mqlite.verbs.statistics.workers import register, registered_workers, unregister
+from django_mqlite.verbs.workers import register, registered_workers, unregister
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
-from tests.support.verbs import activate, claim_one, enqueue_and_claim, record, tallies
+from tests.support.verbs import (
+    activate,
+    claim_one,
+    enqueue_and_claim,
+    record,
+    register_counted,
+    tallies,
+)
 
 pytestmark = pytest.mark.django_db
 
@@ -42,7 +49,7 @@ def test_overview_counts_messages_workers_and_slots(queue, make_queue, clock):
 def test_overview_has_sixty_minutes_and_the_current_one_last(queue, clock):
     minute = clock.ms // MINUTE
     counts = tallies("jobs", (minute, 5, 1), (minute - 59, 7, 0), (minute - 60, 99, 99))
-    register("default", record(), counts)
+    register_counted("default", record(), counts)
 
     entry = overview()
 
@@ -55,7 +62,7 @@ def test_overview_has_sixty_minutes_and_the_current_one_last(queue, clock):
 def test_overview_adds_up_running_and_former_workers(queue, clock):
     minute = clock.ms // MINUTE
     for worker in ("w1", "w2", "w3"):
-        register("default", record(worker), tallies("jobs", (minute, 2, 1)))
+        register_counted("default", record(worker), tallies("jobs", (minute, 2, 1)))
 
     unregister("default", "w1")
     unregister("default", "w2")
@@ -66,10 +73,10 @@ def test_overview_adds_up_running_and_former_workers(queue, clock):
 
 def test_counts_of_former_workers_are_kept_for_an_hour(queue, clock):
     minute = clock.ms // MINUTE
-    register("default", record("w1"), tallies("jobs", (minute, 2, 1)))
+    register_counted("default", record("w1"), tallies("jobs", (minute, 2, 1)))
     unregister("default", "w1")
     clock.advance(3_600)
-    register("default", record("w2"), tallies("jobs", (minute + 60, 3, 0)))
+    register_counted("default", record("w2"), tallies("jobs", (minute + 60, 3, 0)))
     unregister("default", "w2")
 
     with connection.cursor() as cursor:
@@ -133,7 +140,7 @@ def test_median_and_95th_percentile_are_those_of_all_workers(queue, clock):
         tally = Tally()
         for waited_ms in [10] * 5 + [1_000] * 4 + [60_000]:
             tally.add("jobs", "completed", waited_ms=waited_ms, ran_ms=200, now=clock.ms)
-        register("default", record(worker), tally.recent(now=clock.ms))
+        register_counted("default", record(worker), tally.recent(now=clock.ms))
     unregister("default", "w1")
 
     wait, run = overview().wait, overview().run
@@ -155,7 +162,7 @@ def test_worker_counts_how_long_a_message_waited_and_ran(queue, clock):
     message = claim_one("jobs")
     clock.advance(3)
     message.complete()
-    entry.count(message)
+    entry.observer.delivery_ended(message)
     entry.remove()
 
     assert overview().wait.median_ms == pytest.approx(40_000, rel=0.095)
@@ -192,7 +199,7 @@ def test_worker_counts_deliveries_without_a_query(queue, clock, django_assert_nu
     message.complete()
 
     with django_assert_num_queries(0):
-        entry.count(message)
+        entry.observer.delivery_ended(message)
         entry.refresh(in_flight=0)
     entry.remove()
 

@@ -55,7 +55,7 @@ class Traffic:
             for message in claimed[: failures // 4]:
                 message.abandon(delay=retry_after)
             for number, message in enumerate(claimed):
-                self._entries[number % self.workers].count(message)
+                self._entries[number % self.workers].observer.delivery_ended(message)
             self.clock.advance(15)
             if heartbeat:
                 self.heartbeat()

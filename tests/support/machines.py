@@ -18,10 +18,10 @@ def be_on_machine() -> None:
     name = os.environ.get(MACHINE)
     if name is None:
         return
-    from django_mqlite.worker.upkeep import identity  # noqa: PLC0415 - after setup
+    from django_mqlite.utils import process_identity  # noqa: PLC0415 - after setup
 
     socket.gethostname = lambda: name
-    identity.boot_id = lambda: f"boot of {name}"
-    identity.ProcessIdentity.is_dead = lambda self, *, seen_at: False
+    process_identity.boot_id = lambda: f"boot of {name}"
+    process_identity.ProcessIdentity.is_dead = lambda self, *, seen_at: False
     time_ns, error_ns = time.time_ns, int(os.environ.get(CLOCK_ERROR, "0")) * 10**9
     time.time_ns = lambda: time_ns() + error_ns

@@ -10,7 +10,7 @@ from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.timing import now_ms
 from django_mqlite.types import ScheduleRecord
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 
 SETTINGS = {"TASK_MODULES": [__name__]}
 REPORT, INTERNAL = f"{__name__}.report", f"{__name__}.internal"

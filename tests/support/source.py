@@ -26,3 +26,12 @@ def text_files() -> Iterator[Path]:
             continue
         if path.is_file() and path.suffix not in _BINARY and "sqlite3" not in path.suffix:
             yield path
+
+
+def module_of(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+
+
+def store_files() -> list[Path]:
+    """Return the files with SQL: each `store.py`, and those below a folder `store`."""
+    return [path for path in python_files(PACKAGE) if "store" in module_of(path).split(".")]

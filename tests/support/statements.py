@@ -3,11 +3,13 @@
 import inspect
 import re
 from collections.abc import Iterable, Mapping
+from importlib import import_module
 
 from django_mqlite.store import VENDORS
 from django_mqlite.store.base import postgresql_locks
 from django_mqlite.store.base.statement import Statement
 from django_mqlite.store.database import connection_limits, sqlite_file, transactions
+from tests.support.source import PACKAGE, module_of, python_files
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
 
@@ -19,10 +21,23 @@ MODULES = {
 }
 
 
+FEATURE_STORES = {
+    name: getattr(import_module(module_of(path)), f"{name}_store")
+    for path in python_files(PACKAGE)
+    for name in re.findall(r"^(\w+)_store = FeatureStore", path.read_text("utf-8"), re.MULTILINE)
+}
+
+
+def subjects(vendor: str) -> dict[str, object]:
+    """Return the subjects of the core's store and those of the features, by their names."""
+    features = {name: store.vendors[vendor](None) for name, store in FEATURE_STORES.items()}
+    return vars(VENDORS[vendor](None)) | features
+
+
 def owners(vendor: str) -> dict[str, object]:
     """Return the subjects of a store and its other modules with statements, by their names."""
     modules = {module.__name__.rpartition(".")[2]: module for module in MODULES[vendor]}
-    return modules | vars(VENDORS[vendor](None))
+    return modules | subjects(vendor)
 
 
 def statements(vendor: str = "sqlite") -> dict[str, Statement]:

@@ -41,7 +41,7 @@ def deliver(
         Message.objects.settle(message, Completion(retain_ms=86_400_000))
     else:
         message.abandon(delay=86_400, error=error)
-    entry.count(message)
+    entry.observer.delivery_ended(message)
     return message
 
 

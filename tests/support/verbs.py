@@ -11,6 +11,8 @@ from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import Released
 from django_mqlite.types import WorkerRecord
+from django_mqlite.verbs.statistics.observer import WorkerMonitor
+from django_mqlite.verbs.workers import register
 from django_mqlite.worker.claiming.lost_claims import new_secret
 from django_mqlite.worker.upkeep.reaper import BATCH_PAUSE, Reaper
 
@@ -112,3 +114,11 @@ def record(worker: str = "w1", queues: tuple[str, ...] = ("jobs",), **facts: Any
         "started_at": 0,
     }
     return WorkerRecord(worker=worker, queues=queues, **(defaults | facts))
+
+
+def register_counted(using: str, record: WorkerRecord, deliveries=None, stacks=None) -> None:
+    """Write the heartbeat of a worker that has counted these deliveries."""
+    monitor = WorkerMonitor(using)
+    monitor._recent = lambda: deliveries
+    with monitor.heartbeat(record, stacks, is_last=False) as (_, write):
+        register(using, record, write)

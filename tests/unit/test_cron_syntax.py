@@ -5,8 +5,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from django_mqlite.schedules.cron import Cron
-from django_mqlite.schedules.cron_spellings import surprises
+from django_mqlite.recurrence.cron import Cron
+from django_mqlite.recurrence.cron_spellings import surprises
 
 
 def cron(expression, zone="UTC"):

@@ -65,6 +65,7 @@ SAMPLES = [
     exceptions.LimitKeyRefused("jobs"),
     exceptions.DuplicateConflict("jobs", "key", 7),
     exceptions.NameConflict("jobs", "a topic"),
+    exceptions.NotPossible("The disk is too small."),
     exceptions.QueueNotDeletable("jobs", "it has work"),
     exceptions.TopicNotFound("orders", ["order"]),
     exceptions.ScheduleNotFound("nightly", ["nightly-report"]),

@@ -3,7 +3,7 @@
 import inspect
 from dataclasses import fields
 
-from django_mqlite import schedules
+from django_mqlite import recurrence
 from django_mqlite.task_backend import MqliteTask, task_options
 from django_mqlite.task_backend.calls import CallOptions
 from django_mqlite.task_backend.compat import Task
@@ -52,12 +52,12 @@ def test_durations_are_derived_from_the_types():
 
 
 def test_schedule_passes_only_options_of_a_call_to_using():
-    assert set(schedules.CALL_OPTIONS) <= CallOptions.__annotations__.keys()
+    assert set(recurrence.CALL_OPTIONS) <= CallOptions.__annotations__.keys()
 
 
 def test_every_option_of_a_schedule_has_a_use():
     of_ticks = ("cron", "every", "phase", "timezone", "catch_up", "overlap")
 
-    used = {*of_ticks, *schedules.TASK_OPTIONS, *schedules.MESSAGE_OPTIONS}
+    used = {*of_ticks, *recurrence.TASK_OPTIONS, *recurrence.MESSAGE_OPTIONS}
 
-    assert used == schedules.ScheduleOptions.__annotations__.keys()
+    assert used == recurrence.ScheduleOptions.__annotations__.keys()

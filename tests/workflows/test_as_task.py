@@ -116,11 +116,11 @@ def test_suspension_is_not_counted_as_a_delivery_that_ended():
     suspended, child, _ = drain()
     entry = WorkerEntry(WorkerOptions(using="default", queues=("default",)))
 
-    entry.count(suspended)
-    assert not entry._recent()
+    entry.observer.delivery_ended(suspended)
+    assert not entry.observer._recent()
 
-    entry.count(child)
-    assert entry._recent()
+    entry.observer.delivery_ended(child)
+    assert entry.observer._recent()
 
 
 def test_waiting_run_keeps_its_unique_key_and_outlives_its_ttl(clock):

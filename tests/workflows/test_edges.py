@@ -148,7 +148,7 @@ def test_suspension_is_not_a_failure_in_the_figures_or_in_the_result():
     run = started(changing.enqueue())
     entry = WorkerEntry(WorkerOptions(using="default", queues=("default",)))
 
-    entry.count(delivered[-1])
+    entry.observer.delivery_ended(delivered[-1])
     entry.refresh(in_flight=0)
 
     (overview,) = (row for row in Queue.objects.overview() if row.stats.queue == "default")

@@ -17,7 +17,7 @@ from ...message.mail import MAIL
 from ...models import Message
 from ...timing import moment
 from ...verbs.inspection.plain_states import attach_waits
-from ...verbs.statistics.workers import stack_of
+from ...verbs.inspection.task_warnings import stack_of
 from ..formatting import preformatted, printable, time_with_age, with_links
 from .actions import ACTIONS
 from .content import ContentView, content_of

@@ -13,7 +13,8 @@ from ...types import QueueOverview, WorkerRecord
 from ...verbs.health import Health, health_of
 from ...verbs.health.problems import BROKEN_CODE, Problem
 from ...verbs.inspection.plain_states import PlainCounts, plain_counts
-from ...verbs.statistics.workers import dead_workers, registered_workers, split_by_life
+from ...verbs.statistics.deaths import dead_workers
+from ...verbs.workers import registered_workers, split_by_life
 
 ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
 """The CSS classes of a figure, from the worst."""

@@ -20,7 +20,7 @@ from ...handlers.discovery import broken_modules
 from ...message import TASK
 from ...message.former_names import current_path
 from ...models import Message, Schedule
-from ...schedules import CATCH_UP, OVERLAP
+from ...recurrence import CATCH_UP, OVERLAP
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
 from ...verbs.schedules.control import RUNTIME_KEY

@@ -27,10 +27,10 @@ from ...exceptions import MqliteError
 from ...models import Message
 from ...transactions import service_connection
 from ...utils.foreign_code import get_logger
-from ...verbs.statistics.workers import LIVE_WITHIN_MS
+from ...utils.process_identity import ProcessIdentity, this_process
+from ...verbs.workers import LIVE_WITHIN_MS, running_workers
 from ...worker.options import MAX_THREADS
-from ...worker.upkeep.identity import ProcessIdentity, this_process
-from ...worker.upkeep.registry import WRITE_INTERVAL, running_workers
+from ...worker.upkeep.registry import WRITE_INTERVAL
 from ..models import Record
 from ..project import stored_name
 from ..runs import transaction

@@ -34,7 +34,7 @@ from django_mqlite.utils.validation import MAX_TEXT, checked_id
 from django_mqlite.verbs.health import find_problems
 from django_mqlite.verbs.health.problems import BROKEN_CODE, COPY, Problem
 from django_mqlite.verbs.inspection.plain_states import attach_waits
-from django_mqlite.verbs.statistics.workers import Stack, stack_of
+from django_mqlite.verbs.inspection.task_warnings import Stack, stack_of
 
 from ..terminal.arguments import Options, Subcommand, add_id, sequence_number
 from ..terminal.output import Output, cell, lines

@@ -9,7 +9,8 @@ from django_mqlite.timing import iso
 from django_mqlite.types import Death, WorkerRecord
 from django_mqlite.utils.formatting import queue_labels
 from django_mqlite.verbs.statistics.deaths import format_memory, recent_deaths, signal_name
-from django_mqlite.verbs.statistics.workers import busy_slots, is_live, registered_workers
+from django_mqlite.verbs.statistics.slots import busy_slots
+from django_mqlite.verbs.workers import identity_of, is_live, registered_workers
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import ERROR, Marked, Output, age, ago
@@ -85,8 +86,6 @@ def _add_nothing(parser: ArgumentParser) -> None:
 
 def _state(worker: WorkerRecord) -> str:
     """Return "dead" if the process is known to have ended, and "lost" if it is only silent."""
-    from django_mqlite.worker.upkeep.registry import identity_of  # noqa: PLC0415
-
     identity = identity_of(worker)
     if identity.is_here and identity.is_dead(seen_at=worker.seen_at):
         return "dead"

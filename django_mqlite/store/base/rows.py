@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ...limits import QueueLimits
 from ...types import Lease
 from ...utils.validation import MAX_INTEGER
 from .rules import LARGE_BYTES
@@ -85,13 +84,6 @@ class Candidate(NamedTuple):
     is_large: bool = False
 
 
-class Route(NamedTuple):
-    """A subscription and its filter; '' matches everything. Its queue has the same name."""
-
-    subscription: str
-    filter: str
-
-
 class HeldRow(NamedTuple):
     """The facts about a message under a lease that its signals and its next delivery need."""
 
@@ -170,13 +162,6 @@ class NextEvents(NamedTuple):
     took_ms: int = 0
 
 
-class Redelivery(NamedTuple):
-    """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
-
-    id: int
-    delay_ms: int
-
-
 class MessageStatus(NamedTuple):
     """The columns of a message and of its queue that decide when the message runs.
 
@@ -217,115 +202,6 @@ class MessageStatus(NamedTuple):
     content_type: str | None = None
     reply_to: str | None = None
     subject: str | None = None
-
-
-class DueQueue(NamedTuple):
-    """The times since which a queue's messages could be claimed, or wait for the reaper."""
-
-    name: str
-    claimable_since: int | None
-    unswept_since: int | None
-    oldest_blocked: int | None
-    held_by_keys: int
-    has_leases: bool
-    limits: QueueLimits
-
-
-class FailedMessage(NamedTuple):
-    """A message that has failed, or else has been postponed. `task` is None for a plain one."""
-
-    id: int
-    queue: str
-    task: str | None
-    content_type: str | None
-    state: str
-    delivery_count: int
-    uncounted_retries: int
-    enqueued_at: int
-    visible_at: int
-    finished_at: int
-    first_failure: object
-    last_failure: object
-    """The times of the stored errors, unless another program has written something else."""
-    error_class: str | None
-    reason: str | None
-    has_failed: int | None
-    tick_properties: str | None
-    """The properties as JSON, if they may be those of a schedule's tick."""
-    has_workflow_role: int | None
-
-
-class RunningMessage(NamedTuple):
-    """A message under a lease. `task` is None for a plain message."""
-
-    id: int
-    queue: str
-    task: str | None
-    locked_at: int
-    is_run: int | None
-
-
-class CallGroup(NamedTuple):
-    """The messages of a task, or the plain ones, among the first `limit` of a queue and state.
-
-    `postponed` of them have had an uncounted retry. `first` and `first_postponed` are ids.
-    """
-
-    queue: str
-    state: str
-    task: str | None
-    messages: int
-    first: int
-    postponed: int
-    first_postponed: int | None
-    content_type: str | None
-    limit: int
-
-
-class KeyStatus(NamedTuple):
-    """The other messages of a message's limit key that decide when it runs.
-
-    `leases` has the end of each lease by id, and `scheduled` the time of each message that waits
-    for a token. `ahead` has the ids of the active messages that come first, in their order.
-    """
-
-    leases: dict[int, int]
-    scheduled: dict[int, int]
-    ahead: list[int]
-
-
-class LastSettlement(NamedTuple):
-    """The receipt of a settled delivery."""
-
-    queue: str
-    verb: str
-    expires_at: int
-
-
-class Criteria(NamedTuple):
-    """Criteria for messages; None matches all. `text` is an id or the beginning of a subject.
-
-    `state` is a state, or a part of one: "retrying" or "blocked", without a group and a text.
-    The ids are from `first` up to but not including `end`. `tasks` are paths: with a text, of
-    the tasks that it names, and without one, of the only tasks that match. With a text and a
-    `recipient`, all mail follows the matches of the text, and the caller compares its recipients.
-    """
-
-    queue: str | None = None
-    state: str | None = None
-    group: str | None = None
-    text: str | None = None
-    first: int = -MAX_INTEGER - 1
-    end: int = MAX_INTEGER
-    tasks: tuple[str, ...] = ()
-    recipient: str | None = None
-
-
-class PageCursor(NamedTuple):
-    """The position at which a page begins: a section, and an offset in it; -1 is its beginning."""
-
-    section: int = 0
-    offset: int = -1
 
 
 class Bounds(NamedTuple):

@@ -1,13 +1,13 @@
-"""Redrive and purge dead letters."""
+"""Count, redrive and import dead letters."""
 
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ...types import ErrorCount
-from ..base.rows import Finish, Redelivery
+from ..base.rows import Finish, MessageRow
 from ..base.rules import TEXT_VALUES, TEXTS
-from ..base.statement import Statement
+from ..base.statement import Statement, Template
 from ..base.subject import Subject
 
 CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
@@ -16,11 +16,17 @@ COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_r
            count(*)"""
 
 
+class Redelivery(NamedTuple):
+    """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
+
+    id: int
+    delay_ms: int
+
+
 class DeadLetters(Subject, Protocol):
     SKIPPED_DUPLICATES: Statement
     DUPLICATES_IN_QUEUE: Statement
     UNGROUPED_DEAD_LETTER: Statement
-    PURGE: Statement
     NEXT_BATCH: Statement
     COUNT_BY_ERROR: Statement
 
@@ -80,10 +86,6 @@ class DeadLetters(Subject, Protocol):
         """Store a dead letter that was exported, under a new id."""
         self.IMPORT.submit(self.connection, **columns)
 
-    def purge(self, ids: Sequence[int]) -> int:
-        """Delete these dead letters; return their number."""
-        return self.PURGE.run(self.connection, ids=self.array(ids))
-
     # Can be later than now if the clock has been set back.
     NEWEST_FINISHED_AT: Statement = Statement("""
         SELECT max(finished_at) FROM mqlite_messages
@@ -136,3 +138,16 @@ class DeadLetters(Subject, Protocol):
         statement = self.COUNT_BY_ERROR if queue is None else self.COUNT_BY_ERROR_IN_QUEUE
         rows = statement.all(self.connection, queue=queue, newest=newest, limit=limit)
         return [ErrorCount(*row) for row in rows]
+
+    PEEK_DEAD_LETTERS: Statement = Template("""
+        SELECT $message_columns
+          FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered'
+         ORDER BY finished_at, id
+         LIMIT %(limit)s
+    """)
+
+    def peek_dead_letters(self, queue: str, *, limit: int) -> list[MessageRow]:
+        """Return the oldest dead letters of the queue."""
+        rows = self.PEEK_DEAD_LETTERS.all(self.connection, queue=queue, limit=limit)
+        return [MessageRow._make(row) for row in rows]

@@ -5,11 +5,10 @@ from collections.abc import Sequence
 
 from ..base.postgresql import ERRORS, PostgreSQL
 from ..base.postgresql_locks import LINES, UNIQUE_KEYS, lock_rows
-from ..base.rows import Redelivery
 from ..base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS
+from .common import CLASSES, COUNTS, Redelivery
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -197,15 +196,6 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
         return self.MOVE_DEAD_LETTERS.run(
             self.connection, queue=queue, now=now, ids=ids, delays=delays
         )
-
-    PURGE = Statement("""
-        DELETE FROM mqlite_messages
-         WHERE id = ANY(%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
-    """)
-
-    def purge(self, ids: Sequence[int]) -> int:
-        lock_rows(self.connection, ids, now=0)
-        return super().purge(ids)
 
     # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
     NEXT_BATCH = Statement(f"""

@@ -3,12 +3,12 @@
 import json
 from collections.abc import Sequence
 
-from ..base.rows import Redelivery
+from .. import for_connection
 from ..base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ..base.sqlite import ERRORS, SQLite
 from ..base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS
+from .common import CLASSES, COUNTS, Redelivery
 
 
 class SQLiteDeadLetters(SQLite, common.DeadLetters):
@@ -139,13 +139,10 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
         count = self.COPY_DEAD_LETTERS.run(
             self.connection, redeliveries=json.dumps(redeliveries), queue=queue, now=now
         )
-        self.purge([redelivery.id for redelivery in redeliveries])
+        for_connection(self.connection).retention.purge(
+            [redelivery.id for redelivery in redeliveries]
+        )
         return count
-
-    PURGE = Statement("""
-        DELETE FROM mqlite_messages NOT INDEXED
-         WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'dead_lettered'
-    """)
 
     # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
     NEXT_BATCH = Statement(f"""

@@ -11,7 +11,7 @@ from ..base.rows import SenderRules, Stored
 from ..base.rules import TEXTS
 from ..base.statement import Connection, Statement
 from ..base.subject import Subject
-from ..queues.common import Queues
+from ..queues import Queues
 
 INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,

@@ -1,20 +1,16 @@
-"""List and peek at messages without changing them."""
+"""List and search messages without changing them."""
 
 from abc import abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
-from ...message import TASK
-from ..base.rows import Criteria, MessageRow, PageCursor
-from ..base.statement import Statement, Template
+from ..base.rows import MessageRow
+from ..base.statement import Statement
 from ..base.subject import Subject
-from .lists import LOWEST_CHARACTER, Lists
+from .lists import Criteria, Lists, PageCursor
 
 MAX_CANDIDATES = 20_000
 """The longest list of a queue, a state or a group in which a task's messages are looked up."""
-
-SAMPLE = 1_000
-"""The number of a subject's messages that decide whether it is the path of a task."""
 
 
 class Find(Subject, Protocol):
@@ -26,16 +22,12 @@ class Find(Subject, Protocol):
     GROUP_IDS: Statement
     IDENTIFIER_IDS: Statement
     SUBJECT_IDS: Statement
-    TASK_PATHS: Statement
     TASK_IDS: Statement
     TASK_IDS_AMONG: Statement
-    WITH_MESSAGE_IDS: Statement
     FIRST_ID_SINCE: Statement
-    TOTAL_BYTES: Statement
     ENVELOPES: Statement
     BROWSE_SIZES: Statement
     MESSAGES_BY_ID: Statement
-    NEWEST_TASK: Statement
 
     def first_id_since(self, at: int) -> int:
         """Return the lowest id of the messages that were enqueued at or after this time."""
@@ -45,43 +37,10 @@ class Find(Subject, Protocol):
     def containing(self, ids: Sequence[int], text: str) -> set[int]:
         """Return those of the messages whose body or errors contain the text, case-sensitive."""
 
-    def total_bytes(self, ids: Sequence[int]) -> int:
-        """Return the number of bytes of the bodies of these messages."""
-        return int(self.TOTAL_BYTES.value(self.connection, ids=self.array(ids)))
-
     def envelopes(self, ids: Sequence[int]) -> dict[int, bytes]:
         """Return the first line of each mail among these messages, by id."""
         rows = self.ENVELOPES.all(self.connection, ids=self.array(ids))
         return {id: bytes(envelope or b"") for id, envelope in rows}
-
-    # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
-    PEEK: Statement = Template("""
-        SELECT $message_columns
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active'
-         ORDER BY blocked, priority DESC, id
-         LIMIT %(limit)s
-    """)
-
-    def peek(self, queue: str, *, limit: int) -> list[MessageRow]:
-        """Return the next messages in claim order, without a lease or a delivery."""
-        return [
-            MessageRow._make(row)
-            for row in self.PEEK.all(self.connection, queue=queue, limit=limit)
-        ]
-
-    PEEK_DEAD_LETTERS: Statement = Template("""
-        SELECT $message_columns
-          FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered'
-         ORDER BY finished_at, id
-         LIMIT %(limit)s
-    """)
-
-    def peek_dead_letters(self, queue: str, *, limit: int) -> list[MessageRow]:
-        """Return the oldest dead letters of the queue."""
-        rows = self.PEEK_DEAD_LETTERS.all(self.connection, queue=queue, limit=limit)
-        return [MessageRow._make(row) for row in rows]
 
     def browse(
         self, queue: str, *, from_id: int, state: str | None, limit: int, max_bytes: int
@@ -106,35 +65,6 @@ class Find(Subject, Protocol):
     @abstractmethod
     def arrivals(self, queue: str | None, *, after: int, limit: int) -> list[MessageRow]:
         """Return the first messages with an id above `after`, of one queue or of all."""
-
-    def newest_task(self, task_id: str) -> tuple[MessageRow, str | None] | None:
-        """Return the newest message of the task and its progress, or None if there is none."""
-        row = self.NEWEST_TASK.one(self.connection, task_id=task_id, content_type=TASK)
-        return (MessageRow._make(row[1:]), row[0]) if row else None
-
-    def with_message_ids(
-        self, message_ids: Sequence[str], states: Collection[str], queue: str | None
-    ) -> list[tuple[int, str, str]]:
-        """Return id, message id and queue of the messages with these message ids, sorted."""
-        rows = self.WITH_MESSAGE_IDS.all(
-            self.connection,
-            message_ids=self.array(message_ids),
-            states=self.array(states),
-            queue=queue,
-        )
-        return sorted((id, message_id, name) for id, message_id, name in rows)
-
-    def task_paths(self, name: str, *, lowest: str, limit: int) -> tuple[set[str], str | None]:
-        """Return the paths of tasks that end with the name, among `limit` different subjects.
-
-        The subjects begin at `lowest`. The second value is the next `lowest`, or None at the end.
-        """
-        rows = self.TASK_PATHS.all(
-            self.connection, suffix=f".{name}", lowest=lowest, limit=limit, sample=SAMPLE
-        )
-        last = next((subject for subject, is_last, _ in rows if is_last), None)
-        paths = {subject for subject, _, is_task in rows if is_task}
-        return paths, None if last is None else last + LOWEST_CHARACTER
 
     def task_ids(self, criteria: Criteria, limit: int) -> list[int]:
         """Return the ids of the newest messages of the criteria's tasks.

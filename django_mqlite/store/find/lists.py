@@ -7,8 +7,34 @@ from typing import Any, NamedTuple
 from ...message.mail import MAIL_SUBJECT
 from ...types import State
 from ...utils.validation import MAX_INTEGER
-from ..base.rows import Criteria, PageCursor
 from ..base.statement import Connection, Statement
+from ..lookup import LOWEST_CHARACTER
+
+
+class Criteria(NamedTuple):
+    """Criteria for messages; None matches all. `text` is an id or the beginning of a subject.
+
+    `state` is a state, or a part of one: "retrying" or "blocked", without a group and a text.
+    The ids are from `first` up to but not including `end`. `tasks` are paths: with a text, of
+    the tasks that it names, and without one, of the only tasks that match. With a text and a
+    `recipient`, all mail follows the matches of the text, and the caller compares its recipients.
+    """
+
+    queue: str | None = None
+    state: str | None = None
+    group: str | None = None
+    text: str | None = None
+    first: int = -MAX_INTEGER - 1
+    end: int = MAX_INTEGER
+    tasks: tuple[str, ...] = ()
+    recipient: str | None = None
+
+
+class PageCursor(NamedTuple):
+    """The position at which a page begins: a section, and an offset in it; -1 is its beginning."""
+
+    section: int = 0
+    offset: int = -1
 
 
 class ListSection(NamedTuple):
@@ -19,9 +45,6 @@ class ListSection(NamedTuple):
     values: dict[str, Any]
     by_id: bool = False
 
-
-LOWEST_CHARACTER = "\x01"
-"""The suffix that turns a string into its successor in sort order."""
 
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""

@@ -5,10 +5,11 @@ from collections.abc import Sequence
 
 from ...message.mail import MAIL
 from ..base.postgresql import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
-from ..base.rows import Criteria, MessageRow, PageCursor
+from ..base.rows import MessageRow
 from ..base.rules import IS_RETRY, TASK_TYPES
 from ..base.statement import Statement
 from . import common
+from .lists import Criteria, PageCursor
 
 # True if the message in the middle, or the next one after it, was enqueued at the time or later.
 IS_LATER = """coalesce((SELECT enqueued_at >= %(at)s FROM mqlite_messages
@@ -200,29 +201,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_subject, with one search for each different subject. The open range
-    # of the sample keeps the planner from scanning the table, or sorting all rows of the subject.
-    TASK_PATHS = Statement(f"""
-        WITH RECURSIVE subjects(name, number) AS (
-            SELECT (SELECT subject FROM mqlite_messages WHERE subject >= %(lowest)s
-                     ORDER BY subject LIMIT 1), 1
-             UNION ALL
-            SELECT (SELECT subject FROM mqlite_messages WHERE subject > name
-                     ORDER BY subject LIMIT 1), number + 1
-              FROM subjects
-             WHERE name IS NOT NULL AND number < %(limit)s)
-        SELECT name, number = %(limit)s,
-               has_name AND EXISTS (SELECT 1
-                                      FROM (SELECT subject, content_type FROM mqlite_messages
-                                             WHERE subject >= name
-                                             ORDER BY subject LIMIT %(sample)s) AS sample
-                                     WHERE subject = name AND content_type IN {TASK_TYPES})
-          FROM (SELECT name, number,
-                       right('.' || name, length(%(suffix)s::text)) = %(suffix)s AS has_name
-                  FROM subjects) AS compared
-         WHERE has_name OR number = %(limit)s
-    """)
-
     # Served by mqlite_messages_subject, which lacks the ids, so all messages of the task are read.
     # The additions keep the planner from walking the ids, which would read those of all tasks.
     TASK_IDS = Statement(f"""
@@ -278,13 +256,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
                 return [id for (id,) in rows]
         return super().task_ids_by_subject(criteria, limit)
 
-    # Served by mqlite_messages_message_id (message_id).
-    WITH_MESSAGE_IDS = Statement("""
-        SELECT id, message_id, queue FROM mqlite_messages
-         WHERE message_id = ANY(%(message_ids)s::text[]) AND state || '' = ANY(%(states)s::text[])
-           AND (%(queue)s::text IS NULL OR queue = %(queue)s)
-    """)
-
     # Bisects the ids, which ascend with the times at which messages are enqueued, so that no index
     # on the time is needed. Messages that were enqueued at the same moment by different
     # transactions may be on the wrong side.
@@ -318,13 +289,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
                                    nullif(position(chr(10)::bytea IN body), 0), length(body)))
           FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[]) AND content_type = '{MAIL}'
-    """)
-
-    # length() of a BYTEA does not read it.
-    TOTAL_BYTES = Statement("""
-        SELECT coalesce(sum(length(body)), 0)
-          FROM mqlite_messages
-         WHERE id = ANY(%(ids)s::bigint[])
     """)
 
     def containing(self, ids: Sequence[int], text: str) -> set[int]:
@@ -407,15 +371,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
             self.connection, queue=queue, after=after, limit=limit, held_back_ms=HELD_BACK_MS
         )
         return [MessageRow._make(row) for row in rows]
-
-    # Served by mqlite_messages_message_id (message_id).
-    NEWEST_TASK = Statement(f"""
-        SELECT progress::text, {MESSAGE_COLUMNS}
-          FROM mqlite_messages
-         WHERE message_id = %(task_id)s AND content_type = %(content_type)s
-         ORDER BY +id DESC
-         LIMIT 1
-    """)
 
     def find(
         self, criteria: Criteria, *, limit: int, position: PageCursor

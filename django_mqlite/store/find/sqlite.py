@@ -188,26 +188,6 @@ class SQLiteFind(SQLite, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_subject, with one search for each different subject.
-    TASK_PATHS = Statement(f"""
-        WITH RECURSIVE subjects(name, number) AS (
-            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject >= %(lowest)s), 1
-             UNION ALL
-            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject > name), number + 1
-              FROM subjects
-             WHERE name IS NOT NULL AND number < %(limit)s)
-        SELECT name, number = %(limit)s,
-               has_name AND EXISTS (SELECT 1
-                                      FROM (SELECT content_type FROM mqlite_messages
-                                             WHERE subject = name
-                                             ORDER BY id DESC LIMIT %(sample)s)
-                                     WHERE content_type IN {TASK_TYPES})
-          FROM (SELECT name, number,
-                       substr('.' || name, -length(%(suffix)s)) = %(suffix)s AS has_name
-                  FROM subjects)
-         WHERE has_name OR number = %(limit)s
-    """)
-
     # The index has the messages of a subject in the order of their ids.
     TASK_IDS = Statement(f"""
         SELECT id FROM mqlite_messages INDEXED BY mqlite_messages_subject
@@ -223,15 +203,6 @@ class SQLiteFind(SQLite, common.Find):
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
          WHERE subject IN (SELECT value FROM json_each(%(tasks)s))
            AND {MATCHES_AS_TASK}
-    """)
-
-    WITH_MESSAGE_IDS = Statement("""
-        SELECT m.id, m.message_id, m.queue
-          FROM json_each(%(message_ids)s) AS listed
-         CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_message_id
-            ON m.message_id = listed.value
-         WHERE m.state IN (SELECT value FROM json_each(%(states)s))
-           AND (%(queue)s IS NULL OR m.queue = %(queue)s)
     """)
 
     # Bisects the ids, which ascend with the times at which messages are enqueued, so that no index
@@ -265,13 +236,6 @@ class SQLiteFind(SQLite, common.Find):
           FROM json_each(%(ids)s) AS listed
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
          WHERE m.content_type = '{MAIL}'
-    """)
-
-    # length() of a BLOB does not read it.
-    TOTAL_BYTES = Statement("""
-        SELECT coalesce(sum(length(m.body)), 0)
-          FROM json_each(%(ids)s) AS listed
-         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
     """)
 
     def containing(self, ids: Sequence[int], text: str) -> set[int]:
@@ -336,12 +300,3 @@ class SQLiteFind(SQLite, common.Find):
     def arrivals(self, queue: str | None, *, after: int, limit: int) -> list[MessageRow]:
         rows = self.ARRIVALS.all(self.connection, queue=queue, after=after, limit=limit)
         return [MessageRow._make(row) for row in rows]
-
-    # Served by mqlite_messages_message_id (message_id).
-    NEWEST_TASK = Statement(f"""
-        SELECT progress, {MESSAGE_COLUMNS}
-          FROM mqlite_messages INDEXED BY mqlite_messages_message_id
-         WHERE message_id = %(task_id)s AND content_type = %(content_type)s
-         ORDER BY id DESC
-         LIMIT 1
-    """)

@@ -157,7 +157,7 @@ def recall(using: str, id: int) -> bool:
     """Make a scheduled message due, with the first turn; return False for any other message."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        if is_recalled := store.activate.run_now(id, now=now):
+        if is_recalled := store.sweeps.run_now(id, now=now):
             store.turns.put_first(id)
             ring_after_commit(connection)
     return is_recalled

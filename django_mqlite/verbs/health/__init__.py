@@ -18,11 +18,12 @@ from ...transactions import ids
 from ...types import QueueOverview, TaskWarning, WorkerRecord
 from ..inspection.task_warnings import longest_running, task_warnings
 from ..sending.match_counts import match_counts
+from ..statistics.deaths import dead_workers
 from ..statistics.task_stats import TaskStats, task_stats
-from ..statistics.workers import dead_workers, registered_workers, split_by_life
 from ..support.base import get_model
 from ..upkeep.copies import refusal
 from ..upkeep.storage import disk_free, oldest_transaction, wal_bytes
+from ..workers import registered_workers, split_by_life
 from .failures import failure_problems
 from .problems import COPY, NOT_LOADED, SEQUENCE_BEHIND, Problem
 from .queues import queue_problems

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from django.db import connections
 
 from ... import timing
-from ...store import for_connection
+from ...store.health import health_store
 from ...transactions import write_transaction
 from .problems import Problem
 
@@ -37,7 +37,7 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
 
     A problem ends when it has stayed away for a while, so that one which flickers is one alert.
     """
-    before = for_connection(connections[using]).health.alerts()
+    before = health_store(connections[using]).alerts()
     alerts, now = _parsed(before), timing.now_ms()
     current: dict[str, Problem] = {}
     for problem in problems:
@@ -54,7 +54,7 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
         return Changes([], [])
     text = json.dumps({key: asdict(alert) for key, alert in (kept | began).items()})
     with write_transaction(using) as (connection, now):
-        if not for_connection(connection).health.replace_alerts(text, before=before, now=now):
+        if not health_store(connection).replace_alerts(text, before=before, now=now):
             return Changes([], [])
     return Changes(list(began.values()), [alerts[key] for key in alerts if key not in kept])
 

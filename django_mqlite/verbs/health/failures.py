@@ -13,13 +13,13 @@ from ...extensions.tasks import extension_for
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message import CELERY
 from ...message.mail import MAIL
-from ...schedules import schedule_of
-from ...store.base.rows import FailedMessage
+from ...recurrence import schedule_of
 from ...store.base.rules import MAX_ERRORS
+from ...store.health import FailedMessage
 from ...types import State
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
-from ..statistics.workers import parse_object
+from ..workers import parse_object
 from .problems import CRASHING, IN_DOUBT, TASK_FAILS, UNKNOWN, Problem
 from .survey import Survey
 

@@ -6,17 +6,18 @@ from functools import partial
 
 from django.utils.translation import gettext as _
 
-from ...store.base.rows import DueQueue, RunningMessage
+from ...store.calls import RunningMessage
+from ...store.health import DueQueue
+from ...store.queue_counts import queue_counts_store
 from ...types import BlockingHead, Death, State
 from ...utils.formatting import format_duration, format_precise_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.backlog import majority_of, trend_of
-from ..statistics.deaths import recent_deaths
+from ..statistics.deaths import dead_workers, recent_deaths
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.slots import leases_in_slots, slots_for
 from ..statistics.task_counts import CLASSES, TaskCounts
-from ..statistics.workers import dead_workers
 from ..support.base import get_model
 from .problems import HUNG, LATE, STUCK, UNSERVED, Problem
 from .survey import Survey
@@ -25,7 +26,7 @@ from .survey import Survey
 def queue_problems(survey: Survey) -> Iterator[Problem]:
     """Yield the problems of the queues that are not paused."""
     blocked = [queue.oldest_blocked for queue in survey.queues if queue.oldest_blocked]
-    heads = survey.store.queues.blocking_heads(blocked) if blocked else {}
+    heads = queue_counts_store(survey.connection).blocking_heads(blocked) if blocked else {}
     for queue in survey.queues:
         if problem := _due_problem(survey, queue):
             yield problem

@@ -13,15 +13,17 @@ from django.utils.translation import gettext as _
 
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
-from ...schedules import Schedule, schedule_of
-from ...store.base.rows import FailedMessage
+from ...recurrence import Schedule, schedule_of
+from ...store.explain import explain_store
+from ...store.health import FailedMessage
+from ...store.schedules import schedules_store
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
-from ..schedules.dropped_ticks import Drops, dropped_ticks, key_of_queue
 from ..schedules.records import StoredSchedules, stored_schedules
 from ..schedules.runtime import read_entry
 from ..schedules.statuses import runtime_findings
-from ..statistics.workers import parse_object
+from ..upkeep.dropped_ticks import Drops, dropped_ticks, key_of_queue
+from ..workers import parse_object
 from .failures import INTENDED_ENDS, failing_since, task_fails
 from .problems import BROKEN_CODE, FAILING, LATE, NOT_LOADED, OVERDUE, SKIPPING, Problem
 from .queues import outlasts_its_queue
@@ -103,7 +105,7 @@ class ScheduleSurvey:
     def _of_last_ticks(self, name: str, failed: Mapping[str, FailedMessage]) -> Problem | None:
         survey = self._survey
         schedule, record = self._declared.get(name), self._stored.records.get(name)
-        if schedule is None and (text := survey.store.schedules.runtime_entry(name)):
+        if schedule is None and (text := schedules_store(survey.connection).runtime_entry(name)):
             with suppress(TypeError, ValueError):  # another rule reports a damaged schedule
                 if entry := read_entry(name, text):
                     schedule, record = entry.schedule(), entry.record
@@ -138,7 +140,9 @@ class ScheduleSurvey:
             if name == key_of_queue(drops.queue):
                 yield from _expiring(survey, drops, since)
                 continue
-            exists = name in self._declared or survey.store.schedules.runtime_entry(name)
+            exists = name in self._declared or schedules_store(survey.connection).runtime_entry(
+                name
+            )
             if not exists or name in self.paused:
                 continue
             words = {"name": name, "time": survey.age(since), "queue": drops.queue}
@@ -180,7 +184,11 @@ def _last_failed(
     if streak and streak[-1].id == record.last_id:
         return streak
     is_next = expected == record.last_tick
-    return streak if is_next and survey.store.schedules.unfinished_state(record.last_id) else []
+    return (
+        streak
+        if is_next and schedules_store(survey.connection).unfinished_state(record.last_id)
+        else []
+    )
 
 
 def _listed(names: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -257,7 +265,7 @@ def _skipping(survey: Survey, schedule: Schedule, record: ScheduleRecord) -> Pro
         tick = tick and schedule.ticks.after(tick)
     if not (tick and tick <= record.skipped_tick and survey.is_old(record.last_at)):
         return None
-    last = survey.store.explain.message_status(record.last_id)
+    last = explain_store(survey.connection).message_status(record.last_id)
     if last is None or last.has_workflow_role or last.paused:
         return None
     running = (call for call in survey.running if call.id == last.id)

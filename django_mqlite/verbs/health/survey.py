@@ -6,15 +6,16 @@ from functools import cached_property
 from django.db import connections, transaction
 
 from ... import timing
-from ...store import for_connection
-from ...store.base.rows import RunningMessage
+from ...store.calls import RunningMessage
+from ...store.health import health_store
+from ...store.statistics import statistics_store
 from ...types import Tallies, WorkerRecord
 from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import longest_running
-from ..statistics.delivery_stats import SERIES, periods
+from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
-from ..statistics.workers import counted_deliveries, registered_workers, split_by_life
+from ..workers import registered_workers, split_by_life
 
 DEAD_LETTERS_COUNT_MS = 86_400_000
 """The time for which a dead letter is a sign that its task fails."""
@@ -35,16 +36,17 @@ class Survey:
     def __init__(self, using: str, *, max_age_ms: int) -> None:
         self.using = using
         self.max_age_ms = max_age_ms
-        self.store = for_connection(connections[using])
+        self.connection = connections[using]
+        self._store = health_store(self.connection)
         self.workers = registered_workers(using)
         self.live, self.silent = split_by_life(self.workers)
         self.now = timing.now_ms()
         # On SQLite, a transaction would take the write lock.
-        is_server = connections[using].vendor == "postgresql"
+        is_server = self.connection.vendor == "postgresql"
         with transaction.atomic(using) if is_server else nullcontext():
-            self.store.health.avoid_jit()
-            self.queues = self.store.health.due_queues(now=self.now)
-            self.failures = self.store.health.failures(
+            self._store.avoid_jit()
+            self.queues = self._store.due_queues(now=self.now)
+            self.failures = self._store.failures(
                 now=self.now,
                 long_ago=self.now - max_age_ms - 1,
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
@@ -67,7 +69,7 @@ class Survey:
 
     @cached_property
     def last_stop(self) -> int:
-        return self.store.health.last_stop()
+        return self._store.last_stop()
 
     def serving(self, queue: str) -> list[WorkerRecord]:
         return [worker for worker in self.live if queue in worker.queues]
@@ -88,7 +90,7 @@ class Survey:
 
     def counts(self, queue: str, task: str | None) -> TaskCounts:
         """Return the counted runs of a task; none for a handler."""
-        return from_json(task and self.store.workers.task_counts(task, queue))
+        return from_json(task and statistics_store(self.connection).task_counts(task, queue))
 
     def last_success(self, queue: str, task: str | None) -> int:
         """Return a time after which workers have counted no success of the task or handler.

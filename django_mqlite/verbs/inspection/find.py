@@ -1,4 +1,4 @@
-"""Peek at, find and explain messages. Reads only."""
+"""Browse, find and explain messages. Reads only."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,9 +12,9 @@ from django.db.models import F, Func
 from django.utils.translation import gettext
 
 from ...message.mail import has_address, recipients_of
-from ...store import for_connection
-from ...store.base.rows import Criteria, PageCursor
-from ...store.find.lists import MAIL_SECTION
+from ...store.find import find_store
+from ...store.find.lists import MAIL_SECTION, Criteria, PageCursor
+from ...store.queue_counts import queue_counts_store
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
 from ...utils.foreign_code import safe_repr
@@ -27,7 +27,7 @@ from ...utils.validation import (
     encode_text,
     optional_text,
 )
-from ..support.base import M, Verbs, from_rows, parsed, require_queue
+from ..support.base import M, Verbs, from_rows, require_queue
 from ..support.decorator import async_twin, verb
 from ..support.message_ids import sequence_number
 from ..support.task_names import AnyTask, of_task, searched_tasks, task_path
@@ -93,25 +93,7 @@ class LastErrorText(Func):
 
 
 class FindVerbs(Verbs[M]):
-    """Peek at, find and explain messages. Reads only."""
-
-    @verb
-    def peek(self, queue: str, *, limit: int = 10) -> list[M]:
-        """Return the next messages of `queue` in claim order, without a lease.
-
-        Claimable messages come first, then those that are blocked by another message of their
-        group. If keys take turns, the order is by priority and age, and claims may differ from it.
-        Raises QueueNotFound.
-        """
-        queue = checked_text(queue, "queue")
-        limit = checked_integer(limit, "limit")
-        connection = self.connection
-        rows = self._store.find.peek(queue, limit=limit)
-        if not rows:
-            require_queue(connection, queue)
-        return from_rows(self.model, self.database, rows)
-
-    apeek = async_twin(peek)
+    """Browse, find and explain messages. Reads only."""
 
     @verb
     def browse(
@@ -130,7 +112,7 @@ class FindVerbs(Verbs[M]):
         """
         queue = checked_text(queue, "queue")
         connection = self.connection
-        rows = self._store.find.browse(
+        rows = find_store(self.connection).browse(
             queue,
             from_id=checked_id(from_id, "from_id"),
             state=_optional_state(state),
@@ -227,7 +209,9 @@ class FindVerbs(Verbs[M]):
         if containing or among is not None:
             page = self._search(criteria, containing or "", among, limit=limit, position=position)
         else:
-            ids, following = self._store.find.find(criteria, limit=limit, position=position)
+            ids, following = find_store(self.connection).find(
+                criteria, limit=limit, position=position
+            )
             page = Page(ids=tuple(ids), next=_format_position(following))
         if match_recipients and text and "@" in text and page.next is None:
             criteria, left = criteria._replace(recipient=text), limit - len(page.ids)
@@ -248,7 +232,7 @@ class FindVerbs(Verbs[M]):
             if at is not None:
                 if not isinstance(at, datetime):
                     raise TypeError(f"{name} must be an aware datetime, not {safe_repr(at)}")
-                bounds[index] = self._store.find.first_id_since(epoch_ms(at))
+                bounds[index] = find_store(self.connection).first_id_since(epoch_ms(at))
         return bounds[0], bounds[1]
 
     def _search(
@@ -267,8 +251,10 @@ class FindVerbs(Verbs[M]):
         searched = read_bytes = 0
         batch = max(MIN_SEARCH_BATCH, limit)
         while True:
-            ids, following = self._store.find.find(criteria, limit=batch, position=position)
-            size = self._store.find.total_bytes(ids) if text or criteria.recipient else 0
+            ids, following = find_store(self.connection).find(
+                criteria, limit=batch, position=position
+            )
+            size = self._store.lookup.total_bytes(ids) if text or criteria.recipient else 0
             if size > 2 * MAX_SEARCHED_BYTES and len(ids) > 1:  # each may be a mail of 50 MB
                 batch = len(ids) // 2
                 continue
@@ -279,7 +265,9 @@ class FindVerbs(Verbs[M]):
             read_bytes += size
             if len(matching) == limit and wanted[-1] != ids[-1]:
                 count = ids.index(wanted[-1]) + 1
-                _, following = self._store.find.find(criteria, limit=count, position=position)
+                _, following = find_store(self.connection).find(
+                    criteria, limit=count, position=position
+                )
             next_page = _format_position(following)
             if following is None or len(matching) == limit:
                 return Page(ids=tuple(matching), next=next_page)
@@ -296,43 +284,23 @@ class FindVerbs(Verbs[M]):
         if among is not None:
             rows = among.filter(pk__in=ids).order_by()
             kept &= set(rows.values_list("pk", flat=True))
-        envelopes = self._store.find.envelopes(sorted(kept)) if kept and (text or address) else {}
+        envelopes = (
+            find_store(self.connection).envelopes(sorted(kept))
+            if kept and (text or address)
+            else {}
+        )
         mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
         if address:
             kept &= {id for id, recipients in mails.items() if has_address(recipients, address)}
         if text and kept:
             addressed = {id for id in mails if text.lower() in "\n".join(mails[id]).lower()}
-            kept &= addressed | self._store.find.containing(sorted(kept), text)
+            kept &= addressed | find_store(self.connection).containing(sorted(kept), text)
         return kept
 
     def heads_of(self, ids: Iterable[int]) -> dict[int, int]:
         """Return the message that each of these blocked messages waits for, by its id."""
-        heads = self._store.queues.blocking_heads(checked_ids(ids))
+        heads = queue_counts_store(self.connection).blocking_heads(checked_ids(ids))
         return {blocked: head.id for blocked, head in heads.items()}
-
-    def newest_id(self) -> int:
-        """Return the id of the message stored last, even if it has been deleted; 0 for none."""
-        return self._store.explain.newest_id()
-
-    def of_task(self, task_id: str, queue: str | None = None) -> M | None:
-        """Return the newest message of the task with this id, or None if there is none.
-
-        A message in `queue` is preferred, because tasks in other queues may have the same id.
-        """
-        if "\0" in task_id:  # PostgreSQL rejects NUL characters
-            return None
-        connection = self.connection
-        newest = for_connection(connection).find.newest_task(task_id)
-        if newest is None:
-            return None
-        row, progress = newest
-        (message,) = from_rows(self.model, connection.alias, [row])
-        vars(message)["progress"] = progress and parsed(progress)
-        if queue is None or row.queue == queue:
-            return message
-        ids = [id for id, *_ in self._store.find.with_message_ids([task_id], list(State), queue)]
-        tasks = self.using(connection.alias).filter(pk__in=ids, content_type=row.content_type)
-        return tasks.order_by("pk").last() or message  # the task may have been moved
 
     def arrivals(self, after: int, *, queue: str | None = None, limit: int = 100) -> list[M]:
         """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""
@@ -342,15 +310,8 @@ class FindVerbs(Verbs[M]):
         connection = self.connection
         if queue is not None:
             require_queue(connection, queue)
-        rows = self._store.find.arrivals(queue, after=after, limit=limit)
+        rows = find_store(self.connection).arrivals(queue, after=after, limit=limit)
         return from_rows(self.model, self.database, rows)
-
-    def data_version(self) -> int:
-        """Return a number that changes when another connection commits to the file."""
-        connection = self.connection
-        connection.ensure_connection()
-        with connection.wrap_database_errors:
-            return self._store.storage.data_version()
 
 
 def _explain_unknown() -> Explanation:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from django.db import connections
 
 from ...message.mail import MAIL, address_of
-from ...store import for_connection
+from ...store.find import find_store
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 def load_envelopes(using: str, messages: "Iterable[Message]") -> None:
     """Set the body of each mail among these messages to its envelope, with at most one query."""
     if mails := {message.pk: message for message in messages if message.content_type == MAIL}:
-        envelopes = for_connection(connections[using]).find.envelopes(list(mails))
+        envelopes = find_store(connections[using]).envelopes(list(mails))
         for id, message in mails.items():
             message.body = envelopes.get(id, b"")  # it may have been sent and deleted since
 

@@ -9,14 +9,16 @@ from django.utils.translation import gettext as _
 from ... import timing
 from ...extensions import extensions
 from ...extensions.tasks import extension_for, task_content_types
-from ...store import for_connection
-from ...store.base.rows import MessageStatus, RunningMessage
+from ...store.base.rows import MessageStatus
+from ...store.calls import RunningMessage, calls_store
+from ...store.statistics import statistics_store
 from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration, format_precise_duration
 from ..statistics.delivery_stats import OUTCOMES, middle_of_class
 from ..statistics.task_counts import Period, TaskCounts
 from ..statistics.task_stats import counted_runs
 from ..statistics.unfinished_calls import call_groups
+from ..workers import parse_object
 
 LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT = "long_running", "unknown_task", "unused_event"
 
@@ -35,7 +37,7 @@ MAX_CHECKED = 1_000
 
 def longest_running(using: str) -> list[RunningMessage]:
     """Return the messages that have been running longest, in that order."""
-    calls = for_connection(connections[using]).calls
+    calls = calls_store(connections[using])
     return calls.longest_running(now=timing.now_ms(), limit=MAX_CHECKED)
 
 
@@ -140,3 +142,22 @@ def _refusal(task: str, workers: Iterable[WorkerRecord]) -> str:
     text = _("was postponed, because worker %(worker)s lacks %(task)s or has another version of it")
     names = (worker.worker for worker in workers if task in worker.unknown_tasks)
     return next((text % {"worker": name, "task": task} for name in names), "")
+
+
+class Stack(NamedTuple):
+    """The frames of a running handler, and the time of the sample in epoch milliseconds."""
+
+    text: str
+    sampled_at: int
+
+
+def stack_of(using: str, worker: str | None, lease_fingerprint: str | None) -> Stack | None:
+    """Return the last stack that the worker has stored for this lease, if any. Reads only."""
+    if not (worker and lease_fingerprint):
+        return None
+    match parse_object(statistics_store(connections[using]).stacks(worker)):
+        case {"sampled_at": int(at), "stacks": dict(stacks)}:
+            for text, leases in stacks.items():
+                if isinstance(leases, list) and lease_fingerprint in leases:
+                    return Stack(text, at)
+    return None

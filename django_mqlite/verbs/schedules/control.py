@@ -13,9 +13,9 @@ from django.db.models import Q
 from ...exceptions import ScheduleExists, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
 from ...handlers.periodic import all_schedules, import_errors
-from ...schedules import Schedule
-from ...store import for_connection
+from ...recurrence import Schedule
 from ...store.base.rules import RUNTIME_PREFIX
+from ...store.schedules import schedules_store
 from ...transactions import write_transaction
 from ...transactions.doorbell import ring_after_commit
 from ...types import ScheduleRecord, ScheduleStatus
@@ -91,7 +91,7 @@ class ScheduleVerbs(Verbs[M]):
         context = context_for(schedule, queue)
         with write_transaction(self.database) as (connection, now):
             require_queue(connection, queue)
-            if not for_connection(connection).schedules.reserve_name(name, now=now):
+            if not schedules_store(connection).reserve_name(name, now=now):
                 raise ScheduleExists(name)
             record = ScheduleRecord(definition=schedule.ticks.text, position=now)
             entry = Entry(name=name, options=stored, record=record, context=context)
@@ -135,12 +135,12 @@ class ScheduleVerbs(Verbs[M]):
         """
         name = checked_text(name, "name")
         with write_transaction(self.database) as (connection, _now):
-            store = for_connection(connection)
-            text = store.schedules.lock_runtime_entry(name)
+            store = schedules_store(connection)
+            text = store.lock_runtime_entry(name)
             if text is not None:
                 entry = read_entry(name, text)
-                store.schedules.delete_index_rows(name, due=entry.due if entry else 0)
-                store.schedules.delete_runtime_entry(name)
+                store.delete_index_rows(name, due=entry.due if entry else 0)
+                store.delete_runtime_entry(name)
                 return True
         _refuse_declared(name, "delete")
         return False
@@ -235,7 +235,7 @@ class ScheduleVerbs(Verbs[M]):
                 yield schedule, entry.record, save, now
 
     def _locked_entry(self, connection: BaseDatabaseWrapper, name: str) -> Entry:
-        text = for_connection(connection).schedules.lock_runtime_entry(name)
+        text = schedules_store(connection).lock_runtime_entry(name)
         if text is None:
             raise self._not_found(name)
         if (entry := read_entry(name, text)) is None:

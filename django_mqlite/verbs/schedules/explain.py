@@ -5,7 +5,7 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ...schedules import Schedule
+from ...recurrence import Schedule
 from ...timing import iso
 from ...types import Explanation, ScheduleRecord
 from ...utils.formatting import format_time, state_label

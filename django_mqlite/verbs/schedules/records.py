@@ -16,8 +16,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ... import timing
 from ...exceptions import MqliteError
 from ...message import LAST_VISIBLE_AT
-from ...schedules import Schedule
-from ...store import for_connection
+from ...recurrence import Schedule
+from ...store.schedules import schedules_store
 from ...transactions import TransactionConflict, is_lock_timeout, write_transaction
 from ...types import ScheduleRecord
 from ...utils.validation import MAX_INTEGER
@@ -73,7 +73,7 @@ def stored_schedules(using: str) -> StoredSchedules:
     """Return all records and copies, from one statement."""
     connection = connections[using]
     rows: dict[bool, dict[str, ScheduleRecord | None]] = {False: {}, True: {}}
-    for is_copy, name, text in for_connection(connection).schedules.rows():
+    for is_copy, name, text in schedules_store(connection).rows():
         rows[bool(is_copy)][name] = parse_record(text)
     return StoredSchedules(records=rows[False], copies=rows[True])
 
@@ -89,7 +89,7 @@ def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int
     try:
         with write_transaction(using) as (connection, now):
             if is_outermost:  # the limit would last until the end of the caller's transaction
-                for_connection(connection).schedules.limit_lock_waits()
+                schedules_store(connection).limit_lock_waits()
             yield connection, now
     except OperationalError as error:
         if is_lock_timeout(error) or isinstance(error, TransactionConflict):
@@ -117,7 +117,7 @@ def sync_schedules(
                 _start(connection, schedules[name], resume=resume, now=now)
             else:
                 _copy(connection, name, now=now)
-                for_connection(connection).schedules.delete_record(name)
+                schedules_store(connection).delete_record(name)
     return stored_schedules(using) if names else stored
 
 
@@ -148,12 +148,12 @@ def update_copies(using: str, stored: StoredSchedules) -> None:
             impatient_transaction(using) as (connection, now),
         ):
             if name in expired:
-                for_connection(connection).schedules.delete_copy(name)
+                schedules_store(connection).delete_copy(name)
             _copy(connection, name, now=now)
 
 
 def _copy(connection: BaseDatabaseWrapper, name: str, *, now: int) -> None:
-    before = for_connection(connection).schedules.record(name)
+    before = schedules_store(connection).record(name)
     if record := parse_record(before):
         store_record(connection, name, before, record, now=now)
 
@@ -166,13 +166,13 @@ def read_record(
     A missing record is restored from its copy, and starts now unless `resume` is True. Requires a
     write transaction, because a record that another program has damaged is deleted.
     """
-    store = for_connection(connection)
-    text = store.schedules.record(schedule.name)
+    store = schedules_store(connection)
+    text = store.record(schedule.name)
     if record := parse_record(text):
         return text, record
     if text is not None:
-        store.schedules.delete_record(schedule.name)
-    copy = parse_record(store.schedules.copy(schedule.name))
+        store.delete_record(schedule.name)
+    copy = parse_record(store.copy(schedule.name))
     if copy is None:
         return None, ScheduleRecord(definition=schedule.ticks.text, position=now)
     return None, _with_ticks(copy, schedule, position=copy.position if resume else now)
@@ -192,8 +192,7 @@ def store_record(
 ) -> None:
     """Store the record and its copy; raise AnotherProcessWasFaster unless `before` is stored."""
     text = json.dumps(asdict(record))
-    store = for_connection(connection)
-    if not store.schedules.replace_record(name, before=before, record=text, now=now):
+    if not schedules_store(connection).replace_record(name, before=before, record=text, now=now):
         raise AnotherProcessWasFaster(f"The record of schedule {name!r} has changed.")
 
 

@@ -17,9 +17,9 @@ from ...handlers.known_tasks import KnownTask
 from ...handlers.middleware import SavedContext, current_context
 from ...message import LAST_VISIBLE_AT, encode_json, new_message
 from ...message.former_names import current_path
-from ...schedules import Schedule, ScheduleOptions, read_schedule
-from ...schedules.cron import Cron
-from ...store import for_connection
+from ...recurrence import Schedule, ScheduleOptions, read_schedule
+from ...recurrence.cron import Cron
+from ...store.schedules import schedules_store
 from ...types import ScheduleRecord
 from ...utils.foreign_code import safe_repr
 from ...utils.formatting import printable
@@ -104,17 +104,17 @@ def store_entry(
     The due row is replaced even if its time stays the same. That locks it, so that dispatchers skip
     the schedule until the transaction ends.
     """
-    store, name, record = for_connection(connection), entry.name, entry.record
+    store, name, record = schedules_store(connection), entry.name, entry.record
     due = 0 if record.paused or due is None or due > LAST_VISIBLE_AT else due
     options = {**entry.options, CONTEXT: entry.context} if entry.context else entry.options
     text = json.dumps({"options": options, "record": asdict(record), "due": due})
     if entry.has_index_rows:
-        store.schedules.delete_index_rows(name, due=entry.due)
-    store.schedules.write_runtime_entry(name, text, due=due, now=now)
+        store.delete_index_rows(name, due=entry.due)
+    store.write_runtime_entry(name, text, due=due, now=now)
     if record.paused:
-        store.schedules.mark_paused(name, now=now)
+        store.mark_paused(name, now=now)
     elif record.error:
-        store.schedules.mark_failing(name, printable(record.error), now=now)
+        store.mark_failing(name, printable(record.error), now=now)
 
 
 def merged(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:

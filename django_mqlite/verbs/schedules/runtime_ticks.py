@@ -8,7 +8,7 @@ from functools import partial
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...store import for_connection
+from ...store.schedules import schedules_store
 from ...transactions import after_commit, can_commit, is_lock_conflict
 from ...types import ScheduleRecord
 from ...utils.foreign_code import get_logger
@@ -49,13 +49,13 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
     that are due now. Raises ScheduleHeld if even that cannot be written.
     """
     with impatient_transaction(using) as (connection, now):
-        store, deadline = for_connection(connection), time.monotonic() + BATCH_SECONDS
-        due = store.schedules.take_due(until=min(until, now), limit=BATCH)
+        store, deadline = schedules_store(connection), time.monotonic() + BATCH_SECONDS
+        due = store.take_due(until=min(until, now), limit=BATCH)
         for number, (name, at, was_held) in enumerate(due):
             if number and time.monotonic() > deadline:
-                store.schedules.mark_due(name, at, now=now, was_held=was_held)
+                store.mark_due(name, at, now=now, was_held=was_held)
             elif not _dispatch_unless_held(connection, name, project, at=at, now=now):
-                store.schedules.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
+                store.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
                 if not was_held:
                     after_commit(using, partial(logger.warning, HELD, name))
     return len(due)
@@ -68,7 +68,7 @@ def _dispatch_unless_held(
 
     `at` is the time of the due row that has been taken.
     """
-    schedules = for_connection(connection).schedules
+    schedules = schedules_store(connection)
     try:
         try:
             with transaction.atomic(connection.alias):
@@ -98,7 +98,7 @@ def _active_entry(
     if text is None:
         return None
     if (entry := read_entry(name, text)) is None:
-        for_connection(connection).schedules.mark_failing(name, DAMAGED, now=now)
+        schedules_store(connection).mark_failing(name, DAMAGED, now=now)
         after_commit(connection.alias, partial(logger.error, "schedule %s: %s", name, DAMAGED))
         return None
     return None if entry.record.paused else entry

@@ -13,14 +13,14 @@ from django.db.models import QuerySet
 
 from ... import timing
 from ...handlers.periodic import all_schedules
-from ...schedules import Schedule
-from ...store import for_connection
+from ...recurrence import Schedule
 from ...store.base.rules import RUNTIME_PREFIX
+from ...store.schedules import schedules_store
 from ...timing import moment
 from ...types import ScheduleRecord, ScheduleStatus, WorkerRecord
 from ...utils.validation import checked_text
 from ..inspection.explain.message import explain
-from ..statistics.workers import registered_workers
+from ..workers import registered_workers
 from .explain import ScheduleContext, explain_schedule, explain_unreadable
 from .records import StoredSchedules, stored_schedules
 from .runtime import DAMAGED, read_entry
@@ -61,7 +61,7 @@ def statuses_of(connection: BaseDatabaseWrapper, names: Sequence[str]) -> list[S
         if stored and name in declared:
             record = _declared_record(declared[name], stored)
             statuses.append(_status(connection, declared[name], record, workers))
-        elif (text := for_connection(connection).schedules.runtime_entry(name)) is not None:
+        elif (text := schedules_store(connection).runtime_entry(name)) is not None:
             statuses.append(_created_status(connection, name, text, workers))
     return statuses
 
@@ -141,6 +141,6 @@ def runtime_findings(
     The result has the names, the errors by name, and the due times by name. Each schedule is in at
     most one of them, and the other schedules cost nothing.
     """
-    paused, errors, due = for_connection(connections[using]).schedules.marked(due_before=due_before)
+    paused, errors, due = schedules_store(connections[using]).marked(due_before=due_before)
     others = {*paused, *errors}
     return paused, errors, {name: at for name, at in due.items() if name not in others}

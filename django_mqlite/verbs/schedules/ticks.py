@@ -14,8 +14,8 @@ from ...extensions.tasks import prepare_task
 from ...handlers.known_tasks import CallSkipped, Enqueue
 from ...handlers.middleware import without_middleware
 from ...libsql import is_libsql
-from ...schedules import Schedule, properties_of
-from ...store import for_connection
+from ...recurrence import Schedule, properties_of
+from ...store.schedules import schedules_store
 from ...types import ScheduleRecord
 from ...utils.foreign_code import call_guarded, get_logger
 from ..support.base import get_model
@@ -69,8 +69,8 @@ def dispatch_due(using: str, schedule: Schedule) -> int | None:
 
 
 def _dispatch(using: str, schedule: Schedule) -> int | None:
-    store = for_connection(connections[using])
-    record = parse_record(store.schedules.record(schedule.name))
+    store = schedules_store(connections[using])
+    record = parse_record(store.record(schedule.name))
     if record is None or record.definition != schedule.ticks.text:
         return None  # removed or changed by a process that was started later
     if record.paused:
@@ -79,12 +79,12 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
     if due is None or due > timing.now_ms():
         return due
     with impatient_transaction(using) as (connection, now):
-        before = store.schedules.record(schedule.name)
+        before = store.record(schedule.name)
         record = parse_record(before)
         if record is None or record.definition != schedule.ticks.text or record.paused:
             return now  # changed since it was read: read it again
         # Lock the record first if the call has effects that a rollback cannot undo.
-        unchanged = partial(store.schedules.replace_record, before=before, record=before or "")
+        unchanged = partial(store.replace_record, before=before, record=before or "")
         if schedule.enqueue_call and not unchanged(schedule.name, now=now):
             return now
         record, missed = enqueue_ticks(connection, schedule, record, now=now)
@@ -164,7 +164,7 @@ def unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) ->
     """Return the state of the previous message if it is unfinished."""
     if not record.last_id:
         return None
-    return for_connection(connection).schedules.unfinished_state(record.last_id)
+    return schedules_store(connection).unfinished_state(record.last_id)
 
 
 def error_text(error: Exception) -> str:
@@ -175,7 +175,7 @@ def error_text(error: Exception) -> str:
 
 def _record_error(using: str, schedule: Schedule, error: str) -> None:
     with impatient_transaction(using) as (connection, now):
-        before = for_connection(connection).schedules.record(schedule.name)
+        before = schedules_store(connection).record(schedule.name)
         record = parse_record(before)
         if record is None or record.error == error:
             return

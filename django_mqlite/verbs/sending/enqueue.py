@@ -1,17 +1,13 @@
-"""Enqueue and publish messages."""
+"""Enqueue messages."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from secrets import token_hex
-from typing import Any, TypeVar, Unpack
-
-from django.db.backends.base.base import BaseDatabaseWrapper
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Unpack
 
 from ...conf import get_settings
-from ...exceptions import DuplicateConflict, TopicNotFound
+from ...exceptions import DuplicateConflict
 from ...handlers.middleware import with_middleware_properties
 from ...message import Draft, MessageOptions, new_message
-from ...store import for_connection
-from ...store.base.rows import MessageRow, Route, Stored
+from ...store.base.rows import MessageRow, Stored
 from ...transactions import write_lock, write_transaction
 from ...transactions.doorbell import ring_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
@@ -26,21 +22,13 @@ from .enqueue_rows import (
     size_of,
     store_in_one_statement,
     store_many,
-    store_one,
-    store_one_or_conflict,
     store_unless_duplicate,
 )
-from .match_counts import count_publishes
-from .routing import Publication, routes_of
-
-T = TypeVar("T")
 
 OPTIONS = frozenset(MessageOptions.__annotations__)
 
 
 class EnqueueVerbs(Verbs[MessageT]):
-    """Enqueue and publish messages."""
-
     _runs_middleware = True
     """False in the copy that without_middleware() returns."""
 
@@ -63,7 +51,7 @@ class EnqueueVerbs(Verbs[MessageT]):
         DuplicateConflict, or a ValueError or TypeError that names the argument, each before
         anything is written.
         """
-        new = _new_message(queue, data, options, current_trace(), self._runs_middleware)
+        new = checked_message(queue, data, options, current_trace(), self._runs_middleware)
         return self._store_one(new)
 
     aenqueue = async_twin(enqueue)
@@ -108,76 +96,12 @@ class EnqueueVerbs(Verbs[MessageT]):
 
     aenqueue_many = async_twin(enqueue_many)
 
-    @verb(sends=True)
-    def publish(self, topic: str, data: Any, **options: Unpack[MessageOptions]) -> list[MessageT]:
-        """Copy a message atomically to each subscription of `topic` whose filter matches.
-
-        The copies share their `message_id`, which is generated if you pass none, and each has its
-        own `id`. Returns [] if no filter matches. A filter that fails is logged and does not match.
-        Raises TopicNotFound, ValueError if a filter takes too long, and the errors of enqueue().
-        """
-        topic = checked_text(topic, "topic")
-        if options.get("message_id") is None:
-            options["message_id"] = token_hex(16)
-        message = _new_message(topic, data, options, current_trace(), self._runs_middleware)
-        (copies,) = self._store_copies(topic, [message], Publication([message]), store_one)
-        ring_after_commit(self.connection)
-        return [instance_of(self.model, self.database, new, result) for new, result in copies]
-
-    apublish = async_twin(publish)
-
-    @verb(sends=True)
-    def publish_many(
-        self, topic: str, items: Iterable[Any], **common: Unpack[MessageOptions]
-    ) -> list[list[MessageT | DuplicateConflict]]:
-        """Publish many messages to `topic` atomically; return the copies of each.
-
-        The items are those of enqueue_many(). Copies are sorted by the name of their queue. They
-        have a `message_id` only if you pass one, so a queue with a deduplication window recognizes
-        equal data. A copy whose key was used with different data is not stored: the result contains
-        a DuplicateConflict in its place. Raises the errors of publish().
-        """
-        topic = checked_text(topic, "topic")
-        messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
-        publication = items if isinstance(items, Publication) else Publication(messages)
-        copies = self._store_copies(topic, messages, publication, store_one_or_conflict)
-        ring_after_commit(self.connection)
-        using = self.database
-        return [[self._instance_or_conflict(using, *copy) for copy in batch] for batch in copies]
-
-    apublish_many = async_twin(publish_many)
-
     @verb(retries=True)
     def _store_many(
         self, queue: str, messages: Sequence[NewMessage]
     ) -> list[Stored | Duplicate | DuplicateConflict]:
         with write_transaction(self.database) as (connection, now):
             return store_many(connection, queue, messages, now=now)
-
-    @verb(retries=True)
-    def _store_copies(
-        self,
-        topic: str,
-        messages: Sequence[NewMessage],
-        publication: Publication,
-        store: Callable[[Any, NewMessage, int], T],
-    ) -> list[list[tuple[NewMessage, T]]]:
-        """Store the copies of each message in one transaction; return them with their results.
-
-        Filters run between two transactions, so other writers do not wait for them. Nothing is read
-        before the first: on SQLite, a caller's transaction that has read cannot wait for the lock.
-        """
-        while True:
-            with write_transaction(self.database) as (connection, now):
-                routes = _routes(connection, topic)
-                if not (lacking := publication.lacking(routes)):
-                    queues = publication.queues(routes)
-                    count_publishes(connection, routes, queues, now=now)
-                    pairs = list(zip(messages, queues, strict=True))
-                    allow_time_for(connection, sum(size_of(m) * len(names) for m, names in pairs))
-                    copies = ([m._replace(queue=name) for name in names] for m, names in pairs)
-                    return [[(new, store(connection, new, now)) for new in b] for b in copies]
-            publication.evaluate(lacking, messages, now)
 
     def _instance_or_conflict(
         self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
@@ -208,16 +132,17 @@ def new_messages_of(
         raise TypeError(f"items must be a sequence of messages, not {safe_repr(items)}")
     trace = current_trace()
     return [
-        _new_message(queue, item.data, {**common, **item.options}, trace, middleware)
+        checked_message(queue, item.data, {**common, **item.options}, trace, middleware)
         if isinstance(item, Draft)
-        else _new_message(queue, item, common, trace, middleware)
+        else checked_message(queue, item, common, trace, middleware)
         for item in items
     ]
 
 
-def _new_message(
+def checked_message(
     queue: str, data: Any, options: MessageOptions, trace: Mapping[str, str], middleware: bool
 ) -> NewMessage:
+    """Validate a message, and add the properties of the middleware and the trace."""
     settings = get_settings()
     if type(data) is NewMessage:  # a task, which its backend has validated
         message = data
@@ -231,10 +156,3 @@ def _new_message(
     if settings.middleware and middleware:
         message = with_middleware_properties(message)
     return with_trace(message, trace) if trace else message
-
-
-def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
-    routes = routes_of(connection, topic)
-    if not routes:
-        raise TopicNotFound(topic, for_connection(connection).topics.topic_names())
-    return routes

@@ -14,8 +14,8 @@ from zlib import crc32
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...store import for_connection
-from ...store.base.rows import Route
+from ...extensions import Extension
+from ...store.topics import Route, topics_store
 from ...transactions import write_transaction
 from ..support.base import get_model
 
@@ -60,21 +60,26 @@ def match_counts(using: str, filters: Mapping[str, str]) -> dict[str, MatchCount
     filters = {name: filter for name, filter in filters.items() if filter}
     if not filters:
         return {}
-    return _sum(for_connection(connections[using]).topics.match_counts(), filters)
+    return _sum(topics_store(connections[using]).match_counts(), filters)
 
 
 def merge_match_counts(using: str, *, limit: int) -> int:
     """Merge rows of counts into one; return the number of rows that this saves, at most `limit`."""
-    store = for_connection(connections[using])
-    if not store.topics.has_match_counts_to_merge():
+    store = topics_store(connections[using])
+    if not store.has_match_counts_to_merge():
         return 0
     with write_transaction(using) as (connection, now):
-        rows = store.topics.take_match_counts(limit=limit + 1)
+        rows = store.take_match_counts(limit=limit + 1)
         subscriptions = get_model("Subscription").objects.using(using).exclude(filter="")
         filters = dict(subscriptions.values_list("pk", "filter"))
         if rows and filters:
             _insert(connection, _sum(rows, filters), filters, now=now)
     return max(0, len(rows) - 1)
+
+
+class TopicsExtension(Extension):
+    label = "mqlite_topics"
+    housekeeping = {"match counts merged": merge_match_counts}
 
 
 def _insert(
@@ -85,7 +90,7 @@ def _insert(
     now: int,
 ) -> None:
     document = {_label(name, filters[name]): count for name, count in counts.items() if any(count)}
-    for_connection(connection).topics.add_match_counts(
+    topics_store(connection).add_match_counts(
         f"{now}:{token_hex(8)}", json.dumps(document), now=now
     )
 

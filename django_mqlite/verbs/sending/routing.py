@@ -8,8 +8,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...store import for_connection
-from ...store.base.rows import Route
+from ...store.topics import Route, topics_store
 from ...types import NewMessage
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
@@ -21,7 +20,7 @@ logger = get_logger("django_mqlite")
 
 def routes_of(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
     """Return the subscriptions of the topic, sorted by name."""
-    return for_connection(connection).topics.routes(topic)
+    return topics_store(connection).routes(topic)
 
 
 class Publication:

@@ -7,6 +7,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...conf import queue_config
 from ...exceptions import NameConflict
 from ...store import for_connection
+from ...store.topics import topics_store
 from ...transactions import write_transaction
 from ...utils.validation import checked_name, checked_text
 from ..queues import delete_messages, lock_queue
@@ -61,7 +62,7 @@ class TopicVerbs(Verbs[M]):
                     f"The queue of subscription {subscription!r} exists, and subscribing only sets "
                     "the filter: change the queue's options with Queue.objects.configure()."
                 )
-            store.topics.subscribe(
+            topics_store(connection).subscribe(
                 topic, subscription, filter=filter, expression=expression, now=now
             )
         return self.get(subscription=subscription)
@@ -78,12 +79,12 @@ class TopicVerbs(Verbs[M]):
         """
         subscription = checked_text(subscription, "subscription")
         with write_transaction(self.database) as (connection, _):
-            existed = for_connection(connection).topics.unsubscribe(subscription)
+            existed = topics_store(connection).unsubscribe(subscription)
         delete_messages(self.database, subscription, kind="subscription")
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)
             lock_queue(connection, subscription)
-            if store.topics.topic_of(subscription) is None:
+            if store.queues.topic_of(subscription) is None:
                 existed |= store.queues.delete_queue(subscription, kind="subscription")
         return existed
 
@@ -93,14 +94,14 @@ class TopicVerbs(Verbs[M]):
 def _has_queue(connection: BaseDatabaseWrapper, topic: str, subscription: str) -> bool:
     """Return whether the subscription's queue exists; raise NameConflict if a name is taken."""
     store = for_connection(connection)
-    current = store.topics.topic_of(subscription)
+    current = store.queues.topic_of(subscription)
     if current == topic:
         return True
     if current is not None:
         raise NameConflict(subscription, f"a subscription of topic {current!r}")
     if subscription == topic:
         raise NameConflict(subscription, "the topic itself")
-    owners = {name: store.topics.name_owner(name) for name in (subscription, topic)}
+    owners = {name: store.queues.name_owner(name) for name in (subscription, topic)}
     for name, allowed_owner in ((subscription, "a subscription"), (topic, "a topic")):
         if (owner := owners[name]) is not None and owner != allowed_owner:
             raise NameConflict(name, owner)

@@ -16,12 +16,12 @@ from django.db import connections
 from django.utils.translation import gettext
 
 from ... import timing
-from ...store import for_connection
 from ...store.base.rows import MessageStatus
-from ...store.calls import Backlog
+from ...store.calls import Backlog, calls_store
 from ...types import Tallies
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
+from ..workers import live_workers
 from .delivery_stats import (
     ARRIVED,
     COMPLETED,
@@ -29,10 +29,10 @@ from .delivery_stats import (
     FLOW,
     SERIES,
     TRACED,
+    counted_deliveries,
     counts_by_period,
     delivery_totals,
 )
-from .workers import counted_deliveries, live_workers
 
 MAX_COUNTED = 100_000
 """The largest backlog that trend_of() reads."""
@@ -115,7 +115,7 @@ def trends(using: str, queues: Collection[str], *, limit: int = MAX_INTEGER) -> 
     counted = {queue for queue in queues if _is_counted(tallies, queue, is_served=queue in served)}
     if not counted:
         return {}
-    backlogs = for_connection(connections[using]).calls.backlogs(
+    backlogs = calls_store(connections[using]).backlogs(
         counted, since=SERIES["minutes"].oldest(now) * MINUTE, period_ms=FLOW.period_ms, limit=limit
     )
     return {
@@ -223,7 +223,7 @@ class Majority(NamedTuple):
 
 def majority_of(using: str, queue: str, *, before: MessageStatus | None = None) -> Majority:
     """Return the task and key that dominate the next 10,000 messages, or those ahead of one."""
-    sample = for_connection(connections[using]).calls.sample(queue, before=before)
+    sample = calls_store(connections[using]).sample(queue, before=before)
     if len(sample) < MIN_SAMPLE:
         return Majority()
     commonest = (Counter(column).most_common(1)[0] for column in zip(*sample, strict=True))

@@ -14,8 +14,7 @@ from ... import timing
 from ...exceptions import MqliteError
 from ...transactions import in_callers_transaction, write_transaction
 from ...utils.foreign_code import get_logger
-from .delivery_stats import client_tallies
-from .workers import keep_tallies
+from .delivery_stats import client_tallies, keep_tallies
 
 logger = get_logger("django_mqlite.http")
 

@@ -15,41 +15,31 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...extensions.tasks import extension_for
+from ...extensions.tasks import lost_run
 from ...store import for_connection
-from ...store.base.rows import HeldRow, Released
+from ...store.base.rows import Released
+from ...store.statistics import statistics_store
 from ...transactions import is_lock_conflict, write_transaction
 from ...types import Death, LostRun, State, WorkerRecord
 from ...utils.foreign_code import get_logger
-from .delivery_stats import Tally
+from ..workers import held_leases, is_live, parse_object, parse_worker, registered_workers
+from .delivery_stats import Tally, keep_tallies
 from .task_counter import TaskCounter
-from .workers import (
-    DEATH_SHOWN_MS,
-    MAX_DEATHS,
-    dead_workers,
-    held_leases,
-    is_live,
-    keep_tallies,
-    parse_object,
-    registered_workers,
-)
 
 if TYPE_CHECKING:
-    from ...models import Message
+    pass
 
 logger = get_logger("django_mqlite")
 
-DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
-"""The errors of a delivery whose worker died. Another machine only sees the lease expire."""
+
+DEATH_SHOWN_MS = 3_600_000
+
+MAX_DEATHS = 100
+"""The most workers whose death is remembered; a crash loop would add one every few seconds."""
+
 
 MAX_RUNS = 10
 """The most runs that are named for one death."""
-
-
-def lost_run(message: "Message | HeldRow | Released") -> LostRun:
-    """Return the run of a message. The subject of a plain message may be private."""
-    task = message.subject if extension_for(message.content_type) else None
-    return LostRun(message.queue, message.id, task)
 
 
 def record_lost_runs(using: str, released: Sequence[Released]) -> None:
@@ -72,7 +62,7 @@ def record_lost_runs(using: str, released: Sequence[Released]) -> None:
 def _record(connection: BaseDatabaseWrapper, released: Mapping[int, Released], *, now: int) -> None:
     tally, tasks = Tally(), TaskCounter()
     runs: dict[str, list[LostRun]] = defaultdict(list)
-    for started_ms, id, worker in for_connection(connection).workers.last_failures(released):
+    for started_ms, id, worker in statistics_store(connection).last_failures(released):
         message = released[id]
         runs[worker or ""].append(run := lost_run(message))
         due_ms = min(message.visible_at, started_ms)
@@ -96,17 +86,17 @@ def record_deaths(using: str, deaths: Sequence[Death]) -> None:
 
 
 def _store(connection: BaseDatabaseWrapper, deaths: Sequence[Death], *, now: int) -> None:
-    store = for_connection(connection)
-    store.workers.lock_totals()
+    store = statistics_store(connection)
+    store.lock_totals()
     added = [replace(death, runs=death.runs[:MAX_RUNS]) for death in deaths]
     newest = list(dict.fromkeys([*_stored(connection, now=now), *added]))[-MAX_DEATHS:]
     rows = [(d.worker, d.at, d.runs, d.child_pid, d.memory, d.exit_code) for d in newest]
-    store.workers.write_crashes(json.dumps({"crashes": rows}), now=now)
+    store.write_crashes(json.dumps({"crashes": rows}), now=now)
 
 
 def _stored(connection: BaseDatabaseWrapper, *, now: int) -> list[Death]:
     """Return the last hour's deaths of children, and releases of leases, the oldest first."""
-    rows = parse_object(for_connection(connection).workers.crashes()).get("crashes")
+    rows = parse_object(statistics_store(connection).crashes()).get("crashes")
     deaths = map(_parse_death, rows if isinstance(rows, list) else ())
     return [death for death in deaths if death and abs(now - death.at) <= DEATH_SHOWN_MS]
 
@@ -126,6 +116,37 @@ def _parse_run(row: object) -> LostRun | None:
         case [str(queue), int(id), str() | None as task, *_]:
             return LostRun(queue, id, task)
     return None
+
+
+def record_dead_worker(
+    connection: BaseDatabaseWrapper, worker: str, row: tuple[str, int], *, now: int
+) -> None:
+    """Keep the last record of a worker that has died, so that dead_workers() reports it."""
+    store = statistics_store(connection)
+    store.lock_totals()
+    newest = [*_recent_deaths(store.deaths(), now=now).items(), (worker, (now, *row))]
+    store.write_deaths(json.dumps(dict(newest[-MAX_DEATHS:])), now=now)
+
+
+def dead_workers(using: str, registered: Iterable[WorkerRecord]) -> list[WorkerRecord]:
+    """Return the workers that were removed in the last hour because they had died. Reads only.
+
+    A worker that only seemed dead is among the `registered` workers again, and is left out.
+    """
+    deaths = _recent_deaths(statistics_store(connections[using]).deaths(), now=timing.now_ms())
+    names = {worker.worker for worker in registered}
+    records = (parse_worker(name, *death[1:]) for name, death in deaths.items())
+    return [record for record in records if record is not None and record.worker not in names]
+
+
+def _recent_deaths(text: str | None, *, now: int) -> dict[str, tuple[int, str, int]]:
+    """Return by worker, the oldest first: the time of its removal, its record, and `seen_at`."""
+    deaths = {}
+    for worker, death in parse_object(text).items():
+        match death:
+            case [int(at), str(record), int(seen_at)] if abs(now - at) <= DEATH_SHOWN_MS:
+                deaths[worker] = (at, record, seen_at)
+    return deaths
 
 
 def recent_deaths(using: str, *, killed: Collection[str] = ()) -> list[Death]:

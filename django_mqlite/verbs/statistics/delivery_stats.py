@@ -3,6 +3,7 @@
 The counts are kept in memory and written with a worker's registration, never with a message.
 """
 
+import json
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,7 +11,14 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ... import timing
+from ...store import for_connection
+from ...store.statistics import statistics_store
 from ...types import DeliveryTimes, PeriodTally, State, Tallies
+from ..workers import parse_object
 
 COMPLETED, FAILED = 0, 1
 """The labels of the counts by minute and by half-hour."""
@@ -297,3 +305,24 @@ def duration_class(ms: int) -> int:
 def middle_of_class(label: int) -> int:
     """Return a duration of the class, in milliseconds."""
     return 0 if label < 1 else round(2 ** ((label - 0.5) / CLASSES_PER_DOUBLING))
+
+
+def keep_tallies(connection: BaseDatabaseWrapper, tallies: Tallies, *, now: int) -> None:
+    """Add counts to those of unregistered workers, inside a write transaction."""
+    store = for_connection(connection)
+    statistics_store(connection).lock_totals()
+    earlier = checked_tallies(parse_object(statistics_store(connection).unregistered_tallies()))
+    tallies = merge_tallies([earlier, tallies], now=now)
+    tallies = of_queues(tallies, store.queues.queue_names())
+    statistics_store(connection).write_unregistered_tallies(json.dumps(tallies), now=now)
+
+
+def counted_deliveries(using: str) -> Tallies:
+    """Return the deliveries of all workers, including those that have unregistered. Reads only.
+
+    One statement reads them, so a worker that unregisters meanwhile is neither missed nor counted
+    twice, and totals never decrease.
+    """
+    texts = statistics_store(connections[using]).all_tallies()
+    tallies = [checked_tallies(parse_object(text)) for text in texts]
+    return merge_tallies(tallies, now=timing.now_ms())

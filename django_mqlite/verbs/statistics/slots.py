@@ -2,8 +2,12 @@
 
 from collections.abc import Iterable, Sequence
 
+from django.db import connections
+
+from ... import timing
+from ...store.statistics import statistics_store
 from ...types import WorkerRecord
-from .workers import HeldLease, busy_slots, held_leases
+from ..workers import HeldLease, held_leases
 
 
 def slots_for(queue: str, serving: Iterable[WorkerRecord]) -> int:
@@ -52,3 +56,11 @@ class BusySlots:
             + sum(_competes(queue, held, worker) for held in self._leases.get(worker.worker, ()))
             for worker in serving
         )
+
+
+def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
+    """Return the number of live leases that each of these workers holds. Reads only."""
+    if not workers:
+        return {}
+    now = timing.now_ms()
+    return dict(statistics_store(connections[using]).busy_slots(workers, now=now))

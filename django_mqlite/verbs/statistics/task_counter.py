@@ -9,7 +9,7 @@ from itertools import islice
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...store import for_connection
+from ...store.statistics import statistics_store
 from ...types import State
 from .delivery_stats import OUTCOMES, duration_class
 from .task_counts import (
@@ -166,15 +166,15 @@ class TaskCounter:
         The runs are forgotten before the commit: if its answer is lost, writing them again could
         count them twice. Only the last write of a worker waits for other workers, and writes all.
         """
-        workers = for_connection(connection).workers
-        if not workers.lock_tasks(wait=is_last):
+        store = statistics_store(connection)
+        if not store.lock_tasks(wait=is_last):
             return
         keys = list(islice(self._unwritten, None if is_last else ROWS_PER_WRITE))
-        written_at = workers.task_times()
+        written_at = store.task_times()
         for key in keys:
             row = key if _make_room(connection, key, written_at, now=now) else OTHER
-            stored = from_json(workers.task_counts(*row))
-            workers.write_task_counts(*row, to_json(self._added(key, stored, now=now)), now=now)
+            stored = from_json(store.task_counts(*row))
+            store.write_task_counts(*row, to_json(self._added(key, stored, now=now)), now=now)
             written_at[row] = now
         for key in keys:
             del self._unwritten[key]
@@ -190,6 +190,6 @@ def _make_room(
     oldest = min(named, key=written_at.__getitem__)
     if now - written_at[oldest] < REPLACEABLE_AFTER_MS:
         return False
-    for_connection(connection).workers.delete_task_counts(*oldest)
+    statistics_store(connection).delete_task_counts(*oldest)
     del written_at[oldest]
     return True

@@ -11,7 +11,7 @@ from ... import timing
 from ...exceptions import MqliteError
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import KnownTask
-from ...store import for_connection
+from ...store.statistics import statistics_store
 from .task_counts import TaskCounts, from_json, merged
 from .task_jumps import Jump, jumps
 
@@ -40,7 +40,7 @@ Includes = Callable[[str, str], bool]
 
 def counted_runs(using: str, includes: Includes) -> dict[tuple[str, str], TaskCounts]:
     """Return the stored counts by task and queue."""
-    rows = for_connection(connections[using]).workers.all_task_counts()
+    rows = statistics_store(connections[using]).all_task_counts()
     return {(task, queue): from_json(text) for task, queue, text in rows if includes(task, queue)}
 
 

@@ -6,8 +6,7 @@ from typing import NamedTuple
 
 from django.db import connections
 
-from ...store import for_connection
-from ...store.base.rows import CallGroup
+from ...store.calls import CallGroup, calls_store
 from ...types import UNFINISHED, State
 
 MAX_COUNTED = 2_000
@@ -37,7 +36,7 @@ class CallCounts(NamedTuple):
 
 def call_groups(using: str, states: Collection[str], *, limit: int) -> list[CallGroup]:
     """Group the first messages of these states by queue, state and task."""
-    return for_connection(connections[using]).calls.groups(states, limit=limit)
+    return calls_store(connections[using]).groups(states, limit=limit)
 
 
 def call_counts(using: str) -> CallCounts:

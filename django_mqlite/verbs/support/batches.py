@@ -52,7 +52,7 @@ def _sizes(using: str) -> Iterator[int]:
 def within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
     """Return the ids, or only the first ones if their bodies are too large for one transaction."""
     if (connection := connections[using]).vendor == "sqlite":
-        total_bytes = for_connection(connection).find.total_bytes
+        total_bytes = for_connection(connection).lookup.total_bytes
         while len(ids) > 1 and total_bytes(ids) > MAX_BATCH_BYTES:
             ids = ids[: len(ids) // 2]
     return ids

@@ -69,7 +69,7 @@ def _look_up(
     matches: dict[str, dict[int, str]] = defaultdict(dict)
     for start in range(0, len(message_ids), BATCH):
         batch = message_ids[start : start + BATCH]
-        rows = for_connection(connection).find.with_message_ids(batch, states, queue)
+        rows = for_connection(connection).lookup.with_message_ids(batch, states, queue)
         for number, message_id, its_queue in rows:
             matches[message_id][number] = its_queue
         if others := set(batch) - matches.keys():

@@ -45,11 +45,11 @@ def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTa
     """
     if not (text and is_dotted_path(text) and task_content_types()):
         return NamedTasks()
-    find = for_connection(connection).find
+    lookup = for_connection(connection).lookup
     if "." in text:
-        paths, _ = find.task_paths(text, lowest=text, limit=1)
+        paths, _ = lookup.task_paths(text, lowest=text, limit=1)
         return NamedTasks((text,) if text in paths else ())
-    paths, following = find.task_paths(text, lowest="", limit=MAX_SUBJECTS)
+    paths, following = lookup.task_paths(text, lowest="", limit=MAX_SUBJECTS)
     if following is not None:
         paths |= _known_paths(text)
     return NamedTasks(tuple(sorted(paths)), following is not None)
@@ -57,11 +57,11 @@ def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTa
 
 def tasks_named(connection: BaseDatabaseWrapper, name: str) -> list[str]:
     """Return the paths of all tasks with this short name, in the code or in stored messages."""
-    find = for_connection(connection).find
+    lookup = for_connection(connection).lookup
     paths = _known_paths(name)
     lowest: str | None = ""
     while lowest is not None:
-        stored, lowest = find.task_paths(name, lowest=lowest, limit=MAX_SUBJECTS)
+        stored, lowest = lookup.task_paths(name, lowest=lowest, limit=MAX_SUBJECTS)
         paths |= stored
     return sorted(paths)
 
@@ -79,7 +79,7 @@ def is_whole_name(connection: BaseDatabaseWrapper, name: str) -> bool:
     """Return whether the name is a path, or that of a task whose name may be any text."""
     if is_path(name) or all(extension.has_dotted_names for extension in extensions.values()):
         return is_path(name)
-    stored, _ = for_connection(connection).find.task_paths(name, lowest=name, limit=1)
+    stored, _ = for_connection(connection).lookup.task_paths(name, lowest=name, limit=1)
     return name in stored or name in get_known_tasks()
 
 

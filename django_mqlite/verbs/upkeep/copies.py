@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.db import IntegrityError, connections
 
 from ...conf import get_settings
-from ...exceptions import CopiedDatabase, MessageReferenced
+from ...exceptions import CopiedDatabase, MessageReferenced, NotPossible
 from ...store.base.rules import RUNTIME_PREFIX
 from ...store.database import copies as store
 from ...transactions import write_transaction
@@ -19,9 +19,8 @@ from ...transactions.django_internals import is_test_run
 from ...transactions.schema_check import check_schema
 from ...types import UNFINISHED
 from ...utils.foreign_code import get_logger
-from ..statistics.workers import live_workers
 from ..support.references import referring_tables
-from .database_file import NotPossible
+from ..workers import live_workers
 from .homes import Home, Location, location_of
 from .loaddata import Load
 

@@ -9,16 +9,11 @@ from secrets import token_hex
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...exceptions import MqliteError
+from ...exceptions import NotPossible
 from ...libsql import is_libsql
 from ...store.database import sqlite_file as store
 from ...transactions import in_callers_transaction, yield_to_other_writers
 from .storage import DatabaseFile, storage
-
-
-class NotPossible(MqliteError):
-    """A vacuum or a backup is not possible; the message says why and what to do instead."""
-
 
 BACKUP_ADVICE = "Back it up with pg_dump, or with a base backup and the archived write-ahead log."
 

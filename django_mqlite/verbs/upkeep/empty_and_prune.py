@@ -10,6 +10,7 @@ from ... import signals, timing
 from ...signals import send_count_after_commit
 from ...store import for_connection
 from ...store.base.rows import Finish
+from ...store.deletion import deletion_store
 from ...timing import Duration, milliseconds
 from ...transactions import write_transaction, yield_to_other_writers
 from ...transactions.doorbell import ring_after_commit
@@ -50,11 +51,11 @@ class DeletionVerbs(Verbs[M]):
         limit = optional_limit(limit)
         require_queue(self.connection, queue)
         store = self._store
-        newest = store.explain.newest_id()
+        newest = store.lookup.newest_id()
 
         def step(size: int, done: BulkCount) -> tuple[int, int]:
             with write_transaction(self.database) as (connection, _):
-                ids = store.deletion.waiting_ids(
+                ids = deletion_store(self.connection).waiting_ids(
                     queue, kept=done.referenced, newest=newest, limit=size
                 )
                 batch = within_bytes(self.database, ids)
@@ -91,7 +92,7 @@ class DeletionVerbs(Verbs[M]):
 
     def _delete_waiting(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> BulkCount:
         deletable, kept = _deletable(connection, ids)
-        count = self._store.deletion.delete_waiting(deletable) if deletable else 0
+        count = deletion_store(self.connection).delete_waiting(deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
         if count:  # a message that arrived in the meantime may be the head of its line now
             ring_after_commit(self.connection)
@@ -149,7 +150,7 @@ class DeletionVerbs(Verbs[M]):
         """Yield the ids of completed messages, the oldest of each queue first."""
         for queue in queues:
             last = Finish(at=-1, id=0)
-            while batch := self._store.deletion.completed_batch(
+            while batch := deletion_store(self.connection).completed_batch(
                 queue, after=last, finished_before=finished_before, limit=BATCH
             ):
                 last = batch[-1]

@@ -6,7 +6,7 @@ from contextlib import suppress
 from django.db import DatabaseError, DataError, IntegrityError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...exceptions import MoveUnfinished
+from ...exceptions import MoveUnfinished, NotPossible
 from ...extensions import extensions
 from ...libsql import is_libsql
 from ...store import for_connection
@@ -15,8 +15,7 @@ from ...store.database import move as store
 from ...store.database.move import Row, Table
 from ...transactions import write_transaction
 from ...transactions.schema_check import check_schema, schema_differences
-from ..statistics.workers import live_workers
-from .database_file import NotPossible
+from ..workers import live_workers
 
 
 class Move:
@@ -167,7 +166,7 @@ def _is_bad_value(error: DatabaseError) -> bool:
 
 
 def _newest_id(connection: BaseDatabaseWrapper) -> int:
-    return for_connection(connection).explain.newest_id()
+    return for_connection(connection).lookup.newest_id()
 
 
 def _check_ready(connection: BaseDatabaseWrapper) -> None:

@@ -31,7 +31,7 @@ def prune_dead_letters(using: str, *, limit: int, retention: Retention) -> int:
     Call it again while `retention.is_unfinished`.
     """
     store = for_connection(connections[using])
-    purge, restart = store.dead_letters.purge, partial(_restart_retention, store)
+    purge, restart = store.retention.purge, partial(_restart_retention, store)
     return retention.step(
         connections[using],
         lambda ids: delete_skipping_referenced(using, ids, purge, restart),

@@ -7,6 +7,7 @@ from functools import partial
 from django.db import connections
 
 from ... import timing
+from ...extensions import new_observer
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
 from ...store.base.rows import LateLease, QueueLine, Released
@@ -16,10 +17,9 @@ from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
 from ..delivery.holds import end_free_holds
-from ..schedules.dropped_ticks import Tick, record_drops, unstarted
-from ..statistics.deaths import record_lost_runs
 from ..support.base import get_model
 from ..support.decorator import verb
+from .dropped_ticks import Tick, record_drops, unstarted
 from .retention import delete_skipping_referenced
 from .sweep_window import SweepWindow
 
@@ -53,7 +53,7 @@ def release_expired_leases(
         ids = [late.lease.id for late in kept if late not in holds]
         released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
         lost = {late.lease.id for late in of_workers}
-        record_lost_runs(using, [message for message in released if message.id in lost])
+        new_observer(using).runs_lost([message for message in released if message.id in lost])
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
@@ -65,7 +65,7 @@ def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
         holds = [hold for hold in store.holds.stored() if hold.worker == worker]
         end_free_holds(connection, holds, now=now)
         released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
-        record_lost_runs(using, released)
+        new_observer(using).runs_lost(released)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
     return len(released)
 
@@ -160,7 +160,7 @@ def _drop_ticks(using: str, ticks: Sequence[Tick]) -> list[Tick]:
         store = for_connection(connection)
         expired = store.sweeps.dead_letter_ttl_expired([tick.id for tick in ticks], now=now)
         ids = [message.id for message in expired]
-        delete_skipping_referenced(using, ids, store.dead_letters.purge, len)
+        delete_skipping_referenced(using, ids, store.retention.purge, len)
     ticks = [tick for tick in ticks if tick.id in ids]
     for tick in ticks:
         after_commit(using, partial(logger.info, DROPPED, printable(tick.schedule), tick.id))

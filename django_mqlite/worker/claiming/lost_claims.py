@@ -6,7 +6,7 @@ import time
 
 from ...models import Message
 from ...types import WORKER_TOKEN
-from ...verbs.statistics.workers import held_leases
+from ...verbs.workers import held_leases
 
 CHECKS = 60
 CHECK_INTERVAL = 1.0

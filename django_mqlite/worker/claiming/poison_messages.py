@@ -5,9 +5,8 @@ from collections.abc import Sequence
 
 from ...models import Message
 from ...types import Abandonment
-from ...utils.error_text import ErrorDetails, is_interruption, stored_failures
+from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_failures
 from ...verbs.delivery.settle import Settlement
-from ...verbs.statistics.deaths import DEATHS
 
 MAX_WAIT = 60.0
 """Seconds that a worker waits for its handlers; after that, a suspect runs beside them."""

@@ -15,13 +15,13 @@ from threading import RLock, Thread
 from typing import Any, Protocol
 
 from ... import timing
+from ...extensions.tasks import lost_run
 from ...types import Death
-from ...verbs.statistics.deaths import lost_run
+from ...utils.process_identity import resident_memory
 from ..brief_logger import logger
 from ..options import WorkerOptions
 from ..running.watcher import CANCEL_GRACE_MS
 from ..shutdown import Shutdown
-from ..upkeep.registry import resident_memory
 from . import protocol
 from .child import Child
 from .child_process import EXIT_TIMEOUT

@@ -14,7 +14,7 @@ from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
 from ...verbs.delivery.progress import write_newest_progress
-from ...verbs.statistics.workers import ended_leases
+from ...verbs.workers import ended_leases
 from ..brief_logger import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown

@@ -3,8 +3,8 @@
 import os
 import time
 
+from ...utils.process_identity import resident_memory
 from ..brief_logger import logger
-from .registry import resident_memory
 
 CHECK_INTERVAL = 1.0
 """Seconds between two measurements."""

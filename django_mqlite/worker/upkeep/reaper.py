@@ -10,13 +10,13 @@ from functools import partial
 from django.db import Error, connections
 
 from ... import timing
-from ...extensions import optional_apps
+from ...extensions import extensions, optional_apps
+from ...extensions.base import TickDispatcher
 from ...libsql import query_cost
 from ...store.base.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
 from ...verbs.delivery.turns import admit_noted
-from ...verbs.sending.match_counts import merge_match_counts
 from ...verbs.upkeep.dead_letter_limits import Retention
 from ...verbs.upkeep.retention import prune_completed, prune_dead_letters, prune_records
 from ...verbs.upkeep.sweep_window import SweepWindow
@@ -34,7 +34,6 @@ from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
 from .database_check import DatabaseCheck
-from .dispatcher import Dispatcher
 from .late_leases import LateLeases
 from .registry import WorkerEntry, release_dead_workers
 from .watchdogs import watched
@@ -72,7 +71,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
         "completed messages pruned": prune_completed,
         "dead letters pruned": partial(prune_dead_letters, retention=retention),
         "records pruned": prune_records,
-        "match counts merged": merge_match_counts,
+        **{name: sweep for app in extensions.values() for name, sweep in app.housekeeping.items()},
         "limit keys checked": admit_noted,
     }
 
@@ -140,7 +139,7 @@ STANDALONE_POLL_INTERVAL = 0.1
 class Reaper:
     """Run sweeps when they are due. Several reapers may run at once without repeating any work."""
 
-    def __init__(self, using: str, dispatcher: Dispatcher | None = None) -> None:
+    def __init__(self, using: str, dispatcher: TickDispatcher | None = None) -> None:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
         self.late_leases = LateLeases(using)

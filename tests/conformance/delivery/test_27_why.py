@@ -7,7 +7,7 @@ from django.utils.translation import override
 
 from django_mqlite import enqueue, enqueue_many, timing
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.workers import register
 from tests.support.verbs import activate, claim_ids, claim_one, reap, record
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("27.11"), pytest.mark.usefixtures("clock")]

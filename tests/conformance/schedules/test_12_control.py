@@ -19,7 +19,7 @@ from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import BaseTaskBackend, signals, task
 from django_mqlite.testing import drain
 from django_mqlite.verbs.health import health
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.integration.mqlite_command.calls import answer, failed, mqlite
 
 pytestmark = pytest.mark.django_db(transaction=True)

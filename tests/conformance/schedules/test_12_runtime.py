@@ -18,7 +18,7 @@ from django_mqlite.testing import drain
 from django_mqlite.verbs.health import health
 from django_mqlite.verbs.schedules import runtime_ticks
 from django_mqlite.verbs.schedules import ticks as schedule_ticks
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from tests.support import schedulable
 from tests.support.pages import python_block

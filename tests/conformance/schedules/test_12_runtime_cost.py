@@ -9,7 +9,7 @@ from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.models import Message
 from django_mqlite.verbs.health import health
 from django_mqlite.verbs.schedules import runtime_ticks
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.conformance.delivery.test_2_cost import steps_of
 from tests.support.engines import execute

@@ -5,8 +5,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from django_mqlite.schedules import MAX_CAUGHT_UP, read_schedule
-from django_mqlite.schedules.cron import Cron, Every
+from django_mqlite.recurrence import MAX_CAUGHT_UP, read_schedule
+from django_mqlite.recurrence.cron import Cron, Every
 from django_mqlite.timing import epoch_ms
 
 MINUTE = timedelta(minutes=1)

@@ -2,7 +2,7 @@
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import connections, transaction
+from django.db import transaction
 
 from django_mqlite import (
     DuplicateConflict,
@@ -13,7 +13,7 @@ from django_mqlite import (
     publish,
 )
 from django_mqlite.models import Message, Queue, Subscription
-from django_mqlite.store import for_connection
+from django_mqlite.store.topics import Topics
 from tests.support.transactions import committed_messages
 from tests.support.verbs import claim_ids, claim_one
 
@@ -92,15 +92,14 @@ def test_queue_that_belongs_to_no_topic_is_subscribed_as_it_is(clock, db):
 @pytest.mark.rule("9.1")
 def test_queue_that_is_subscribed_during_unsubscribe_is_kept(orders, monkeypatch):
     publish("orders", "kept")
-    store = for_connection(connections["default"])
-    unsubscribe = store.topics.unsubscribe
+    unsubscribe = Topics.unsubscribe
 
-    def unsubscribe_then_subscribe(subscription):
-        existed = unsubscribe(subscription)
+    def unsubscribe_then_subscribe(store, subscription):
+        existed = unsubscribe(store, subscription)
         subscribe("orders", "stock")
         return existed
 
-    monkeypatch.setattr(store.topics, "unsubscribe", unsubscribe_then_subscribe)
+    monkeypatch.setattr(Topics, "unsubscribe", unsubscribe_then_subscribe)
     Subscription.objects.unsubscribe("stock")
 
     assert queues_of(publish("orders", "new")) == ["mailing", "stock"]

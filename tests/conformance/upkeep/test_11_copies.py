@@ -18,8 +18,8 @@ from django_mqlite.models import AccessKey, Message, MetaEntry, Schedule
 from django_mqlite.testing import drain
 from django_mqlite.transactions.django_internals import is_test_run
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import register
 from django_mqlite.verbs.upkeep import copies
+from django_mqlite.verbs.workers import register
 from django_mqlite.worker.inline.worker import InlineWorker
 from tests.http.in_process import serve_in_process
 from tests.http.serving import TOKEN

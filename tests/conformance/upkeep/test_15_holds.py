@@ -8,8 +8,8 @@ from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.transactions.outages import may_have_committed
 from django_mqlite.verbs.delivery.holds import RECHECK_MS, end_holds, renew_holds
-from django_mqlite.verbs.statistics.workers import ended_leases, held_leases
 from django_mqlite.verbs.upkeep.sweeps import next_event_in, release_expired_leases
+from django_mqlite.verbs.workers import ended_leases, held_leases
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.support.engines import execute
 from tests.support.sessions import Session

@@ -20,7 +20,7 @@ from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backe
 from django_mqlite.task_facts import NotATask
 from django_mqlite.testing import drain
 from django_mqlite.types import State, WorkerRecord
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.workers import register
 from django_mqlite.worker.upkeep.reaper import run_all
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.integration.admin.pages import confirmation

@@ -12,8 +12,8 @@ from django_mqlite.extensions.tasks import required_queues
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.task_backend.extension import TaskExtension
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import register
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.verbs.workers import register
 from tests.support.extensions import without_tasks
 from tests.support.verbs import dead_letter
 

@@ -10,7 +10,7 @@ from django_mqlite import enqueue
 from django_mqlite.http import metrics as module
 from django_mqlite.models import AccessKey, Message
 from django_mqlite.signals import message_completed
-from django_mqlite.verbs.statistics.workers import unregister
+from django_mqlite.verbs.workers import unregister
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.integration.monitoring.test_metrics import get, samples, worker
@@ -92,11 +92,11 @@ def test_worker_that_was_taken_for_dead_is_not_counted_twice(start_broker):
     enqueue("jobs", 1)
     (message,) = Message.objects.claim("jobs")
     message.state = "completed"
-    entry.count(message)
+    entry.observer.delivery_ended(message)
     entry.refresh(in_flight=0)
 
     unregister("default", options.name)
-    entry.count(message)
+    entry.observer.delivery_ended(message)
     entry.remove()
 
     assert completed() == 2

@@ -22,9 +22,9 @@ from django_mqlite.http.metrics import metrics, render, serve
 from django_mqlite.models import AccessKey, Message, Queue
 from django_mqlite.types import WorkerRecord
 from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.statistics.workers import register, unregister
+from django_mqlite.verbs.workers import unregister
 from tests.support.source import ROOT
-from tests.support.verbs import dead_letter, deferred
+from tests.support.verbs import dead_letter, deferred, register_counted
 
 pytestmark = pytest.mark.django_db
 
@@ -61,7 +61,7 @@ def worker(name, clock, *deliveries, queues=("jobs",), slots=4):
     tally = Tally()
     for state, waited_ms, ran_ms in deliveries:
         tally.add("jobs", state, waited_ms=waited_ms, ran_ms=ran_ms, now=clock.now_ms())
-    register(
+    register_counted(
         "default",
         WorkerRecord(
             worker=name,

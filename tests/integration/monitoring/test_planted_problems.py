@@ -11,7 +11,7 @@ from django.urls import reverse
 
 from django_mqlite.models import DeadLetter, Message, Subscription
 from django_mqlite.verbs.health import storage as storage_rules
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.workers import register
 from tests.integration.admin.pages import hidden_in, text_of
 from tests.integration.mqlite_command.calls import failed, mqlite
 from tests.support.verbs import claim_one, deferred, enqueue_and_claim, record, state_of

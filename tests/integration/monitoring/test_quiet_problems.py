@@ -11,14 +11,14 @@ from django.utils.html import strip_tags
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
 from django_mqlite.verbs.health import health
-from django_mqlite.verbs.statistics.workers import register, registered_workers
+from django_mqlite.verbs.workers import register, registered_workers
 from django_mqlite.workflows import send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import QUEUES, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.integration.tasks import calls
 from tests.support import task_runs
-from tests.support.verbs import record
+from tests.support.verbs import record, register_counted
 from tests.workflows.shown import order, started
 
 # ruff: noqa: F811 - the fixtures above
@@ -147,7 +147,7 @@ def test_only_unread_events_of_other_names_count():
 
 def test_stack_belongs_to_its_lease_and_needs_view_body(clock, viewer, make_staff):
     message = long_running(clock)
-    register("default", record(), stacks={"in <fetch>": [message.lease_fingerprint]})
+    register_counted("default", record(), stacks={"in <fetch>": [message.lease_fingerprint]})
 
     assert "in <fetch>" in shown(viewer, page_of(message))
     assert "in <fetch>" in mqlite("why", str(message.pk))
@@ -161,7 +161,7 @@ def test_stack_belongs_to_its_lease_and_needs_view_body(clock, viewer, make_staf
 @pytest.mark.parametrize(("minutes", "tasks"), [(9, ("shop.gone",)), (11, ())])
 def test_worker_forgets_a_task_that_it_no_longer_postpones(clock, minutes, tasks):
     entry = task_runs.new_entry()
-    entry.add_unknown(task_runs.enqueue_call("shop.gone"))
+    entry.observer.unknown_task_postponed(task_runs.enqueue_call("shop.gone"))
 
     clock.advance(60 * minutes)
     entry.refresh(in_flight=0)

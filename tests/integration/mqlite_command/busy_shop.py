@@ -4,8 +4,7 @@ from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.types import WorkerRecord
 from django_mqlite.verbs.statistics.delivery_stats import COMPLETED, FAILED
-from django_mqlite.verbs.statistics.workers import register
-from tests.support.verbs import claim_one, deferred
+from tests.support.verbs import claim_one, deferred, register_counted
 
 LONG = "imports-of-articles-from-the-warehouse-in-another-country"
 QUEUES = {
@@ -46,9 +45,9 @@ def fill(clock):
         "prices", LONG + "-2", filter="subject == 'paid' && " * 9 + "1 == 1"
     )
     for name, queues in (("web-1.example.com:4711:ab12", ("emails", "orders")), ("reaper", ())):
-        register("default", worker(name, queues), deliveries(queues[:1]))
+        register_counted("default", worker(name, queues), deliveries(queues[:1]))
     clock.advance(180)
-    register("default", worker("web-2:1:cd34", ("reports", LONG)), deliveries(["reports"]))
+    register_counted("default", worker("web-2:1:cd34", ("reports", LONG)), deliveries(["reports"]))
 
 
 def worker(name, queues):

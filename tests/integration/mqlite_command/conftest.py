@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import register
+from django_mqlite.verbs.workers import register
 from tests.support import postgresql
 
 from .calls import Terminal

@@ -11,7 +11,7 @@ from django_mqlite.verbs.health import health
 from django_mqlite.verbs.health import storage as storage_rules
 from django_mqlite.verbs.health.storage import LARGE_WAL
 from django_mqlite.verbs.health.survey import RESTART_MS
-from django_mqlite.verbs.statistics.workers import LIVE_WITHIN_MS
+from django_mqlite.verbs.workers import LIVE_WITHIN_MS
 from tests.support.verbs import claim_one, enqueue_and_claim
 
 from .calls import answer, failed, mqlite

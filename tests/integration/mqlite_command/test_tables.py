@@ -7,8 +7,8 @@ from rich.cells import cell_len
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.statistics.workers import register
 from tests.support.bulk import restart_ids
+from tests.support.verbs import register_counted
 
 from .busy_shop import LONG, QUEUES, fill, worker
 from .calls import Terminal, mqlite
@@ -93,7 +93,9 @@ def test_stats_at_80_columns_are_two_aligned_tables(shop, on_terminal):
 def test_stats_with_every_column_are_tables_at_80_columns(shop, clock, on_terminal):
     tally = Tally()
     tally.add("emails", "completed", waited_ms=200_000, ran_ms=1_234, now=clock.now_ms())
-    register("default", worker("web-3:1:ef56", ("emails",)), tally.recent(now=clock.now_ms()))
+    register_counted(
+        "default", worker("web-3:1:ef56", ("emails",)), tally.recent(now=clock.now_ms())
+    )
 
     lines = on_terminal("stats", 80)
 

@@ -16,7 +16,7 @@ from django_mqlite.models import DeadLetter, Message, Schedule, Subscription
 from django_mqlite.task_backend import Call, aenqueue_tasks, enqueue_tasks
 from django_mqlite.task_backend import Draft as TaskDraft
 from django_mqlite.transactions import TransactionConflict
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.support.middleware import middleware, path_to
 from tests.support.verbs import dead_letter
 

@@ -12,9 +12,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 
 from django_mqlite import handlers
-from django_mqlite.apps import imported_backends
 from django_mqlite.conf import get_settings
-from django_mqlite.extensions.tasks import required_queues
+from django_mqlite.extensions.tasks import imported_backends, required_queues
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Queue
 from django_mqlite.task_backend import Draft

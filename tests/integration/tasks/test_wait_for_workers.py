@@ -19,8 +19,8 @@ from django_mqlite.testing import drain
 from django_mqlite.transactions import doorbell
 from django_mqlite.transactions.doorbell import postgresql, sqlite
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
-from django_mqlite.verbs.inspection import waiting
-from django_mqlite.verbs.inspection.waiting import wait_for_task
+from django_mqlite.verbs import waiting
+from django_mqlite.verbs.waiting import wait_for_task
 from tests.support.systems import has_doorbell
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double

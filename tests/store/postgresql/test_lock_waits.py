@@ -11,7 +11,7 @@ from django_mqlite import enqueue
 from django_mqlite.migrations import _lock_waits as lock_waits
 from django_mqlite.migrations import _vendor_sql
 from django_mqlite.models import Queue, Subscription
-from django_mqlite.store.queues.postgresql import PostgreSQLQueues
+from django_mqlite.store.queues import PostgreSQLQueues
 from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.conflicts import TransactionConflict
 from tests.support.engines import Running, execute

@@ -13,8 +13,13 @@ from django.db import OperationalError, connection
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
+from django_mqlite.store.activate import activate_store
 from django_mqlite.store.base.postgresql_locks import UNIQUE_KEYS, lock_names
-from django_mqlite.store.base.rows import Finish, QueueLine, Redelivery, SettleResult
+from django_mqlite.store.base.rows import Finish, QueueLine, SettleResult
+from django_mqlite.store.dead_letters import dead_letters_store
+from django_mqlite.store.dead_letters.common import Redelivery
+from django_mqlite.store.deletion import deletion_store
+from django_mqlite.store.discard import discard_store
 from django_mqlite.types import Completion, Lease
 from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
@@ -321,11 +326,9 @@ ENDS = {
     "abandon at the limit": End(claimed, FENCED["abandon"]),
     "reject": End(claimed, FENCED["reject"]),
     "release at the limit": End(claimed, FENCED["release_lease"]),
-    "cancel": End(scheduled, lambda c, m: for_connection(c).discard.cancel(m.id, queue=None)),
-    "discard": End(
-        active, lambda c, m: for_connection(c).discard.discard([m.id], ["active"], now=now_ms())
-    ),
-    "delete": End(active, lambda c, m: for_connection(c).deletion.delete_waiting([m.id])),
+    "cancel": End(scheduled, lambda c, m: discard_store(c).cancel(m.id, queue=None)),
+    "discard": End(active, lambda c, m: discard_store(c).discard([m.id], ["active"], now=now_ms())),
+    "delete": End(active, lambda c, m: deletion_store(c).delete_waiting([m.id])),
     "expire": End(
         expired, lambda c, m: for_connection(c).sweeps.dead_letter_ttl_expired([m.id], now=now_ms())
     ),
@@ -580,18 +583,16 @@ BATCHES = {
     "interrupt": lambda c, batch: for_connection(c).leases.interrupt(
         [m.lease for m in batch], reason="", now=now_ms()
     ),
-    "discard": lambda c, batch: for_connection(c).discard.discard(
+    "discard": lambda c, batch: discard_store(c).discard(
         [m.pk for m in batch], ["locked"], now=now_ms()
     ),
-    "purge": lambda c, batch: for_connection(c).dead_letters.purge([m.pk for m in batch]),
-    "redrive": lambda c, batch: for_connection(c).dead_letters.redrive(
+    "purge": lambda c, batch: for_connection(c).retention.purge([m.pk for m in batch]),
+    "redrive": lambda c, batch: dead_letters_store(c).redrive(
         [Redelivery(m.pk, 0) for m in batch], now=now_ms()
     ),
     "prune": lambda c, batch: for_connection(c).retention.prune_completed([m.pk for m in batch]),
-    "delete": lambda c, batch: for_connection(c).deletion.delete_waiting([m.pk for m in batch]),
-    "activate": lambda c, batch: for_connection(c).activate.activate(
-        [m.pk for m in batch], now=now_ms()
-    ),
+    "delete": lambda c, batch: deletion_store(c).delete_waiting([m.pk for m in batch]),
+    "activate": lambda c, batch: activate_store(c).activate([m.pk for m in batch], now=now_ms()),
     "expire": lambda c, batch: for_connection(c).sweeps.delete_ttl_expired(
         [m.pk for m in batch], now=now_ms()
     ),
@@ -663,9 +664,7 @@ def test_dead_letter_is_not_redriven_while_a_message_with_its_key_is_stored(firs
     lock_names(first.connection, UNIQUE_KEYS, [("jobs", "k")])
     first.sql(STORE_KEY)
 
-    second.start(
-        lambda c: for_connection(c).dead_letters.redrive([Redelivery(dead.pk, 0)], now=now_ms())
-    )
+    second.start(lambda c: dead_letters_store(c).redrive([Redelivery(dead.pk, 0)], now=now_ms()))
     second.wait_for_lock()
     first.commit()
 
@@ -679,14 +678,9 @@ def test_dead_letter_is_moved_once_by_two_operators(groups, first, second, into)
     dead = dead_letter("jobs", group_id="a")
     first.begin()
     redelivery = [Redelivery(dead.pk, 0)]
-    assert (
-        for_connection(first.connection).dead_letters.redrive_into(redelivery, into, now=now_ms())
-        == 1
-    )
+    assert dead_letters_store(first.connection).redrive_into(redelivery, into, now=now_ms()) == 1
 
-    second.start(
-        lambda c: for_connection(c).dead_letters.redrive_into(redelivery, into, now=now_ms())
-    )
+    second.start(lambda c: dead_letters_store(c).redrive_into(redelivery, into, now=now_ms()))
     second.wait_for_lock()
     first.commit()
 
@@ -698,12 +692,10 @@ def test_edited_copy_is_stored_once_by_two_operators(first, second):
     Queue.objects.create_queue("jobs")
     dead = dead_letter("jobs")
     first.begin()
-    for_connection(first.connection).dead_letters.copy_edited(dead.pk, b"1", None, now=now_ms())
-    for_connection(first.connection).dead_letters.purge([dead.pk])
+    dead_letters_store(first.connection).copy_edited(dead.pk, b"1", None, now=now_ms())
+    for_connection(first.connection).retention.purge([dead.pk])
 
-    second.start(
-        lambda c: for_connection(c).dead_letters.copy_edited(dead.pk, b"2", None, now=now_ms())
-    )
+    second.start(lambda c: dead_letters_store(c).copy_edited(dead.pk, b"2", None, now=now_ms()))
     second.wait_for_lock()
     first.commit()
 

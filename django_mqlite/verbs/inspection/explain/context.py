@@ -10,7 +10,7 @@ from ....store.base.rows import Hold, MessageStatus
 from ....types import Explanation, WorkerRecord
 from ....utils.formatting import short_error
 from ...statistics.backlog import Majority
-from ...statistics.workers import HeldLease, is_live
+from ...workers import HeldLease, is_live
 from .limit_keys import Reason
 
 

@@ -5,8 +5,8 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....store.base.rows import LastSettlement
 from ....store.base.rules import RECEIPT_LIFE_MS
+from ....store.explain import LastSettlement
 from ....timing import iso
 from ....types import Explanation
 from ....utils.formatting import format_duration, format_time

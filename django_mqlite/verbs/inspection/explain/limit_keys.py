@@ -12,6 +12,7 @@ from ....message import LAST_VISIBLE_AT
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
+from ....store.key_usage import key_usage_store
 from ....timing import iso
 from ....utils.formatting import format_rate, format_time, printable
 
@@ -41,7 +42,7 @@ def key_reason(
     Without `quote_key` the key is hidden, because it may be made of the arguments of a task.
     """
     store, key = for_connection(connection), message.limit_key or ""
-    leases, scheduled, ahead = store.key_usage.key_status(message)
+    leases, scheduled, ahead = key_usage_store(connection).key_status(message)
     ahead = [] if message.id in scheduled else [*scheduled, *ahead]
     bucket = limits.rate and store.turns.buckets(message.queue, [key], limits.rate, now)[key]
     if 0 < limits.max_in_flight <= len(leases):

@@ -16,12 +16,14 @@ from ....handlers import get_handlers
 from ....limits import UNLIMITED, QueueLimits
 from ....store import for_connection
 from ....store.base.rows import Hold, MessageStatus
+from ....store.explain import explain_store
+from ....store.key_usage import key_usage_store
 from ....types import Explanation, State
 from ....utils.validation import checked_id
 from ...statistics.backlog import majority_of
 from ...statistics.slots import leases_in_slots
-from ...statistics.workers import registered_workers
 from ...support.base import get_model
+from ...workers import registered_workers
 from ..task_warnings import warnings_about
 from .context import ExplainContext
 from .deleted import DeletedMessage, explain_deleted
@@ -37,7 +39,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     """
     stored_id = checked_id(id)
     store = for_connection(connection)
-    message = store.explain.message_status(stored_id)
+    message = explain_store(connection).message_status(stored_id)
     if message is not None:
         if not quote_errors:
             message = _without_error_texts(message)
@@ -53,14 +55,14 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
             )
         live = list(filter(context.is_live, context.workers))
         return _with_warnings(explanation, warnings_about(connection.alias, message, live))
-    before, after = store.explain.neighbours(stored_id)
+    before, after = explain_store(connection).neighbours(stored_id)
     deleted = DeletedMessage(
         id=int(id),
-        newest_id=store.explain.newest_id(),
-        settlement=store.explain.last_settlement(stored_id),
+        newest_id=store.lookup.newest_id(),
+        settlement=explain_store(connection).last_settlement(stored_id),
         enqueued_after=before,
         enqueued_before=after,
-        ids_have_gaps=store.explain.IDS_HAVE_GAPS,
+        ids_have_gaps=explain_store(connection).IDS_HAVE_GAPS,
     )
     return explain_deleted(deleted, now=timing.now_ms())
 
@@ -95,7 +97,7 @@ def _read_context(
     if message.state != State.ACTIVE and not waits_for_token:
         return context
     limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
-    ahead = None if limits.keys else store.explain.count_ahead(message)
+    ahead = None if limits.keys else explain_store(connection).count_ahead(message)
     hold = _hold_in_slot(connection, message, limits)
     context = replace(context, ahead=ahead, limits=limits, hold=hold)
     if ahead != 0:
@@ -127,7 +129,10 @@ def _hold_in_slot(
     if not limits.free_leases:
         return next(iter(holds), None)
     of_key = [hold for hold in holds if hold.limit_key == message.limit_key]
-    is_full = of_key and len(of_key) + len(store.key_usage.key_status(message).leases) >= per_key
+    is_full = (
+        of_key
+        and len(of_key) + len(key_usage_store(connection).key_status(message).leases) >= per_key
+    )
     return of_key[0] if is_full else None
 
 
@@ -135,7 +140,7 @@ def _explain_head(
     connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
 ) -> Explanation | None:
     """Explain the head of the message's line; None if the line has no head."""
-    head = for_connection(connection).explain.head_of_line(message.queue, message.line or "")
+    head = explain_store(connection).head_of_line(message.queue, message.line or "")
     return None if head is None else explain(connection, head, quote_errors=quote_errors)
 
 

@@ -13,7 +13,7 @@ from django_mqlite.admin.messages.masking import MASK
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, listed, page_of, text_of
 from tests.integration.tasks import calls
 from tests.support.verbs import claim_one, enqueue_and_claim, overwrite

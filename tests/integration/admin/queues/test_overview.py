@@ -15,10 +15,10 @@ from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.types import Death, LostRun
 from django_mqlite.verbs.health import storage as storage_rules
 from django_mqlite.verbs.health.storage import LARGE_WAL, LOW_DISK
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.verbs.statistics.deaths import record_deaths
 from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.statistics.workers import register, unregister
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.workers import register, unregister
 from tests.integration.admin.pages import (
     DEAD_LETTERS,
     MESSAGES,
@@ -35,6 +35,7 @@ from tests.support.verbs import (
     dead_letter,
     enqueue_and_claim,
     record,
+    register_counted,
     tallies,
 )
 
@@ -251,7 +252,7 @@ def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
     for _ in range(3):
         tally.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms)
     tally.add("jobs", "active", waited_ms=100, ran_ms=5_000, now=clock.ms - 60_000)
-    register("default", record(), tally.recent(now=clock.ms))
+    register_counted("default", record(), tally.recent(now=clock.ms))
 
     page = text_of(viewer.get(QUEUES))
 
@@ -268,7 +269,7 @@ def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, s
     tally.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms - 7_200_000)
     for waited_ms in [10] * 18 + [60_000] * 2:
         tally.add("jobs", "completed", waited_ms=waited_ms, ran_ms=5_000, now=clock.ms)
-    register("default", record("w2"), {**tally.recent(now=clock.ms), **counts})
+    register_counted("default", record("w2"), {**tally.recent(now=clock.ms), **counts})
     dead_letter("jobs")
 
     page = text_of(viewer.get(JOBS))
@@ -525,7 +526,7 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
                     ran_ms=chance.randrange(3_000),
                     now=clock.ms - ago * 60_000,
                 )
-    register("default", record(queues=tuple(names)), tally.recent(now=clock.ms))
+    register_counted("default", record(queues=tuple(names)), tally.recent(now=clock.ms))
 
     response = operator.get(PART, headers={"accept-encoding": "gzip"})
 
@@ -558,7 +559,7 @@ def test_pausing_a_queue_that_was_deleted_says_so(operator, db):
 
 @pytest.mark.parametrize("url", [QUEUES, JOBS])
 def test_page_has_no_inline_script_or_style(operator, queue, clock, url):
-    register("default", record(), tallies("jobs", (timing.now_ms() // 60_000, 1, 1)))
+    register_counted("default", record(), tallies("jobs", (timing.now_ms() // 60_000, 1, 1)))
 
     page = text_of(operator.get(url))
 

@@ -12,8 +12,8 @@ from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
 from django_mqlite.admin.subscriptions import SubscriptionAdmin
 from django_mqlite.models import AccessKey, Message, Queue, Schedule, Subscription
-from django_mqlite.verbs.statistics.workers import register, unregister
-from django_mqlite.worker.upkeep.dispatcher import Dispatcher
+from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.verbs.workers import register, unregister
 from tests.integration.admin.pages import confirmation, selection
 from tests.support.verbs import dead_letter, record
 

@@ -16,7 +16,7 @@ from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.transactions.doorbell import postgresql, sqlite
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
-from django_mqlite.verbs.statistics.workers import registered_workers
+from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
@@ -486,9 +486,9 @@ class FakeEntry:
     """An entry of the registry that remembers what it counts."""
 
     def __init__(self):
-        self.states = []
+        self.states, self.observer = [], self
 
-    def count(self, message, ended_ms, outcome):
+    def delivery_ended(self, message, ended_ms, outcome):
         self.states.append((message.pk, message.state))
 
     def refresh(self, *, in_flight, stacks):

@@ -13,7 +13,7 @@ from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
 from django_mqlite.verbs.statistics.slots import BusySlots, leases_in_slots
-from django_mqlite.verbs.statistics.workers import registered_workers
+from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.running.prefetch import PATIENCE_MS, PAUSE_MS
@@ -411,7 +411,9 @@ def test_time_in_the_worker_counts_as_waiting_not_as_running(start, queue, clock
 
     clock.advance(0.2)
     worker.step()
-    entry._tally = SimpleNamespace(add=lambda *_, **t: times.append((t["waited_ms"], t["ran_ms"])))
-    entry._add_ended()
+    entry.observer._tally = SimpleNamespace(
+        add=lambda *_, **t: times.append((t["waited_ms"], t["ran_ms"]))
+    )
+    entry.observer._add_ended()
 
     assert times == [(0, 0), (0, 200), (200, 0)]

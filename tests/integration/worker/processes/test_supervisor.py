@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.statistics.workers import registered_workers
+from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, protocol, supervisor
@@ -353,7 +353,7 @@ def test_killed_child_fails_only_its_overdue_deliveries(queue, clock):
         deadline = left_ms and clock.ms + left_ms
         pool.on_report(killed, protocol.Deadline(messages[index].claimed_token, deadline, left_ms))
     clock.advance(2)
-    settles = PendingSettles(options, pool, handlers={}, entry=None, on_retry=lambda: None)
+    settles = PendingSettles(options, pool, handlers={}, observer=None, on_retry=lambda: None)
 
     pool.on_exit(killed, "exited with code -9")
     settles.collect()

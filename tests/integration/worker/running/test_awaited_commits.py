@@ -10,8 +10,7 @@ from django_mqlite.exceptions import LockLost
 from django_mqlite.models import Message
 from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.verbs.delivery.under_lease import commit
-from django_mqlite.verbs.statistics.delivery_stats import delivery_totals
-from django_mqlite.verbs.statistics.workers import counted_deliveries
+from django_mqlite.verbs.statistics.delivery_stats import counted_deliveries, delivery_totals
 from django_mqlite.worker.running.result import COMPLETION
 from tests.support.steps import run_handler
 from tests.support.verbs import state_of

@@ -105,7 +105,7 @@ def test_invalid_schedule_is_refused_at_the_start(database, command):
 def test_worker_takes_its_schedule_back_from_one_that_was_killed(
     database, shared_clock, set_constants
 ):
-    set_constants({"worker.upkeep.dispatcher.CHECK_INTERVAL": 0.1})
+    set_constants({"verbs.schedules.dispatcher.CHECK_INTERVAL": 0.1})
     new = database.start(MQLITE_TEST_OPTIONS=EVERY_SECOND)
     wait_until(has_started, "the schedule to start")
     shared_clock.advance(1)

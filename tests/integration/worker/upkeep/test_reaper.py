@@ -13,12 +13,12 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
-from django_mqlite.verbs.statistics.workers import register, registered_workers
+from django_mqlite.utils.process_identity import ProcessIdentity
 from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
+from django_mqlite.verbs.workers import register, registered_workers
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep import reaper as reaper_module
-from django_mqlite.worker.upkeep.identity import ProcessIdentity
 from django_mqlite.worker.upkeep.reaper import (
     BATCH_PAUSE,
     MAX_POLL_INTERVAL,

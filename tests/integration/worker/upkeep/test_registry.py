@@ -14,15 +14,12 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.workers import (
-    LIVE_WITHIN_MS,
-    live_workers,
-    register,
-    registered_workers,
-)
+from django_mqlite.utils import process_identity
+from django_mqlite.utils.process_identity import HOST_NAME_PREFIX, _process, this_process
+from django_mqlite.verbs.statistics import observer
+from django_mqlite.verbs.workers import LIVE_WITHIN_MS, live_workers, register, registered_workers
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.upkeep import identity, registry
-from django_mqlite.worker.upkeep.identity import HOST_NAME_PREFIX, _process, this_process
+from django_mqlite.worker.upkeep import registry
 from django_mqlite.worker.upkeep.registry import (
     WRITE_INTERVAL,
     WorkerEntry,
@@ -47,6 +44,7 @@ def time(monkeypatch):
     fake = SimpleNamespace(now=1_000.0)
     fake.monotonic = lambda: fake.now
     monkeypatch.setattr(registry, "time", fake)
+    monkeypatch.setattr(observer, "time", fake)
     return fake
 
 
@@ -274,7 +272,7 @@ def boot(monkeypatch, clock):
     """The boot of this machine, half a minute ago by the queue's clock."""
     started = SimpleNamespace(at=clock.ms - 30 * SECOND)
     monkeypatch.setattr(psutil, "boot_time", lambda: started.at / SECOND)
-    monkeypatch.setattr(identity, "_boot_times", [])
+    monkeypatch.setattr(process_identity, "_boot_times", [])
     return started
 
 

@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 
 from django.db import Error, connections
 
-from ...transactions import close_broken_connection, service_connection
-from ...transactions.doorbell import announce_waiting
-from ...transactions.doorbell.wakeup import Wakeup
-from ...types import UNFINISHED
-from ...utils.platforms import system
-from ..support.base import get_model
+from ..transactions import close_broken_connection, service_connection
+from ..transactions.doorbell import announce_waiting
+from ..transactions.doorbell.wakeup import Wakeup
+from ..types import UNFINISHED
+from ..utils.platforms import system
+from .support.base import get_model
 
 if TYPE_CHECKING:
-    from ...models import Message
+    from ..models import Message
 
 FIRST_POLL = 0.01
 SLOW_POLL = 0.25

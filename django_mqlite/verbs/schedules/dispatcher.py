@@ -8,19 +8,20 @@ from functools import cache
 from ... import timing
 from ...conf import get_settings
 from ...exceptions import HandlersNotImported
+from ...extensions import Extension
 from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import log_broken_modules
 from ...handlers.periodic import all_schedules, may_lack_schedules
-from ...schedules import Schedule
+from ...recurrence import Schedule
 from ...transactions import yield_to_other_writers
 from ...types import WorkerRecord
 from ...utils.foreign_code import get_logger
-from ...verbs.schedules.records import ScheduleHeld, stored_schedules, sync_schedules, update_copies
-from ...verbs.schedules.runtime_ticks import Project, dispatch_batch
-from ...verbs.schedules.ticks import HELD, dispatch_due
-from ...verbs.upkeep.sweeps import next_events_in
-from .identity import this_process
-from .registry import identity_of, running_workers
+from ...utils.process_identity import this_process
+from ..upkeep.sweeps import next_events_in
+from ..workers import identity_of, running_workers
+from .records import ScheduleHeld, stored_schedules, sync_schedules, update_copies
+from .runtime_ticks import Project, dispatch_batch
+from .ticks import HELD, dispatch_due
 
 logger = get_logger("django_mqlite.worker")
 
@@ -188,3 +189,10 @@ class Dispatcher:
 
 def _is_this_process(worker: WorkerRecord) -> bool:
     return identity_of(worker) == this_process()
+
+
+class SchedulesExtension(Extension):
+    label = "mqlite_schedules"
+
+    def dispatcher(self, using: str) -> Dispatcher:
+        return Dispatcher.of_project(using)

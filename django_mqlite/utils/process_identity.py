@@ -7,7 +7,7 @@ from functools import cache
 
 import psutil
 
-from ...utils.platforms import system
+from .platforms import system
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,3 +119,11 @@ def _earliest_boot_ms() -> int:
     """
     _boot_times[:] = [min([psutil.boot_time(), *_boot_times])]
     return int(_boot_times[0] * 1_000)
+
+
+def resident_memory(pid: int) -> int:
+    """Return the resident bytes of a process; 0 if it has ended."""
+    try:
+        return int(psutil.Process(pid).memory_info().rss)
+    except (psutil.Error, OSError):
+        return 0

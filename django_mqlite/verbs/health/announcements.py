@@ -13,10 +13,11 @@ from ...conf import get_settings
 from ...signals import problem_began, problem_ended
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import format_duration, printable
-from ...verbs.health import lasting_problems
-from ...verbs.health.alerts import Changes, update_alerts
-from ...verbs.health.problems import Problem
-from ...verbs.statistics.workers import dead_workers, live_workers
+from ..statistics.deaths import dead_workers
+from ..workers import live_workers, within_max_age
+from . import lasting_problems
+from .alerts import Changes, update_alerts
+from .problems import Problem
 
 logger = get_logger("django_mqlite.health")
 
@@ -38,11 +39,6 @@ MAX_ERRORS = 10
 
 ANNOUNCE_TIMEOUT = 5.0
 """Seconds that a process waits at its end for a slow mail server or receiver."""
-
-
-def within_max_age(interval: float) -> float:
-    """Return the interval in seconds, or a shorter one if a low HEALTH_MAX_AGE requires that."""
-    return min(interval, get_settings().health_max_age_ms / 4_000)
 
 
 class Alerts:

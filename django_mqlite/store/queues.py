@@ -1,20 +1,18 @@
-"""Queue rows: declare, configure, pause and count.
+"""Queue rows: declare, configure, pause and delete.
 
 The columns of a queue's configuration are the fields of QueueConfig and are listed only there.
 """
 
-import json
 from abc import abstractmethod
-from collections.abc import Sequence
 from dataclasses import asdict, fields
-from typing import Any, Protocol
+from typing import Protocol
 
-from ...limits import QueueLimits
-from ...types import BlockingHead, QueueConfig, QueueStats
-from ..base.statement import Connection, Statement, Template
-from ..base.subject import Subject
-from ..key_usage import KeyUsage
-from ..limits import queue_limits
+from ..types import QueueConfig
+from .base.postgresql import PostgreSQL
+from .base.postgresql_locks import lock_lines_of
+from .base.sqlite import SQLite
+from .base.statement import Statement, Template
+from .base.subject import Subject
 
 COLUMNS = [field.name for field in fields(QueueConfig)]
 CONFIG_COLUMNS = ", ".join(COLUMNS)
@@ -27,21 +25,8 @@ COUNT_TURN = """last_turn = mqlite_queues.last_turn
                            OR mqlite_queues.key_rate_count > 0 THEN 1 ELSE 0 END"""
 """The assignment by which a queue remembers that it had an option for keys: `last_turn` > 1."""
 
-RECENT_MS = 3_600_000
-"""Dead letters that are newer are counted apart."""
-
 
 class Queues(Subject, Protocol):
-    key_usage: KeyUsage
-
-    QUEUE_STATS: Statement
-    STATS_OF_QUEUE: Statement
-    BLOCKING_HEADS: Statement
-    OLDEST_ENQUEUED_AT: Statement
-
-    def __init__(self, connection: Connection, key_usage: KeyUsage) -> None:
-        self.connection, self.key_usage = connection, key_usage
-
     QUEUE_NAMES: Statement = Statement("SELECT name FROM mqlite_queues ORDER BY name")
 
     def queue_names(self) -> list[str]:
@@ -111,21 +96,6 @@ class Queues(Subject, Protocol):
         """Pause or resume the queue; return False if nothing changed."""
         return self.PAUSE_QUEUE.run(self.connection, name=name, paused=paused, now=now) > 0
 
-    def queue_stats(self, *, now: int) -> list[QueueStats]:
-        """Return the number of messages per state for every queue, sorted by queue name."""
-        rows = self.QUEUE_STATS.all(self.connection, now=now, recent=now - RECENT_MS)
-        return [_queue_stats(self.key_usage, row, now=now) for row in rows]
-
-    def stats_of(self, name: str, *, now: int) -> QueueStats | None:
-        """Return the number of messages per state of this queue, or None if it does not exist."""
-        row = self.STATS_OF_QUEUE.one(self.connection, name=name, now=now, recent=now - RECENT_MS)
-        return _queue_stats(self.key_usage, row, now=now) if row else None
-
-    def blocking_heads(self, ids: Sequence[int]) -> dict[int, BlockingHead]:
-        """Return the head that each blocked message waits for, by the id of the blocked one."""
-        rows = self.BLOCKING_HEADS.all(self.connection, ids=self.array(ids))
-        return {row[0]: blocking_head(row) for row in rows}
-
     @abstractmethod
     def empty_queue(self, queue: str, *, limit: int) -> int:
         """Delete at most `limit` messages of the queue, in any state; return their number."""
@@ -161,61 +131,103 @@ class Queues(Subject, Protocol):
         """Return whether the queue exists."""
         return self.QUEUE_EXISTS.one(self.connection, queue=queue) is not None
 
-    def oldest_enqueued_at(self, queue: str) -> int | None:
-        """Return the time at which the oldest active or locked message was enqueued, or None."""
-        return self.OLDEST_ENQUEUED_AT.integer(self.connection, queue=queue)
+    # Queues, subscriptions and topics share one namespace.
+    NAME_OWNER: Statement = Statement("""
+        SELECT CASE kind WHEN 'queue' THEN 'a queue' ELSE 'a subscription' END
+          FROM mqlite_queues WHERE name = %(name)s
+         UNION ALL
+        SELECT 'a topic' FROM mqlite_subscriptions WHERE topic = %(name)s
+         LIMIT 1
+    """)
 
+    def name_owner(self, name: str) -> str | None:
+        """Return "a queue", "a subscription" or "a topic", or None if the name is free."""
+        return self.NAME_OWNER.text(self.connection, name=name)
 
-def _queue_stats(key_usage: KeyUsage, row: tuple[Any, ...], *, now: int) -> QueueStats:
-    """Return the values of STATS_COLUMNS as statistics."""
-    name, paused, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
-    locked, deferred, dead_letters, recent_dead_letters, completed, *others = counts_and_times
-    scheduled_since, leased_since, *limit_columns = others
-    claimable, active_since = json.loads(claimable_json)
-    blocked, oldest_blocked = json.loads(blocked_json)
-    scheduled, retrying = json.loads(scheduled_json)
-    limits = queue_limits(limit_columns, now=now)
-    held_by_keys, active_since = due_behind_keys(key_usage, name, limits, claimable, active_since)
-    due_since = (active_since, scheduled_since, leased_since)
-    return QueueStats(
-        queue=name,
-        paused=bool(paused),
-        counts={
-            "active": claimable + blocked,
-            "locked": locked,
-            "scheduled": scheduled,
-            "deferred": deferred,
-            "dead_lettered": dead_letters,
-            "completed": completed,
-        },
-        blocked=blocked,
-        oldest_blocked=oldest_blocked,
-        retrying=retrying or 0,
-        recent_dead_letters=recent_dead_letters,
-        due_since_ms=min((at for at in due_since if at is not None), default=None),
-        limits=limits,
-        held_by_keys=held_by_keys,
+    SUBSCRIPTION_TOPIC: Statement = Statement(
+        "SELECT topic FROM mqlite_subscriptions WHERE subscription = %(subscription)s"
     )
 
-
-def due_behind_keys(
-    key_usage: KeyUsage, queue: str, limits: QueueLimits, active: int, since: int | None
-) -> tuple[int, int | None]:
-    """Return how many of the `active` messages their keys hold back, and `since` without those."""
-    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
-        return key_usage.backlog(queue, limits.keys, active=active, now=limits.at)
-    return 0, since
+    def topic_of(self, subscription: str) -> str | None:
+        """Return the topic of the subscription, or None if there is no such subscription."""
+        return self.SUBSCRIPTION_TOPIC.text(self.connection, subscription=subscription)
 
 
-def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
-    """Return a row of BLOCKING_HEADS as a value."""
-    blocked_id, blocked_since, id, state, visible_at, is_retry, is_waiting_run = row
-    return BlockingHead(
-        blocked_id=blocked_id,
-        blocked_since_ms=blocked_since,
-        id=id,
-        state=state,
-        visible_at_ms=visible_at,
-        is_retry=bool(is_retry),
-        is_waiting_run=bool(is_waiting_run),
+class SQLiteQueues(SQLite, Queues):
+    def lock_configuration(self) -> None:
+        """Do nothing: the transaction has the write lock."""
+
+    def lock_queue(self, name: str) -> None:
+        """Do nothing: the transaction has the write lock."""
+
+    # One branch per state, because each partial index covers one state and none covers all of them.
+    EMPTY_QUEUE = Statement("""
+        DELETE FROM mqlite_messages
+         WHERE id IN (SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
+                       UNION ALL
+                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
+                       UNION ALL
+                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
+                       UNION ALL
+                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
+                       UNION ALL
+                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
+                       UNION ALL
+                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s
+                                                       AND state = 'dead_lettered'
+                       LIMIT %(limit)s)
+           AND queue = %(queue)s
+    """)
+
+    def empty_queue(self, queue: str, *, limit: int) -> int:
+        return self.EMPTY_QUEUE.run(self.connection, queue=queue, limit=limit)
+
+
+class PostgreSQLQueues(PostgreSQL, Queues):
+    # One configuration changes at a time, because the names of queues and topics are one namespace.
+    LOCK_CONFIGURATION = Statement(
+        "SELECT pg_advisory_xact_lock(hashtextextended('mqlite:configuration', 0))"
     )
+
+    def lock_configuration(self) -> None:
+        self.LOCK_CONFIGURATION.all(self.connection)
+
+    # Waits for transactions that have stored messages in the queue: their foreign keys hold the row
+    # FOR KEY SHARE. New ones wait behind it at the gate.
+    LOCK_QUEUE = Statement("SELECT mqlite_lock_queue(%(name)s)")
+
+    def lock_queue(self, name: str) -> None:
+        """Wait for transactions that have stored messages in it or changed a configuration."""
+        self.lock_configuration()
+        self.LOCK_QUEUE.all(self.connection, name=name)
+
+    # One branch per state, because each partial index covers one state and none covers all of them.
+    IDS_OF_QUEUE = Statement("""
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'dead_lettered'
+         LIMIT %(limit)s
+    """)
+
+    # The rows are locked in the order of their ids, as by every statement that changes several
+    # rows.
+    EMPTY_QUEUE = Statement("""
+        WITH chosen AS (
+            SELECT id FROM mqlite_messages WHERE id = ANY(%(ids)s::bigint[]) ORDER BY id FOR UPDATE)
+        DELETE FROM mqlite_messages
+         WHERE id IN (SELECT id FROM chosen) AND queue = %(queue)s
+    """)
+
+    def empty_queue(self, queue: str, *, limit: int) -> int:
+        ids = [id for (id,) in self.IDS_OF_QUEUE.all(self.connection, queue=queue, limit=limit)]
+        lock_lines_of(self.connection, ids)
+        self.EMPTY_QUEUE.run(self.connection, queue=queue, ids=ids)
+        return len(ids)

@@ -14,7 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...extensions.tasks import extension_for
-from ...schedules import schedule_of
+from ...recurrence import schedule_of
 from ...store import for_connection
 from ..support.base import get_model
 
@@ -53,7 +53,7 @@ class Tick(NamedTuple):
 def dropped_ticks(using: str) -> dict[str, Drops]:
     """Return the recent drops by schedule; none if another program has damaged them."""
     try:
-        rows = json.loads(for_connection(connections[using]).health.dropped_ticks() or "{}")
+        rows = json.loads(for_connection(connections[using]).sweeps.dropped_ticks() or "{}")
         drops = {
             name: Drops(str(queue), task and str(task), int(first), list(map(int, last)))
             for name, (queue, task, first, last) in rows.items()
@@ -91,4 +91,4 @@ def record_drops(connection: BaseDatabaseWrapper, ticks: Sequence[Tick], *, now:
         last = [*before.last, now][-MIN_DROPPED:]
         drops[tick.schedule] = Drops(tick.queue, tick.task, before.first, last)
     newest = dict(list(drops.items())[-MAX_SCHEDULES:])
-    for_connection(connection).health.write_dropped_ticks(json.dumps(newest), now=now)
+    for_connection(connection).sweeps.write_dropped_ticks(json.dumps(newest), now=now)

@@ -1,0 +1,182 @@
+"""Look up messages by their message id, their task or their queue. Reads only."""
+
+from collections.abc import Collection, Sequence
+from typing import Protocol
+
+from ..message import TASK
+from .base import postgresql, sqlite
+from .base.postgresql import PostgreSQL
+from .base.rows import MessageRow
+from .base.rules import TASK_TYPES
+from .base.sqlite import SQLite
+from .base.statement import Statement, Template
+from .base.subject import Subject
+
+LOWEST_CHARACTER = "\x01"
+"""The suffix that turns a string into its successor in sort order."""
+
+SAMPLE = 1_000
+"""The number of a subject's messages that decide whether it is the path of a task."""
+
+
+class Lookup(Subject, Protocol):
+    NEWEST_TASK: Statement
+    WITH_MESSAGE_IDS: Statement
+    TASK_PATHS: Statement
+    TOTAL_BYTES: Statement
+    NEWEST_ID: Statement
+
+    def newest_task(self, task_id: str) -> tuple[MessageRow, str | None] | None:
+        """Return the newest message of the task and its progress, or None if there is none."""
+        row = self.NEWEST_TASK.one(self.connection, task_id=task_id, content_type=TASK)
+        return (MessageRow._make(row[1:]), row[0]) if row else None
+
+    def with_message_ids(
+        self, message_ids: Sequence[str], states: Collection[str], queue: str | None
+    ) -> list[tuple[int, str, str]]:
+        """Return id, message id and queue of the messages with these message ids, sorted."""
+        rows = self.WITH_MESSAGE_IDS.all(
+            self.connection,
+            message_ids=self.array(message_ids),
+            states=self.array(states),
+            queue=queue,
+        )
+        return sorted((id, message_id, name) for id, message_id, name in rows)
+
+    def task_paths(self, name: str, *, lowest: str, limit: int) -> tuple[set[str], str | None]:
+        """Return the paths of tasks that end with the name, among `limit` different subjects.
+
+        The subjects begin at `lowest`. The second value is the next `lowest`, or None at the end.
+        """
+        rows = self.TASK_PATHS.all(
+            self.connection, suffix=f".{name}", lowest=lowest, limit=limit, sample=SAMPLE
+        )
+        last = next((subject for subject, is_last, _ in rows if is_last), None)
+        paths = {subject for subject, _, is_task in rows if is_task}
+        return paths, None if last is None else last + LOWEST_CHARACTER
+
+    def total_bytes(self, ids: Sequence[int]) -> int:
+        """Return the number of bytes of the bodies of these messages."""
+        return int(self.TOTAL_BYTES.value(self.connection, ids=self.array(ids)))
+
+    # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
+    PEEK: Statement = Template("""
+        SELECT $message_columns
+          FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'active'
+         ORDER BY blocked, priority DESC, id
+         LIMIT %(limit)s
+    """)
+
+    def peek(self, queue: str, *, limit: int) -> list[MessageRow]:
+        """Return the next messages in claim order, without a lease or a delivery."""
+        return [
+            MessageRow._make(row)
+            for row in self.PEEK.all(self.connection, queue=queue, limit=limit)
+        ]
+
+    def newest_id(self) -> int:
+        """Return the id of the message that was stored last, even if it is deleted; 0 for none."""
+        return self.NEWEST_ID.value(self.connection) or 0
+
+
+class SQLiteLookup(SQLite, Lookup):
+    # Served by mqlite_messages_message_id (message_id).
+    NEWEST_TASK = Statement(f"""
+        SELECT progress, {sqlite.MESSAGE_COLUMNS}
+          FROM mqlite_messages INDEXED BY mqlite_messages_message_id
+         WHERE message_id = %(task_id)s AND content_type = %(content_type)s
+         ORDER BY id DESC
+         LIMIT 1
+    """)
+
+    WITH_MESSAGE_IDS = Statement("""
+        SELECT m.id, m.message_id, m.queue
+          FROM json_each(%(message_ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_message_id
+            ON m.message_id = listed.value
+         WHERE m.state IN (SELECT value FROM json_each(%(states)s))
+           AND (%(queue)s IS NULL OR m.queue = %(queue)s)
+    """)
+
+    # Served by mqlite_messages_subject, with one search for each different subject.
+    TASK_PATHS = Statement(f"""
+        WITH RECURSIVE subjects(name, number) AS (
+            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject >= %(lowest)s), 1
+             UNION ALL
+            SELECT (SELECT min(subject) FROM mqlite_messages WHERE subject > name), number + 1
+              FROM subjects
+             WHERE name IS NOT NULL AND number < %(limit)s)
+        SELECT name, number = %(limit)s,
+               has_name AND EXISTS (SELECT 1
+                                      FROM (SELECT content_type FROM mqlite_messages
+                                             WHERE subject = name
+                                             ORDER BY id DESC LIMIT %(sample)s)
+                                     WHERE content_type IN {TASK_TYPES})
+          FROM (SELECT name, number,
+                       substr('.' || name, -length(%(suffix)s)) = %(suffix)s AS has_name
+                  FROM subjects)
+         WHERE has_name OR number = %(limit)s
+    """)
+
+    # length() of a BLOB does not read it.
+    TOTAL_BYTES = Statement("""
+        SELECT coalesce(sum(length(m.body)), 0)
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
+    """)
+
+    # sqlite_sequence has one row per table with AUTOINCREMENT, so a scan of it is cheap.
+    NEWEST_ID = Statement("SELECT seq FROM sqlite_sequence WHERE name = 'mqlite_messages'")
+
+
+class PostgreSQLLookup(PostgreSQL, Lookup):
+    # Served by mqlite_messages_message_id (message_id).
+    NEWEST_TASK = Statement(f"""
+        SELECT progress::text, {postgresql.MESSAGE_COLUMNS}
+          FROM mqlite_messages
+         WHERE message_id = %(task_id)s AND content_type = %(content_type)s
+         ORDER BY +id DESC
+         LIMIT 1
+    """)
+
+    # Served by mqlite_messages_message_id (message_id).
+    WITH_MESSAGE_IDS = Statement("""
+        SELECT id, message_id, queue FROM mqlite_messages
+         WHERE message_id = ANY(%(message_ids)s::text[]) AND state || '' = ANY(%(states)s::text[])
+           AND (%(queue)s::text IS NULL OR queue = %(queue)s)
+    """)
+
+    # Served by mqlite_messages_subject, with one search for each different subject. The open range
+    # of the sample keeps the planner from scanning the table, or sorting all rows of the subject.
+    TASK_PATHS = Statement(f"""
+        WITH RECURSIVE subjects(name, number) AS (
+            SELECT (SELECT subject FROM mqlite_messages WHERE subject >= %(lowest)s
+                     ORDER BY subject LIMIT 1), 1
+             UNION ALL
+            SELECT (SELECT subject FROM mqlite_messages WHERE subject > name
+                     ORDER BY subject LIMIT 1), number + 1
+              FROM subjects
+             WHERE name IS NOT NULL AND number < %(limit)s)
+        SELECT name, number = %(limit)s,
+               has_name AND EXISTS (SELECT 1
+                                      FROM (SELECT subject, content_type FROM mqlite_messages
+                                             WHERE subject >= name
+                                             ORDER BY subject LIMIT %(sample)s) AS sample
+                                     WHERE subject = name AND content_type IN {TASK_TYPES})
+          FROM (SELECT name, number,
+                       right('.' || name, length(%(suffix)s::text)) = %(suffix)s AS has_name
+                  FROM subjects) AS compared
+         WHERE has_name OR number = %(limit)s
+    """)
+
+    # length() of a BYTEA does not read it.
+    TOTAL_BYTES = Statement("""
+        SELECT coalesce(sum(length(body)), 0)
+          FROM mqlite_messages
+         WHERE id = ANY(%(ids)s::bigint[])
+    """)
+
+    NEWEST_ID = Statement(
+        "SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM mqlite_messages_id_seq"
+    )
