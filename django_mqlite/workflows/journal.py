@@ -252,9 +252,9 @@ class Journal:
             for_connection(connection).settle.lock_messages([self.run], to_delete=True)
             request = self.steps.find(self.run, CANCEL)
             requested_at = request.started_at if request and request.state == "open" else 0
-            if requested_at and requested_at == self.state.carried_cancel:
+            if requested_at and requested_at == self.state.carried_cancel_at:
                 raise Cancelled("restart()")
-            state = RunState(restarts=self.state.restarts + 1, carried_cancel=requested_at)
+            state = RunState(restarts=self.state.restarts + 1, carried_cancel_at=requested_at)
             if not self.steps.save(self._lease, state.as_row(), now=now):
                 raise self._lost()
             self.steps.restart(self._lease, body, now=now)

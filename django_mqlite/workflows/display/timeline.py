@@ -53,7 +53,7 @@ class Timeline:
 
     def state(self) -> RunState:
         """Return the facts that the steps do not show."""
-        return RunState.of(self._rows.db, self._run)
+        return RunState.load(self._rows.db, self._run)
 
     def reached(self) -> QuerySet[Step]:
         """Return the steps that the run has reached, the last one first, without their values."""

@@ -56,7 +56,7 @@ def doubts_of(run: Message) -> list[Doubt]:
     using = str(run._state.db)
     if run.state != State.DEAD_LETTERED or has_parent_moved_on(using, run.pk):
         return []
-    rows, state = Step.objects.using(using).filter(run=run.pk), RunState.of(using, run.pk)
+    rows, state = Step.objects.using(using).filter(run=run.pk), RunState.load(using, run.pk)
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):
         return [Doubt(steps[-1])]

@@ -148,7 +148,7 @@ def _check_stopped(using: str, ids: Collection[int]) -> None:
 def _decide_step(
     using: str, run: int, name: str, outcome: Outcome, value: str, *, now: int
 ) -> None:
-    steps, state = steps_of(connections[using]), RunState.of(using, run)
+    steps, state = steps_of(connections[using]), RunState.load(using, run)
     value = value if outcome == "done" else DECLARED_FAILED
     steps.reach(run, Row(name, "step", outcome, state.ordinal, now, finished_at=now, value=value))
     _store_state(using, run, state._replace(interrupted=()))
@@ -203,7 +203,7 @@ def _reopen(using: str, run: int, name: str) -> bool:
             return False
         last = 1 + max(row.ordinal for row in steps.load(run))
         steps.reach(run, step._replace(ordinal=last))
-        _store_state(using, run, RunState.of(using, run)._replace(begun=(name,), ordinal=last))
+        _store_state(using, run, RunState.load(using, run)._replace(begun=(name,), ordinal=last))
         # Later versions belong to the handlers of its error, which the replay no longer enters.
         versions = Step.objects.using(using).filter(run=run, state="pinned")
         versions.filter(started_at__gte=step.finished_at).update(state="done")

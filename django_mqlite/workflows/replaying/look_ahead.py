@@ -87,7 +87,7 @@ class LookAhead:
 
     def _starts_at(self, history: History, name: str, last_version: Row | None) -> bool:
         """Start to look ahead if the step may replace work that the run has done or begun."""
-        versions, inserted = history.unreached_versions(), self._journal.state.inserted
+        versions, inserted = history.unreached_versions(), self._journal.state.safe_new_steps
         if not (versions or last_version) or name in inserted:
             return False
         if not self._shields.handled_steps().isdisjoint(inserted):
@@ -111,7 +111,7 @@ class LookAhead:
         self._has_skipped_work |= kind in WORK
         is_gate = is_open or (kind not in WORK and self._has_skipped_work)
         is_beyond = is_gate and all(row.kind == "step" for row in history.unreached())
-        if is_beyond or len(self.skipped) + len(self._journal.state.inserted) >= MAX_INSERTED:
+        if is_beyond or len(self.skipped) + len(self._journal.state.safe_new_steps) >= MAX_INSERTED:
             self._end()
         self.skipped.append(name)
 

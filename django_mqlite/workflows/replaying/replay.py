@@ -227,13 +227,13 @@ class Replay:
 
     def _check_direction(self, name: str) -> None:
         """Keep an error between steps, which need not recur, from both undoing and doing work."""
-        history, undoing = self.history, self.journal.state.undoing
-        if undoing and undoing != name and undoing not in history.reached:
+        history, cleanup = self.history, self.journal.state.first_cleanup
+        if cleanup and cleanup != name and cleanup not in history.reached:
             raise Reject(
                 "Compensated",
-                f"step {name!r} cannot start, because step {undoing!r} has begun to undo this run",
+                f"step {name!r} cannot start, because step {cleanup!r} has begun to undo this run",
             )
-        if undoing or (error := self.shields.own_error()) is None:
+        if cleanup or (error := self.shields.own_error()) is None:
             return
         is_cleanup = bool(CLEANUP.intersection(self.shields.blocks()))
         if is_cleanup and history.has_work_ahead:
@@ -241,32 +241,33 @@ class Replay:
         if (is_cleanup or history.steps_ahead) and not self.journal.is_last_attempt(error):
             raise error
         if is_cleanup:
-            self.journal.update(undoing=name)
+            self.journal.update(first_cleanup=name)
 
     def _check_inserted(self, name: str) -> None:
         """Keep the failure of a step that new code has inserted from undoing later work."""
-        history, ahead = self.history, self.journal.state.ahead
-        is_behind = bool(ahead) and history.reached.isdisjoint(ahead)
+        history, later_steps = self.history, self.journal.state.after_new_step
+        is_behind = bool(later_steps) and history.reached.isdisjoint(later_steps)
         if not self.shields.handles(OUTCOMES):
             if history.has_work_ahead and not is_behind:
-                self.journal.update(ahead=tuple(sorted(history.since_work)))
+                self.journal.update(after_new_step=tuple(sorted(history.since_work)))
         elif is_behind and self.shields.is_compensating():
             raise WorkflowError(
                 f"Step {name!r} would compensate for a new step, although the run has already "
-                f"reached step {ahead[0]!r}: guard the new step with flow.version()."
+                f"reached step {later_steps[0]!r}: guard the new step with flow.version()."
             )
 
     def _check_versions(self, problem: str) -> None:
         """Postpone a run that ends without one of its versions, unless a new step made it end."""
         versions = self.history.unreached_versions()
-        if versions and self.raised_at.isdisjoint(self.journal.state.inserted):
+        if versions and self.raised_at.isdisjoint(self.journal.state.safe_new_steps):
             self.postpone(unknown_version(versions[0], problem))
 
     def _conclude_look_ahead(self) -> None:
         """Postpone the run, or let its next delivery run the steps that this one has skipped."""
         if doubt := self.look_ahead.doubt:
             self.postpone(self._error if isinstance(self._error, UnknownVersion) else doubt)
-        self.journal.update(inserted=(*self.journal.state.inserted, *self.look_ahead.skipped))
+        steps = (*self.journal.state.safe_new_steps, *self.look_ahead.skipped)
+        self.journal.update(safe_new_steps=steps)
         self._waits_at = AT_ONCE
 
     def postpone(self, error: UnknownVersion) -> NoReturn:

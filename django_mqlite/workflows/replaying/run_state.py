@@ -1,7 +1,7 @@
-"""The facts about a run that its recorded steps do not show."""
+"""The state that a run keeps between deliveries, in addition to its recorded steps."""
 
 import json
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from django.db import connections
 
@@ -9,26 +9,32 @@ from ... import timing
 from ..store import STATE, Row, steps_of
 
 UNKNOWN_STEP = ":unknown"
-"""The name in `begun` after a failed delivery by 0.2.0, which did not store that name."""
+"""A placeholder in `begun` for a step that failed under 0.2.0, which did not store its name."""
+
+JSON_KEYS = {
+    "after_new_step": "ahead",
+    "safe_new_steps": "inserted",
+    "first_cleanup": "undoing",
+    "carried_cancel_at": "carried_cancel",
+}
 
 
 class RunState(NamedTuple):
-    """The content of the row STATE, which the first delivery of a run stores.
+    """The JSON in a run's row STATE. docs/internals.md shows the failure that each field prevents.
 
-    `begun`: the steps whose function has been called. Those that are not recorded may have had
-    their effect. They have no row of their own, because a worker of 0.2.0 could not end it.
-    `interrupted`: those with an attempt that has neither returned nor raised, as the running one.
-    It is None if an earlier release has stored the state; see `interrupted_steps()`.
-    `ordinal`: that of the step that began last. It keeps a redrive from reopening an earlier one.
-    `is_shielded`: a cancellation does not affect the current wait or the open children.
-    `is_receiving`: the run waits in receive(), so every new event wakes it.
-    `owes_compensation`: the last delivery ended because a compensation, or a child's, had failed.
-    `ahead`: recorded work, and the steps after it, in front of which new code has put a step.
-    `inserted`: new steps after which a replay has found the run's versions; see look_ahead.py.
-    `undoing`: the first step of a cleanup after an error in the workflow's own code.
-    `warning`: the way in which the code of the last delivery did not match the recorded steps.
-    `restarts`: how often flow.restart() has deleted the steps.
-    `carried_cancel`: the time of the request to cancel that was open at the last restart, or 0.
+    `begun`: steps whose function was called, so they may have had an effect even if not recorded.
+    `interrupted`: begun steps that have neither returned nor raised, including the running one.
+        It is None if an earlier release stored the state; see interrupted_steps().
+    `ordinal`: the ordinal of the step that began last, so that a redrive reopens no earlier one.
+    `is_shielded`: a cancellation must not end the current wait or the unfinished children.
+    `is_receiving`: the run is waiting in receive(), so every new event must wake it.
+    `owes_compensation`: the last delivery ended with a failed compensation, its own or a child's.
+    `after_new_step`: a deployment has added a step before these, which the run had already reached.
+    `safe_new_steps`: new steps that look_ahead.py has shown not to replace a recorded step.
+    `first_cleanup`: the step that began to undo the run after an error between two steps.
+    `warning`: a text for operators if the last delivery's code did not match the recorded steps.
+    `restarts`: the number of times that flow.restart() has deleted the steps.
+    `carried_cancel_at`: when the cancellation pending at the last restart was requested, or 0.
     """
 
     begun: tuple[str, ...] = ()
@@ -37,31 +43,28 @@ class RunState(NamedTuple):
     is_shielded: bool = False
     is_receiving: bool = False
     owes_compensation: bool = False
-    ahead: tuple[str, ...] = ()
-    inserted: tuple[str, ...] = ()
-    undoing: str = ""
+    after_new_step: tuple[str, ...] = ()
+    safe_new_steps: tuple[str, ...] = ()
+    first_cleanup: str = ""
     warning: str = ""
     restarts: int = 0
-    carried_cancel: int = 0
+    carried_cancel_at: int = 0
 
     @classmethod
     def from_json(cls, value: str | None) -> Self:
-        """Return the state that as_row() has stored, without fields of a later release."""
-        stored = json.loads(value or "{}")
-        fields: dict[str, Any] = {
-            name: tuple(field) if isinstance(field, list) else field
-            for name, field in stored.items()
-            if name in cls._fields
-        }
-        return cls(**fields)
+        """Parse the value of as_row(), ignoring any fields that a later release has added."""
+        stored, defaults = json.loads(value or "{}"), cls._field_defaults.items()
+        values = (stored.get(JSON_KEYS.get(name, name), default) for name, default in defaults)
+        return cls._make(tuple(item) if isinstance(item, list) else item for item in values)
 
     @classmethod
-    def of(cls, using: str, run: int) -> Self:
-        """Query the state of a run."""
+    def load(cls, using: str, run: int) -> Self:
+        """Query the state of a run; return the defaults before its first delivery."""
         row = steps_of(connections[using]).find(run, STATE)
         return cls.from_json(row.value if row else None)
 
     def as_row(self) -> Row:
-        """Return the row to store."""
-        state, value = "shielded" if self.is_shielded else "done", json.dumps(self._asdict())
-        return Row(STATE, "state", state, self.ordinal, timing.now_ms(), value=value)
+        """Return the row to store. Its `state` repeats `is_shielded` for use in SQL."""
+        fields = {JSON_KEYS.get(name, name): value for name, value in self._asdict().items()}
+        state = "shielded" if self.is_shielded else "done"
+        return Row(STATE, "state", state, self.ordinal, timing.now_ms(), value=json.dumps(fields))
