@@ -182,22 +182,22 @@ EXPIRE = Statement(f"UPDATE mqlite_celery SET expires_at = %(at)s WHERE {ROW} AN
 
 
 class ChordPart(NamedTuple):
-    """The outcome of a member of the chord `name`, and the message that follows the last one."""
+    """The outcome of a chord's member, and the join to enqueue if that member is the last."""
 
-    name: str
-    member: str
-    number: int
+    chord_id: str
+    task_id: str
+    position: int
     state: str
-    value: str
+    encoded_outcome: str
     join: NewMessage
 
 
 def add_parts(connection: Connection, parts: list[ChordPart], now: int) -> Iterator[NewMessage]:
     """Count members, or replace their failures; yield the join of each chord that they fill."""
     add = ADD_PARTS_ON_POSTGRESQL if connection.vendor == "postgresql" else ADD_PARTS_ON_SQLITE
-    for name in sorted({part.name for part in parts}):  # so that two batches cannot deadlock
-        members = [part for part in parts if part.name == name]
-        rows = [(part.member, part.number, part.state, part.value) for part in members]
+    for name in sorted({part.chord_id for part in parts}):  # so that two batches cannot deadlock
+        members = [part for part in parts if part.chord_id == name]
+        rows = [(part.task_id, part.position, part.state, part.encoded_outcome) for part in members]
         count = add.run(connection, name=name, parts=json.dumps(rows, ensure_ascii=False))
         if count < len(rows):
             for member, _, state, value in rows:

@@ -148,7 +148,7 @@ def test_frozen_chord_can_be_applied_again(echo, note, calls):
 def test_chord_applied_again_before_its_join_gets_every_result(
     task, echo, note, calls, monkeypatch
 ):
-    monkeypatch.setattr(chords, "OWN_PRIORITY", 0)
+    monkeypatch.setattr(chords, "INTERNAL_PRIORITY", 0)
 
     @task
     def repeat():

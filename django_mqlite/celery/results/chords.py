@@ -1,7 +1,7 @@
-"""The chords of the result backend.
+"""Chords: the tasks of a *header* run in parallel, and a *body* then receives their results.
 
-Each member stores its outcome with its completion. The last one also enqueues the *join*, a message
-that calls the chord's body or its errbacks.
+Each *member* of the header stores its outcome, a *part*, in the transaction that completes it. The
+last member also enqueues the *join*, a message that sends the body or calls its errbacks.
 """
 
 from collections.abc import Iterator
@@ -30,35 +30,36 @@ from ..store import ChordPart
 logger = get_logger("django_mqlite.worker")
 
 UNSENT_CHORD_MS = 30 * 86_400_000
-"""The time after which a chord is deleted whose header was never sent completely."""
+"""The lifetime of a chord whose sender stopped before it had sent the whole header."""
 
-LAST = 2**62
-"""The position of a member that has none."""
+LAST_POSITION = 2**62
+"""The position of a member without a `group_index`: its result comes after all others."""
 
-OWN_PRIORITY = 1_000
-"""Above that of any task, so that a join or a report does not wait behind a backlog."""
+INTERNAL_PRIORITY = 1_000
+"""Higher than any task's priority, so that a join or a report does not wait behind a backlog."""
 
 CANVASES = ("chain", "group", "chord")
 
 
 def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: Any) -> None:
-    """Begin a chord. A frozen chord that is applied again has the same id."""
+    """Create a chord, or reset it: a frozen chord has the same id each time it is applied."""
     group_id, results = header_result_args[:2]
-    nested = size = None
-    # A generator is consumed only as its tasks are sent.
+    shape = size = None
+    # The shape is the member ids in nested lists, such as ["a", ["b", "c"]], so that the body gets
+    # its results in the same lists. A generator (_regen) is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
-        nested, size = envelope.as_text(backend, _ids(results)), _size(results)
+        shape, size = envelope.as_text(backend, _shape_of(results)), _member_count(results)
     write_records(
-        lambda rows: rows.open_chord(str(group_id), nested, UNSENT_CHORD_MS, size), backend.app
+        lambda rows: rows.open_chord(str(group_id), shape, UNSENT_CHORD_MS, size), backend.app
     )
 
 
-def _ids(results: Any) -> list[Any]:
-    return [_ids(r.results) if isinstance(r, GroupResult) else str(r.id) for r in results]
+def _shape_of(results: Any) -> list[Any]:
+    return [_shape_of(r.results) if isinstance(r, GroupResult) else str(r.id) for r in results]
 
 
-def _size(results: Any) -> int:
-    return sum(_size(r.results) if isinstance(r, GroupResult) else 1 for r in results)
+def _member_count(results: Any) -> int:
+    return sum(_member_count(r.results) if isinstance(r, GroupResult) else 1 for r in results)
 
 
 def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None:
@@ -67,36 +68,36 @@ def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None
 
 
 def add_to_chord(backend: BaseBackend, group_id: str, result: Any) -> None:
-    """Wait for one more member."""
+    """Make the chord wait for one more member, by subtracting one from its ended members."""
     write_records(lambda rows: rows.count_members(str(group_id), -1), backend.app)
 
 
 def on_chord_part_return(
-    backend: BaseBackend, request: Any, state: str, result: Any, called: Any = (), **_: Any
+    backend: BaseBackend, request: Any, state: str, result: Any, errbacks: Any = (), **_: Any
 ) -> None:
-    """Count a member. One that ends again, after a redrive, only replaces its failure.
+    """Store a member's outcome and count it once. After a redrive, only replace its failure.
 
-    `called` are the errbacks that an inner chord has called. Celery copies them from the outer one.
+    Celery copies a chord's errbacks to inner chords. `errbacks` have run there and must not repeat.
     """
     if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return
     part = ChordPart(
-        name=str(request.group),
-        member=str(request.id),
-        number=LAST if request.group_index is None else request.group_index,
+        chord_id=str(request.group),
+        task_id=str(request.id),
+        position=LAST_POSITION if request.group_index is None else request.group_index,
         state=state,
-        value=envelope.as_text(backend, [backend.encode_result(result, state), called]),
-        join=_join_of(request, current_run.get(), backend.app),
+        encoded_outcome=envelope.as_text(backend, [backend.encode_result(result, state), errbacks]),
+        join=_join_message(request, current_run.get(), backend.app),
     )
     write(CountMember(part))
 
 
 def fail_unsent(
-    backend: BaseBackend, signatures: Any, error: BaseException, state: str, called: Any = ()
+    backend: BaseBackend, signatures: Any, error: BaseException, state: str, errbacks: Any = ()
 ) -> None:
     """Fail the tasks of signatures that will never be sent, and count them in their chords.
 
-    Celery misses the tasks in a nested canvas, so a chord around that would wait forever.
+    Celery misses the tasks in a nested canvas, so the enclosing chord would wait forever.
     """
     for task in _tasks_in(signatures):
         options = task["options"]
@@ -104,7 +105,7 @@ def fail_unsent(
         if request.id:
             backend.store_result(request.id, error, state)
         if request.chord:
-            on_chord_part_return(backend, request, state, error, called)
+            on_chord_part_return(backend, request, state, error, errbacks)
 
 
 def _tasks_in(signatures: Any) -> Iterator[Any]:
@@ -118,29 +119,28 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
         yield from _tasks_in(item["options"].get("chain"))
 
 
-def _join_of(request: Any, run: TaskRun | None, app: Any) -> NewMessage:
+def _join_message(request: Any, run: TaskRun | None, app: Any) -> NewMessage:
     headers = envelope.custom_headers(bytes(run.message.body)) if run else request.headers
     body = envelope.of_join(request, headers or {}, app)
     properties = inherited_properties(run.message) if run else None
     queue = (request.delivery_info or {}).get("routing_key")
     queue = stored_name(queue or (run.message.queue if run else app.conf.task_default_queue))
-    return own_message(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
+    return internal_message(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
 
 
-def own_message(
+def internal_message(
     queue: str, body: bytes, reply_to: str, properties: str | None = None, id: str | None = None
 ) -> NewMessage:
-    """Return a join or a report. Its contents have passed the size limit before."""
-    subject = reply_to.replace(":", ".")
+    """Return a join, or a report for sweep.py. Its contents have already passed the size limit."""
     new = NewMessage(
         queue,
         body,
         CELERY,
         reply_to=reply_to,
-        subject=subject,
+        subject=reply_to.replace(":", "."),
         properties=properties,
         correlation_id=id,
-        priority=OWN_PRIORITY,
+        priority=INTERNAL_PRIORITY,
     )
     return new_messages_of(queue, [new], {})[0]
 
@@ -148,21 +148,21 @@ def own_message(
 def join(run: TaskRun, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
-    body, name = signature(request["chain"][0], app=app), request["group"]
-    if (chord := read(lambda: records().full_chord(name))) is None:
+    body, chord_id = signature(request["chain"][0], app=app), request["group"]
+    if (chord := read(lambda: records().full_chord(chord_id))) is None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
     with context_of(run, app, id=request["id"], parent_id=request["parent_id"]):
-        _call_body(body, *chord, backend, run)
-    write_records(lambda rows: rows.delete("chord", name))
+        _send_body(body, *chord, backend, run)
+    write_records(lambda rows: rows.delete("chord", chord_id))
 
 
-def _call_body(
-    body: Any, parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend, run: TaskRun
+def _send_body(
+    body: Any, parts: list[tuple[Any, ...]], shape: str | None, backend: BaseBackend, run: TaskRun
 ) -> None:
     try:
         try:
-            body.delay(_results(parts, nested, backend))
+            body.delay(_header_results(parts, shape, backend))
         except (ChordError, Error):
             raise
         except MessageTooLarge as error:  # the dead letter keeps the results for a redrive
@@ -174,22 +174,22 @@ def _call_body(
         logger.warning("chord %r has failed with %s", run.request["group"], cause)
         run.writes.clear()
         errbacks = maybe_list(body.options.get("link_error")) or []
-        called = [errback for *_, value in parts for errback in backend.decode(value)[1]]
+        have_run = [errback for *_, outcome in parts for errback in backend.decode(outcome)[1]]
         fail_unsent(backend, [body], error, states.FAILURE, errbacks)
-        body.options["link_error"] = [errback for errback in errbacks if errback not in called]
+        body.options["link_error"] = [errback for errback in errbacks if errback not in have_run]
         backend.chord_error_from_stack(body, error)
 
 
-def _results(parts: list[tuple[Any, ...]], nested: str | None, backend: BaseBackend) -> Any:
+def _header_results(parts: list[tuple[Any, ...]], shape: str | None, backend: BaseBackend) -> Any:
     """Return the members' results in the header's shape. Raises ChordError if one has failed."""
     results = {}
-    for member, state, value in parts:
-        results[member], _ = backend.decode(value)
+    for task_id, state, outcome in parts:
+        results[task_id], _ = backend.decode(outcome)
         if state in states.PROPAGATE_STATES:
-            error = backend.exception_to_python(results[member])
-            raise ChordError(f"Dependency {member} raised {error!r}") from error
+            error = backend.exception_to_python(results[task_id])
+            raise ChordError(f"Dependency {task_id} raised {error!r}") from error
 
     def in_shape(ids: Any) -> Any:
         return results[ids] if isinstance(ids, str) else list(map(in_shape, ids))
 
-    return in_shape(backend.decode(nested) if nested else results)
+    return in_shape(backend.decode(shape) if shape else results)

@@ -171,7 +171,7 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
         write_records(lambda records: records.delete("result", request.id))
     if not _revocation(facts) or is_external(backend) or signals.task_revoked.receivers:
         properties = inherited_properties(run.message, **facts)
-        new = chords.own_message(facts["queue"], body, envelope.REPORT, properties)
+        new = chords.internal_message(facts["queue"], body, envelope.REPORT, properties)
         write(partial(without_middleware(Message.objects).enqueue, new.queue, new))
 
 

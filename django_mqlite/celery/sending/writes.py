@@ -48,7 +48,7 @@ class CountMember:
 
     @property
     def size(self) -> int:
-        return len(self.part.value) + len(self.part.join.body)
+        return len(self.part.encoded_outcome) + len(self.part.join.body)
 
     def __call__(self) -> None:
         with write_transaction(Message.objects.database) as (connection, now):
