@@ -40,7 +40,7 @@ DETAILS = {
 class Holds(MetaRows, Protocol):
     OF_LEASES: Statement
     RECALL: Statement
-    NOTE_KEY: Statement
+    MARK_KEY_DIRTY: Statement
 
     def of_leases(self, ids: Sequence[int], *, now: int) -> list[Hold]:
         """Return a new hold for each of these messages that a worker has claimed."""
@@ -63,12 +63,12 @@ class Holds(MetaRows, Protocol):
         self._write(key_of(hold), json.dumps(details), now=hold.until)
 
     def end(self, hold: Hold, *, now: int) -> None:
-        """Delete a locked hold, make its followers due, and let its limit key go on."""
+        """Delete a locked hold, make its followers due, and mark its limit key dirty."""
         self._take(key_of(hold))
         if hold.followers:
             self.RECALL.run(self.connection, ids=self.array(hold.followers), now=now)
         if hold.limit_key is not None:
-            self.NOTE_KEY.run(self.connection, queue=hold.queue, key=f"key:{hold.limit_key}")
+            self.MARK_KEY_DIRTY.run(self.connection, queue=hold.queue, key=f"key:{hold.limit_key}")
 
     # The trigger mqlite_line_return ignores a blocked message. On PostgreSQL, it would wait for the
     # lock of the line, which a sender holds until its transaction ends.
@@ -123,7 +123,7 @@ class SQLiteHolds(SQLite, Holds):
     """)
 
     # The same row as the trigger mqlite_key_change writes.
-    NOTE_KEY = Statement("""
+    MARK_KEY_DIRTY = Statement("""
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
         SELECT name, 'turn:' || %(key)s, %(key)s, 0, 253402300799999
           FROM mqlite_queues WHERE name = %(queue)s
@@ -160,4 +160,4 @@ class PostgreSQLHolds(PostgreSQL, Holds):
            AND state || '' = 'scheduled'
     """)
 
-    NOTE_KEY = Statement("SELECT mqlite_note_key(%(queue)s, %(key)s)")
+    MARK_KEY_DIRTY = Statement("SELECT mqlite_note_key(%(queue)s, %(key)s)")

@@ -1,6 +1,6 @@
 """Read what the keys of a queue hold and what waits for them; see turns/common.py.
 
-Nothing here relies on which messages are admitted, because a key's note may not have been handled.
+Nothing here relies on which messages are admitted, because that is out of date for a dirty key.
 """
 
 from typing import NamedTuple, Protocol
@@ -14,7 +14,7 @@ from .base.rules import COUNT_KEY_AHEAD_TO, IS_HELD
 from .base.sqlite import SQLite
 from .base.statement import Statement, Template
 from .base.subject import Subject
-from .turns.common import IN_KEY_INDEX, KEY
+from .turns.common import IN_KEY_INDEX, IS_RESERVED, KEY
 
 OLDEST_KEYS = 100
 """The number of keys whose tokens backlog() reads."""
@@ -39,12 +39,13 @@ class KeyStatus(NamedTuple):
 
 
 class KeyUsage(Subject, Protocol):
-    # Four ranges of mqlite_messages_key.
+    # Four ranges of mqlite_messages_key: locked, reserved and still scheduled, admitted, and the
+    # first active messages that are reserved or unadmitted.
     FIRST_OF_KEY: Statement = Statement(f"""
         SELECT id, state, turn, priority, locked_until FROM {OF_KEY} AND {LOCKED}
          UNION ALL
         SELECT id, state, turn, priority, visible_at FROM {OF_KEY}
-           AND m.state || '' = 'scheduled' AND m.turn < 0 AND m.turn = -m.visible_at
+           AND m.state || '' = 'scheduled' AND {IS_RESERVED}
          UNION ALL
         SELECT id, 'active', turn, priority, 0 FROM {OF_KEY} AND {ACTIVE} AND m.turn > 0
          UNION ALL
@@ -104,8 +105,8 @@ class KeyUsage(Subject, Protocol):
             for key, waiting, in_flight in rows
         ]
 
-    # For each key: its active messages, and since when the oldest could be claimed. A message
-    # that was scheduled for a token is due since then, and the others of its key wait for it. The
+    # For each key: its active messages, and since when the oldest could be claimed. A reserved
+    # message (`turn < 0`) is due with its token, and the others of its key wait for it. The
     # last two columns are totals: of the messages that cannot be claimed, and of all.
     DUE_BY_KEY: Statement = Statement(f"""
         SELECT key, active, (SELECT visible_at FROM mqlite_messages WHERE id = next) AS due_since,
@@ -118,13 +119,13 @@ class KeyUsage(Subject, Protocol):
                             THEN min(m.id) FILTER (WHERE {ACTIVE} AND m.turn < 0)
                             ELSE min(m.id) FILTER (WHERE {ACTIVE}) END AS next
                   FROM {IN_QUEUE}
-                   AND ({ACTIVE} OR {LOCKED} OR (m.turn < 0 AND m.turn = -m.visible_at))
+                   AND ({ACTIVE} OR {LOCKED} OR ({IS_RESERVED}))
                  GROUP BY {M_KEY}) AS keys
          ORDER BY due_since NULLS LAST
          LIMIT {OLDEST_KEYS}
     """)
 
-    DUE_WITHOUT_TURN: Statement = Statement("""
+    UNTRACKED_DUE_SINCE: Statement = Statement("""
         SELECT min(visible_at) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
     """)
@@ -139,7 +140,7 @@ class KeyUsage(Subject, Protocol):
         rows = self.DUE_BY_KEY.all(
             self.connection, queue=queue, max_in_flight=limits.max_in_flight, now=now
         )
-        held, with_turn = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
+        held, tracked = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
         turns = for_connection(self.connection).turns
         buckets = turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
@@ -148,8 +149,8 @@ class KeyUsage(Subject, Protocol):
         times = [since for key, _, since, *_ in rows if key not in empty]
         if len(rows) == OLDEST_KEYS:  # the keys that were not read are due since then at most
             times.append(rows[-1][2])
-        if with_turn < active:
-            times.append(self.DUE_WITHOUT_TURN.integer(self.connection, queue=queue))
+        if tracked < active:
+            times.append(self.UNTRACKED_DUE_SINCE.integer(self.connection, queue=queue))
         return held, min((at for at in times if at is not None), default=None)
 
 

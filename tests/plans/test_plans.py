@@ -139,7 +139,7 @@ EXPECTED = {
         "INDEX mqlite_messages_waiting (queue=? AND line>?)",
     },
     "key_usage.DUE_BY_KEY": {BY_ID, "INDEX mqlite_messages_key (queue=?)"},
-    "key_usage.DUE_WITHOUT_TURN": {HEADS},
+    "key_usage.UNTRACKED_DUE_SINCE": {HEADS},
     "find.IDS_BY_STATE": EACH_STATE,
     "find.DEAD_LETTER_IDS": {"INDEX mqlite_messages_died (finished_at>?)"},
     "find.RETRYING_IDS": {"INDEX mqlite_messages_scheduled (queue=?)"},
@@ -254,23 +254,23 @@ EXPECTED = {
     "debounce.JOIN_LINE": {BY_ID},
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
-    "turns.ADOPT": {BY_ID, HEADS},
-    "turns.ADOPT_ONE": {BY_ID},
+    "turns.BACKFILL_FRONT": {BY_ID, HEADS},
+    "turns.BACKFILL_ONE": {BY_ID},
     "turns.CANDIDATES": {ADMITTED, KEY_IN_STATE},
     "turns.DEFERRED_CANDIDATES": {BY_ID, KEY_IN_STATE},
     "turns.DELETE_CHOSEN": {BY_ID},
     "turns.FIRST_OF_KEYS": {OF_KEY.format(f"turn{operator}?") for operator in "<=>"},
     "turns.LOCK_CHOSEN": {BY_ID},
     "turns.MAY_HAVE_TURN": {ADMITTED, BY_ID, HEADS},
-    "turns.NOTE_KEYS_IN_FLIGHT": {"INDEX mqlite_messages_locked (queue=?)"},
-    "turns.PUT_FIRST": {BY_ID},
-    "turns.RELEASE_SCHEDULED": {"INDEX mqlite_messages_scheduled (queue=?)"},
-    "turns.SWITCH_TURNS": {BY_ID},
-    "turns.TAKE_NOTES": {KEY_IN_STATE, KEY_BELOW_TURN},
+    "turns.MARK_IN_FLIGHT_DIRTY": {"INDEX mqlite_messages_locked (queue=?)"},
+    "turns.RESERVE_NOW": {BY_ID},
+    "turns.ACTIVATE_RESERVED": {"INDEX mqlite_messages_scheduled (queue=?)"},
+    "turns.TOGGLE_ADMISSION": {BY_ID},
+    "turns.TAKE_DIRTY_KEYS": {KEY_IN_STATE, KEY_BELOW_TURN},
     "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
-    "turns.SCHEDULE": {BY_ID},
+    "turns.RESERVE": {BY_ID},
     "turns.WITHDRAW": {BY_ID},
-    "turns.WITHOUT_TURN": {HEADS},
+    "turns.UNTRACKED": {HEADS},
 }
 
 
@@ -341,7 +341,7 @@ def test_statement_accesses_messages_by_its_index(databases, name):
 @pytest.mark.parametrize(
     "name", [name for name, table in READS if table == "mqlite_dedup" and name.startswith("turns.")]
 )
-def test_notes_and_buckets_are_found_by_their_key(databases, name):
+def test_dirty_keys_and_buckets_are_found_by_their_key(databases, name):
     """The queue alone would also match its deduplication keys."""
     sql = STATEMENTS[name].sql
     allowed = {"PRIMARY KEY (queue=? AND key=?)", "PRIMARY KEY (queue=? AND key>? AND key<?)"}
@@ -403,7 +403,7 @@ def test_triggers_are_found():
 
 
 @pytest.mark.parametrize("name", KEY_TRIGGERS)
-def test_trigger_notes_its_key_without_reading_messages(databases, name):
+def test_trigger_marks_its_key_dirty_without_reading_messages(databases, name):
     assert not any(reads(TRIGGERS[name], table) for table in LARGE_TABLES)
     assert "SCAN" not in str(plan_of(databases["many queues"], TRIGGERS[name]))
 

@@ -82,7 +82,7 @@ def test_reversal_restores_the_schema_and_keeps_waiting_messages(format_2, migra
     ids += [enqueue("keys", 3, unique_key="k", debounce=1).pk]
     assert claim_ids("keys") == ids[:1]
     ids += [enqueue("keys", 4, limit_key="b", delay=1).pk]
-    Message.objects.run_now(ids[-1])  # leaves a note
+    Message.objects.run_now(ids[-1])  # marks its key dirty
 
     migrate_to("0005")
     assert schema_of(connections[ALIAS]) == schema

@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message
-from django_mqlite.verbs.delivery.turns import admit_noted
+from django_mqlite.verbs.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.reads import reads
 from tests.support.subsets import short_and_long, variations
@@ -42,7 +42,7 @@ def work_of(verb: Callable[[], object]) -> int:
 def work_behind(queue: str, keys: list[str]) -> dict[str, int]:
     """Store a message with each key, and count the work of each verb after that."""
     enqueue_many(queue, [Draft(None, limit_key=key) for key in ["0"] * 4 + keys])
-    while admit_noted("default", limit=1_000):
+    while admit_dirty_keys("default", limit=1_000):
         pass
     if connection.vendor == "postgresql":  # the first reader of a dead index entry counts it
         execute(connection, "VACUUM (INDEX_CLEANUP on) mqlite_messages, mqlite_dedup")

@@ -80,7 +80,7 @@ class Enqueue(Subject, Protocol):
         has_key = any(m.limit_key is not None and m.content_type != TASK for m in messages)
         return has_key and not self.HAS_TAKEN_TURNS.value(self.connection, queue=queue)
 
-    # Without a turn, the message is adopted under its key if the queue gets a limit again.
+    # The message becomes untracked, and is backfilled under its key if the queue is limited again.
     SET_LIMIT_KEY: Statement = Statement(
         "UPDATE mqlite_messages SET limit_key = %(key)s, turn = NULL WHERE id = %(id)s"
     )

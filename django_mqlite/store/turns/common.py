@@ -1,20 +1,20 @@
 """Turns: the order of claims in a queue that is fair or has limits per key.
 
-Each message of such a queue has a key: its limit key, its group, or '' for all others. Only the
-first few messages of a key are *admitted*, and a claim reads only those, so a backlog costs
-nothing. The column `turn` is
+Each message of such a queue has a key: its limit key, its group, or '' for all others. A claim
+reads only the first few messages of each key, so a backlog costs nothing. `turn` has four states:
 
-- NULL in other queues,
-- 0 while the message is not admitted,
-- positive for its place among the admitted messages,
-- `-visible_at` if it was scheduled for its key's next token. The key admits no other meanwhile.
+- *untracked*, NULL: the queue does not use turns, or the message has yet to be *backfilled* to 0.
+- *unadmitted*, 0: claims ignore the message. It is in its key's backlog, or is not active.
+- *admitted*, positive: claims read the message, by priority and then lowest turn first.
+- *reserved*, `-visible_at`: the message is scheduled for its key's next token, and the key admits
+  no other. Once active, it counts as admitted, and its negative turn puts it first.
 
 A key admits up to 64 messages, but normally one if the queue is fair or has a rate per key. A claim
 enforces the limits by counting each key's leases and holds.
 
-Whenever a message changes state, a trigger writes a *note* of its key to mqlite_dedup. admit()
-deletes the notes and recomputes the admitted messages of their keys. A note commits with its
-change, so a crash loses none, and a sender needs no lock of the key.
+Whenever a message changes state, a trigger marks its key *dirty* with a row in mqlite_dedup.
+admit() deletes those rows and recomputes the admitted messages of their keys. The mark commits with
+the change, so a crash loses none, and a sender does not need to lock the key.
 """
 
 import json
@@ -27,8 +27,8 @@ from ..base.rows import Candidate, MessageRow, in_claim_order
 from ..base.statement import Statement
 from ..base.subject import Subject
 
-NOTES_PER_PASS = 1_000
-"""The most notes that one call of admit() handles."""
+MAX_DIRTY_KEYS = 1_000
+"""The maximum number of dirty keys that one call of admit() handles."""
 
 KEY = "coalesce('key:' || {0}limit_key, 'group:' || {0}line, '')"
 """The key of a message as the index mqlite_messages_key has it; format it with a column prefix."""
@@ -37,10 +37,13 @@ IN_KEY_INDEX = "m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked"
 IS_ADMITTED = "m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked"
 """The conditions of the indexes mqlite_messages_key and mqlite_messages_admitted."""
 
-IS_NOTE = "key >= 'turn:' AND key < 'turn;'"
+# The first comparison is the range that mqlite_messages_key serves.
+IS_RESERVED = "m.turn < 0 AND m.turn = -m.visible_at"
 
-# A message has no turn if it is older than the queue's options, or if an earlier release stored it.
-# No index finds those, so they are adopted when they reach the front of the ordinary claim order.
+IS_DIRTY_KEY = "key >= 'turn:' AND key < 'turn;'"
+
+# A message is untracked if it is older than the queue's options, or an earlier release stored it.
+# No index finds those, so they are backfilled when they reach the front of the usual claim order.
 # The reaper searches for the others while all messages at the front wait for their keys.
 FRONT = """SELECT id FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
@@ -53,20 +56,20 @@ LEASES_OF_KEY = f"""(SELECT count(*) FROM mqlite_messages AS m
 
 
 class Turns(Subject, Protocol):
-    ADOPT: Statement
+    BACKFILL_FRONT: Statement
     DEFERRED_CANDIDATES: Statement
     LOCK_CHOSEN: Statement
     DELETE_CHOSEN: Statement
     WITHDRAW: Statement
-    SCHEDULE: Statement
-    RELEASE_SCHEDULED: Statement
-    NOTE_KEYS_IN_FLIGHT: Statement
+    RESERVE: Statement
+    ACTIVATE_RESERVED: Statement
+    MARK_IN_FLIGHT_DIRTY: Statement
     BUCKETS: Statement
     WRITE_BUCKETS: Statement
 
     @abstractmethod
-    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS) -> int:
-        """Admit the next messages of noted keys; return the number of notes, at most `limit`."""
+    def admit(self, queue: str, *, limit: int = MAX_DIRTY_KEYS) -> int:
+        """Admit the next messages of at most `limit` dirty keys; return the number of marks."""
 
     @abstractmethod
     def admit_own(self, queue: str) -> None:
@@ -81,35 +84,36 @@ class Turns(Subject, Protocol):
         A key of a fair queue admits up to `per_key` messages instead of one.
         """
 
-    def adopt(self, queue: str) -> bool:
-        """Let the messages at the front of the queue take turns; return False if all of them do."""
-        return self.ADOPT.run(self.connection, queue=queue) > 0
+    def backfill_front(self, queue: str) -> bool:
+        """Backfill untracked messages at the front of the queue; return False if it has none."""
+        return self.BACKFILL_FRONT.run(self.connection, queue=queue) > 0
 
-    WITHOUT_TURN: Statement = Statement("""
+    UNTRACKED: Statement = Statement("""
         SELECT id FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
          ORDER BY priority DESC, id LIMIT %(limit)s
     """)
 
-    def without_turn(self, queue: str, *, limit: int) -> list[int]:
-        """Return messages that adopt() has not reached. This may read the whole backlog."""
-        return [id for (id,) in self.WITHOUT_TURN.all(self.connection, queue=queue, limit=limit)]
+    def untracked(self, queue: str, *, limit: int) -> list[int]:
+        """Return the ids of untracked messages. This may read the whole backlog."""
+        return [id for (id,) in self.UNTRACKED.all(self.connection, queue=queue, limit=limit)]
 
-    ADOPT_ONE: Statement = Statement(
+    BACKFILL_ONE: Statement = Statement(
         "UPDATE mqlite_messages SET turn = 0, state = state WHERE id = %(id)s AND turn IS NULL"
     )
 
-    def adopt_one(self, id: int) -> None:
-        """Let the message take turns."""
-        self.ADOPT_ONE.run(self.connection, id=id)
+    def backfill_one(self, id: int) -> None:
+        """Make an untracked message unadmitted. Setting `state` marks its key dirty."""
+        self.BACKFILL_ONE.run(self.connection, id=id)
 
-    PUT_FIRST: Statement = Statement(
+    # `turn + 0 = 0` means unadmitted; the sum keeps the planner from searching an index by `turn`.
+    RESERVE_NOW: Statement = Statement(
         "UPDATE mqlite_messages SET turn = -visible_at WHERE id = %(id)s AND turn + 0 = 0"
     )
 
-    def put_first(self, id: int) -> None:
-        """Admit a message that this transaction has activated, ahead of all positive turns."""
-        self.PUT_FIRST.run(self.connection, id=id)
+    def reserve_now(self, id: int) -> None:
+        """Reserve a message that this transaction has activated, so that it gets the first turn."""
+        self.RESERVE_NOW.run(self.connection, id=id)
 
     MAY_HAVE_TURN: Statement = Statement(f"""
         SELECT CASE
@@ -117,7 +121,7 @@ class Turns(Subject, Protocol):
                    WHERE m.queue = %(queue)s AND {IS_ADMITTED}
                      AND (m.expires_at = 0 OR m.expires_at > %(now)s)
                    ORDER BY m.priority DESC, m.turn, m.id LIMIT 1) IS NOT NULL THEN true
-            WHEN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_NOTE}
+            WHEN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_DIRTY_KEY}
                    ORDER BY key LIMIT 1) IS NOT NULL THEN true
             ELSE (SELECT count(*) FROM ({FRONT}) AS front
                    WHERE (SELECT turn IS NULL FROM mqlite_messages WHERE id = front.id)) > 0 END
@@ -127,16 +131,17 @@ class Turns(Subject, Protocol):
         """Return whether a message is admitted, or the next claim may admit one. Reads only."""
         return bool(self.MAY_HAVE_TURN.value(self.connection, queue=queue, now=now))
 
-    NOTED_QUEUES: Statement = Statement(f"""
+    DIRTY_QUEUES: Statement = Statement(f"""
         SELECT name FROM mqlite_queues
-         WHERE (SELECT key FROM mqlite_dedup WHERE queue = name AND {IS_NOTE}
+         WHERE (SELECT key FROM mqlite_dedup WHERE queue = name AND {IS_DIRTY_KEY}
                  ORDER BY key LIMIT 1) IS NOT NULL
     """)
 
-    def noted_queues(self) -> list[str]:
-        """Return the queues for which admit() has work."""
-        return [name for (name,) in self.NOTED_QUEUES.all(self.connection)]
+    def dirty_queues(self) -> list[str]:
+        """Return the queues that have dirty keys."""
+        return [name for (name,) in self.DIRTY_QUEUES.all(self.connection)]
 
+    # `turn + visible_at = 0` means reserved, written as a sum so that no index is searched by it.
     WAITING_QUEUES: Statement = Statement("""
         SELECT name FROM mqlite_queues
          WHERE NOT paused AND (max_in_flight_per_key > 0 OR key_rate_count > 0)
@@ -151,7 +156,7 @@ class Turns(Subject, Protocol):
     """)
 
     def waiting_queues(self, *, now: int) -> list[str]:
-        """Return the queues with a limit per key in which a message is due or awaits a token."""
+        """Return the queues with a limit per key in which a message is due or reserved."""
         return [name for (name,) in self.WAITING_QUEUES.all(self.connection, now=now)]
 
     def deferred_candidates(self, queue: str, ids: Sequence[int], *, now: int) -> list[Candidate]:
@@ -193,20 +198,20 @@ class Turns(Subject, Protocol):
         return in_claim_order(rows)
 
     def withdraw(self, ids: Sequence[int]) -> None:
-        """Make admitted candidates wait until the end of a lease or of a hold notes their key.
+        """Make candidates unadmitted until the end of a lease or a hold marks their key dirty.
 
-        This writes no note: admit() ignores holds, and would admit them again at once.
+        The key is not marked now: admit() ignores holds, and would admit them again at once.
         """
         self.WITHDRAW.run(self.connection, ids=self.array(ids))
 
-    def schedule(self, times: Mapping[int, int]) -> None:
-        """Schedule each admitted candidate for the time of its key's next token."""
-        self.SCHEDULE.run(self.connection, ids=self.array(times), times=json.dumps(times))
+    def reserve(self, times: Mapping[int, int]) -> None:
+        """Make each admitted candidate reserved until the time of its key's next token."""
+        self.RESERVE.run(self.connection, ids=self.array(times), times=json.dumps(times))
 
     def apply_options(self, queue: str, *, now: int) -> None:
-        """Note the keys that wait for a lease or a token, because their limits have changed."""
-        self.RELEASE_SCHEDULED.run(self.connection, queue=queue, now=now)
-        self.NOTE_KEYS_IN_FLIGHT.run(self.connection, queue=queue)
+        """Mark the keys that wait for a lease or a token dirty, because their limits changed."""
+        self.ACTIVATE_RESERVED.run(self.connection, queue=queue, now=now)
+        self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
 
     def buckets(self, queue: str, keys: Iterable[str], rate: Rate, now: int) -> dict[str, Bucket]:
         """Return the token bucket of each limit key at `now`. Without a row, it is full."""

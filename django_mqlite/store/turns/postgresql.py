@@ -1,7 +1,7 @@
 """Turns on PostgreSQL. A transaction that admits or claims locks the queue's row.
 
 They call mqlite_admit(), mqlite_adopt(), mqlite_may_have_turn(), mqlite_next_turns() and
-mqlite_note_key(), which can be read in schema/postgresql/core.sql.
+mqlite_note_key() in schema/postgresql/core.sql, where "adopt" is backfill and "note" is mark dirty.
 """
 
 import json
@@ -13,9 +13,7 @@ from ..base.rules import IS_LARGE
 from ..base.statement import Statement
 from ..claim.postgresql import DELETED_COLUMNS, IS_OPEN, LOCK
 from . import common
-from .common import KEY, LEASES_OF_KEY, NOTES_PER_PASS
-
-OWN_KEY = KEY.format("")
+from .common import KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
 
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
@@ -23,7 +21,7 @@ TIME = "(%(times)s::jsonb -> id::text)::bigint"
 class PostgreSQLTurns(PostgreSQL, common.Turns):
     ADMIT = Statement("SELECT mqlite_admit(%(queue)s, 1, %(limit)s)")
 
-    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS) -> int:
+    def admit(self, queue: str, *, limit: int = MAX_DIRTY_KEYS) -> int:
         """Do nothing while another transaction holds the queue's row."""
         return int(self.ADMIT.value(self.connection, queue=queue, limit=limit))
 
@@ -36,19 +34,19 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
                       WHERE id = ANY (ARRAY(SELECT (value ->> 0)::bigint
                                               FROM json_array_elements(candidates::json)))
                         AND {IS_LARGE})
-          FROM mqlite_next_turns(%(queue)s, %(per_key)s, {NOTES_PER_PASS}, %(limit)s, %(now)s)
+          FROM mqlite_next_turns(%(queue)s, %(per_key)s, {MAX_DIRTY_KEYS}, %(limit)s, %(now)s)
     """)
 
     def next_turns(
         self, queue: str, *, now: int, limit: int, per_key: int
     ) -> tuple[int, list[Candidate]]:
         """Lock the rows of the candidates, and skip those that are in use."""
-        ((notes, rows, large),) = self.NEXT_TURNS.all(
+        ((dirty_keys, rows, large),) = self.NEXT_TURNS.all(
             self.connection, queue=queue, now=now, limit=limit, per_key=per_key
         )
-        return notes, [Candidate._make((*row, row[0] in large)) for row in json.loads(rows)]
+        return dirty_keys, [Candidate._make((*row, row[0] in large)) for row in json.loads(rows)]
 
-    ADOPT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
+    BACKFILL_FRONT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
 
     MAY_HAVE_TURN = Statement("SELECT mqlite_may_have_turn(%(queue)s, %(now)s)")
 
@@ -86,14 +84,14 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
          WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
     """)
 
-    SCHEDULE = Statement(f"""
+    RESERVE = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'scheduled', visible_at = {TIME}, turn = -{TIME}
          WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at).
-    RELEASE_SCHEDULED = Statement("""
+    # Served by mqlite_messages_scheduled (queue, visible_at). `turn = -visible_at` means reserved.
+    ACTIVATE_RESERVED = Statement("""
         UPDATE mqlite_messages SET state = 'active', visible_at = least(visible_at, %(now)s)
          WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
                                 WHERE queue = %(queue)s AND state = 'scheduled'
@@ -102,15 +100,15 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
     """)
 
     # Served by mqlite_messages_locked (queue, locked_until). A message that was redriven while the
-    # queue had no such option gets a turn, so that its lease counts.
-    NOTE_KEYS_IN_FLIGHT = Statement(f"""
+    # queue had no such option is backfilled, so that its lease counts.
+    MARK_IN_FLIGHT_DIRTY = Statement(f"""
         WITH counted AS (
             UPDATE mqlite_messages SET turn = 0
              WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
                                     WHERE queue = %(queue)s AND state = 'locked'
                                       AND limit_key IS NOT NULL AND turn IS NULL
                                       FOR NO KEY UPDATE SKIP LOCKED)))
-        SELECT mqlite_note_key(queue, {OWN_KEY}) FROM mqlite_messages
+        SELECT mqlite_note_key(queue, {KEY.format("")}) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 

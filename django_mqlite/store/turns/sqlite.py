@@ -1,7 +1,6 @@
 """The statements for turns on SQLite."""
 
 import json
-from collections.abc import Iterator
 
 from ..base.rows import Candidate
 from ..base.rules import IS_LARGE
@@ -9,52 +8,50 @@ from ..base.sqlite import MESSAGE_COLUMNS, SQLite
 from ..base.statement import Statement
 from ..claim.sqlite import DELETED_COLUMNS, IS_OPEN, LOCK
 from . import common
-from .common import FRONT, IN_KEY_INDEX, IS_ADMITTED, IS_NOTE, KEY, LEASES_OF_KEY, NOTES_PER_PASS
+from .common import FRONT, IN_KEY_INDEX, IS_ADMITTED, IS_DIRTY_KEY, IS_RESERVED, KEY, LEASES_OF_KEY
 
 MAX_ADMITTED = 64
 """The most admitted messages of a key, so that admitting one more has a bounded cost."""
 
-NOTED_KEY = "substr(mqlite_dedup.key, 6)"
+DIRTY_KEY = "substr(mqlite_dedup.key, 6)"
 
 OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
                  WHERE m.queue = %(queue)s AND {KEY.format("m.")} = {{}} AND {IN_KEY_INDEX}"""
-OF_NOTED_KEY = OF_KEY.format(NOTED_KEY)
+OF_DIRTY_KEY = OF_KEY.format(DIRTY_KEY)
 
 # For statements that compare `turn`. The planner might take IS NOT NULL as their range instead.
 OF_GIVEN_KEY = OF_KEY.format("given.value").replace("m.turn IS NOT NULL AND ", "")
 
 # The number of messages that a key may have admitted. With a rate it is one, because each of them
-# would be scheduled again for every token.
+# would be reserved again for every token.
 ROOM = f"""max(0, min(
-           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND key_rate_count > 0
-                THEN NOT EXISTS (SELECT 1 FROM {OF_NOTED_KEY} AND m.state || '' = 'scheduled'
-                                    AND m.turn < 0 AND m.turn = -m.visible_at)
+           CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND key_rate_count > 0
+                THEN NOT EXISTS (SELECT 1 FROM {OF_DIRTY_KEY} AND m.state || '' = 'scheduled'
+                                    AND {IS_RESERVED})
                 WHEN fair THEN min(%(per_key)s, {MAX_ADMITTED})
                 ELSE {MAX_ADMITTED} END,
-           CASE WHEN {NOTED_KEY} LIKE 'key:%%' AND max_in_flight_per_key > 0
+           CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND max_in_flight_per_key > 0
                 THEN max_in_flight_per_key
-                     - (SELECT count(*) FROM {OF_NOTED_KEY} AND m.state || '' = 'locked')
+                     - (SELECT count(*) FROM {OF_DIRTY_KEY} AND m.state || '' = 'locked')
                 ELSE {MAX_ADMITTED} END))"""
 
 RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
 """The messages as arrays that sort in the order of admission."""
 
-E_IS_ADMITTED = IS_ADMITTED.replace("m.", "e.")
-
 IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
 
 
 class SQLiteTurns(SQLite, common.Turns):
-    TAKE_NOTES = Statement(f"""
+    TAKE_DIRTY_KEYS = Statement(f"""
         DELETE FROM mqlite_dedup
          WHERE queue = %(queue)s
-           AND key IN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_NOTE}
+           AND key IN (SELECT key FROM mqlite_dedup WHERE queue = %(queue)s AND {IS_DIRTY_KEY}
                         LIMIT %(limit)s)
-        RETURNING {NOTED_KEY}, (SELECT {ROOM} FROM mqlite_queues WHERE name = %(queue)s)
+        RETURNING {DIRTY_KEY}, (SELECT {ROOM} FROM mqlite_queues WHERE name = %(queue)s)
     """)
 
-    # Served by mqlite_messages_key. The admitted messages are two ranges, because `turn <> 0` would
-    # read the waiting ones between them.
+    # Served by mqlite_messages_key. The reserved and the admitted messages are two ranges, because
+    # `turn <> 0` would read all the unadmitted ones between them.
     FIRST_OF_KEYS = Statement(f"""
         SELECT value,
                (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn < 0),
@@ -71,21 +68,21 @@ class SQLiteTurns(SQLite, common.Turns):
         RETURNING last_turn
     """)
 
-    SWITCH_TURNS = Statement("""
+    TOGGLE_ADMISSION = Statement("""
         UPDATE mqlite_messages NOT INDEXED SET turn = iif(turn = 0, %(turn)s, 0)
          WHERE id IN (SELECT value FROM json_each(%(ids)s))
     """)
 
-    def admit(self, queue: str, *, limit: int = NOTES_PER_PASS, per_key: int = 1) -> int:
-        notes = self.TAKE_NOTES.all(self.connection, queue=queue, limit=limit, per_key=per_key)
-        if not (rooms := dict(notes)):
+    def admit(self, queue: str, *, limit: int = common.MAX_DIRTY_KEYS, per_key: int = 1) -> int:
+        keys = self.TAKE_DIRTY_KEYS.all(self.connection, queue=queue, limit=limit, per_key=per_key)
+        if not (rooms := dict(keys)):
             return 0
         rows = self.FIRST_OF_KEYS.all(
             self.connection, queue=queue, keys=self.array(rooms), limit=max(rooms.values())
         )
-        if ids := [id for key, *first in rows for id in _misplaced(rooms[key], first)]:
+        if ids := [id for key, *first in rows for id in _ids_to_toggle(rooms[key], first)]:
             turn = self.NEXT_TURN.value(self.connection, queue=queue)
-            self.SWITCH_TURNS.run(self.connection, ids=self.array(ids), turn=turn)
+            self.TOGGLE_ADMISSION.run(self.connection, ids=self.array(ids), turn=turn)
         return len(rooms)
 
     def admit_own(self, queue: str) -> None:
@@ -95,7 +92,7 @@ class SQLiteTurns(SQLite, common.Turns):
     CANDIDATES = Statement(f"""
         SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, {IS_LARGE}
           FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
-         WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
+         WHERE e.queue = %(queue)s AND {IS_ADMITTED.replace("m.", "e.")}
            AND (e.expires_at = 0 OR e.expires_at > %(now)s)
          ORDER BY e.priority DESC, e.turn, e.id
          LIMIT %(limit)s
@@ -104,12 +101,12 @@ class SQLiteTurns(SQLite, common.Turns):
     def next_turns(
         self, queue: str, *, now: int, limit: int, per_key: int
     ) -> tuple[int, list[Candidate]]:
-        notes = self.admit(queue, per_key=per_key)
+        dirty_keys = self.admit(queue, per_key=per_key)
         rows = self.CANDIDATES.all(self.connection, queue=queue, now=now, limit=limit)
-        return notes, list(map(Candidate._make, rows))
+        return dirty_keys, list(map(Candidate._make, rows))
 
-    # Setting `state` fires the trigger that notes the key. typeof() does not read past the body.
-    ADOPT = Statement(f"""
+    # Setting `state` makes a trigger mark the key dirty. typeof() does not read past the body.
+    BACKFILL_FRONT = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED SET turn = 0, state = state
          WHERE id IN ({FRONT}) AND typeof(turn) = 'null'
     """)
@@ -140,7 +137,7 @@ class SQLiteTurns(SQLite, common.Turns):
          WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'active'
     """)
 
-    SCHEDULE = Statement("""
+    RESERVE = Statement("""
         UPDATE mqlite_messages NOT INDEXED
            SET state = 'scheduled', visible_at = at, turn = -at
           FROM (SELECT m.id AS withdrawn, given.value AS at
@@ -149,15 +146,16 @@ class SQLiteTurns(SQLite, common.Turns):
          WHERE id = withdrawn AND state = 'active'
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at).
-    RELEASE_SCHEDULED = Statement("""
+    # Served by mqlite_messages_scheduled (queue, visible_at). `+turn = -visible_at` means reserved;
+    # the plus sign keeps the planner from searching an index by `turn`.
+    ACTIVATE_RESERVED = Statement("""
         UPDATE mqlite_messages SET state = 'active', visible_at = min(visible_at, %(now)s)
          WHERE queue = %(queue)s AND state = 'scheduled' AND +turn = -visible_at
     """)
 
-    # Served by mqlite_messages_locked. Setting `state` fires the trigger that notes the key. A
-    # message that was redriven while the queue had no such option gets a turn, so that it counts.
-    NOTE_KEYS_IN_FLIGHT = Statement("""
+    # Served by mqlite_messages_locked. Setting `state` makes a trigger mark the key dirty. A
+    # message that was redriven while the queue had no such option is backfilled, so that it counts.
+    MARK_IN_FLIGHT_DIRTY = Statement("""
         UPDATE mqlite_messages SET state = state, turn = 0
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
@@ -179,9 +177,7 @@ class SQLiteTurns(SQLite, common.Turns):
     """)
 
 
-def _misplaced(room: int, first: list[str]) -> Iterator[int]:
-    """Yield the waiting messages among a key's first `room`, and the admitted ones after them."""
+def _ids_to_toggle(room: int, first: list[str]) -> list[int]:
+    """Return the unadmitted messages among a key's first `room`, and admitted ones after them."""
     ranks = sorted(rank for part in first if part != "[]" for rank in json.loads(part))
-    for place, (_, is_waiting, _, id) in enumerate(ranks):
-        if (place < room) == is_waiting:
-            yield id
+    return [id for i, (_, unadmitted, _, id) in enumerate(ranks) if (i < room) == unadmitted]

@@ -10,12 +10,12 @@ from ... import timing
 from ...limits import Bucket, KeyLimits
 from ...store import for_connection
 from ...store.base.rows import Candidate, MessageRow, ends_with_large, in_claim_order
-from ...store.turns.common import NOTES_PER_PASS
+from ...store.turns.common import MAX_DIRTY_KEYS
 from ...transactions import write_transaction
 from ...transactions.doorbell import ring_after_commit
 
 MAX_EMPTY_ROUNDS = 10
-"""A claim ends after this many rounds that only admit or reschedule, so that others can write."""
+"""A claim ends after this many rounds that only admit or reserve, so that others can write."""
 
 TakeChosen = Callable[..., list[MessageRow]]
 """A function that locks or deletes the messages with the given ids, at the time `now`."""
@@ -43,14 +43,14 @@ class TurnTaker:
         Each round takes admitted messages of one priority, which admits their successors.
         """
         rows: list[MessageRow] = []
-        per_key, empty_rounds, may_adopt = 1, 0, True
+        per_key, empty_rounds, may_backfill = 1, 0, True
         while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
-            may_adopt = may_adopt and self._store.turns.adopt(self._queue)
+            may_backfill = may_backfill and self._store.turns.backfill_front(self._queue)
             spare = len(self._skipped) + 2**empty_rounds - 1
-            notes, admitted = self._store.turns.next_turns(
+            dirty_keys, admitted = self._store.turns.next_turns(
                 self._queue, now=self._now, limit=left + spare, per_key=per_key
             )
-            if notes >= NOTES_PER_PASS:  # the remaining notes may admit a higher priority
+            if dirty_keys >= MAX_DIRTY_KEYS:  # the remaining keys may admit a higher priority
                 empty_rounds += 1
                 continue
             candidates = [message for message in admitted if message.id not in self._skipped]
@@ -121,7 +121,7 @@ class TurnTaker:
         if without_slot := [id for id, at in times.items() if not at]:
             self._store.turns.withdraw(without_slot)
         if without_token := {id: at for id, at in times.items() if at}:
-            self._store.turns.schedule(without_token)
+            self._store.turns.reserve(without_token)
             ring_after_commit(self._connection)  # a reaper has to activate them
 
 
@@ -158,31 +158,31 @@ def recall(using: str, id: int) -> bool:
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         if is_recalled := store.sweeps.run_now(id, now=now):
-            store.turns.put_first(id)
+            store.turns.reserve_now(id)
             ring_after_commit(connection)
     return is_recalled
 
 
-def admit_noted(using: str, *, limit: int) -> int:
-    """Handle at most `limit` notes, which pile up in a queue that nobody claims from."""
+def admit_dirty_keys(using: str, *, limit: int) -> int:
+    """Handle at most `limit` dirty keys, which pile up in a queue that nobody claims from."""
     turns = for_connection(connections[using]).turns
-    _adopt_hidden(using, limit=limit)
+    _backfill_hidden(using, limit=limit)
     count = 0
-    for queue in turns.noted_queues():
+    for queue in turns.dirty_queues():
         if count < limit:
             with write_transaction(using):
                 count += turns.admit(queue, limit=limit - count)
     return count
 
 
-def _adopt_hidden(using: str, *, limit: int) -> None:
-    """Adopt messages without a turn that a backlog behind a key's limit hides from the claims."""
+def _backfill_hidden(using: str, *, limit: int) -> None:
+    """Backfill untracked messages that claims cannot reach behind the backlog of a limited key."""
     turns, now = for_connection(connections[using]).turns, timing.now_ms()
     for queue in turns.waiting_queues(now=now):
         if turns.may_have_turn(queue, now=now):
             continue
-        if ids := turns.without_turn(queue, limit=limit):
+        if ids := turns.untracked(queue, limit=limit):
             with write_transaction(using) as (connection, _):
                 for id in sorted(ids):
-                    turns.adopt_one(id)
+                    turns.backfill_one(id)
                 ring_after_commit(connection)

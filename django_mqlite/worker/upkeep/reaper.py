@@ -16,7 +16,7 @@ from ...libsql import query_cost
 from ...store.base.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.foreign_code import get_logger
-from ...verbs.delivery.turns import admit_noted
+from ...verbs.delivery.turns import admit_dirty_keys
 from ...verbs.upkeep.dead_letter_limits import Retention
 from ...verbs.upkeep.retention import prune_completed, prune_dead_letters, prune_records
 from ...verbs.upkeep.sweep_window import SweepWindow
@@ -72,7 +72,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
         "dead letters pruned": partial(prune_dead_letters, retention=retention),
         "records pruned": prune_records,
         **{name: sweep for app in extensions.values() for name, sweep in app.housekeeping.items()},
-        "limit keys checked": admit_noted,
+        "limit keys checked": admit_dirty_keys,
     }
 
 

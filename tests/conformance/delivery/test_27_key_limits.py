@@ -218,7 +218,7 @@ def test_removal_of_an_admitted_message_admits_the_next(one_per_key, clock, remo
 
 
 @pytest.mark.rule("27.3")
-def test_next_enqueue_repairs_a_key_whose_note_another_program_deleted(one_per_key):
+def test_next_enqueue_repairs_a_key_whose_mark_another_program_deleted(one_per_key):
     send("aa")
     claim_one("jobs").complete()
     execute(connection, "DELETE FROM mqlite_dedup")

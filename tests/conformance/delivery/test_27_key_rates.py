@@ -136,7 +136,7 @@ def test_changed_rate_applies_to_the_message_that_awaits_a_token(spent, clock):
 def test_claim_from_a_paused_queue_postpones_no_message(clock, make_queue):
     make_queue("jobs", max_in_flight_per_key=3)
     enqueue_many("jobs", range(3), limit_key="a")
-    turns.admit_noted("default", limit=10)
+    turns.admit_dirty_keys("default", limit=10)
     Queue.objects.configure("jobs", rate_per_key="1/20s")
     Queue.objects.get(name="jobs").pause()
 

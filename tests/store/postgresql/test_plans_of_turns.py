@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.turns import admit_noted, queues_waiting_for_keys
+from django_mqlite.verbs.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
 from tests.support.engines import execute
 from tests.support.reads import reads
@@ -81,7 +81,7 @@ def use_statements(clock):
     clock.advance(1)
     enqueue("jobs", None, unique_key="debounced", debounce=1)
     Queue.objects.configure("jobs", rate_per_key="2/s")
-    admit_noted("default", limit=100)
+    admit_dirty_keys("default", limit=100)
 
 
 @pytest.fixture

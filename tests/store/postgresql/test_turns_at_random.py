@@ -8,7 +8,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.turns import admit_noted
+from django_mqlite.verbs.delivery.turns import admit_dirty_keys
 from django_mqlite.verbs.support import decorator
 from tests.support.engines import Running, execute
 from tests.support.verbs import activate
@@ -79,7 +79,7 @@ class Client:
             self.maybe_commit(lambda id=id: messages.discard(id))
 
     def operate(self, step):
-        admit_noted("default", limit=2)
+        admit_dirty_keys("default", limit=2)
         limit, fair = self.chance.randint(1, 3), self.chance.random() < 0.5
         Queue.objects.configure("jobs", max_in_flight_per_key=limit, fair=fair)
 

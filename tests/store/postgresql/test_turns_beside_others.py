@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.turns import admit_noted
+from django_mqlite.verbs.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 from tests.support.verbs import activate, claim_ids, claim_one
@@ -198,13 +198,13 @@ def test_key_goes_on_after_an_open_discard_has_ended(other, place, end):
     assert sorted(delivered + drain_ids()) == ids
 
 
-def test_note_survives_a_transaction_that_only_locks_the_next_message(first):
+def test_dirty_key_survives_a_transaction_that_only_locks_the_next_message(first):
     _, *rest = store(3)
     held = claim_one("jobs")
     first.begin()
     first.sql("SELECT FROM mqlite_messages WHERE id = %(id)s FOR UPDATE", id=rest[0])
     held.complete()
-    admit_noted("default", limit=10)
+    admit_dirty_keys("default", limit=10)
 
     first.rollback()
 
@@ -249,7 +249,7 @@ def test_open_change_of_a_limit_delays_no_sender_or_completion(other):
 
     waiting = store(3)
     held.complete()
-    assert admit_noted("default", limit=10) == 0
+    assert admit_dirty_keys("default", limit=10) == 0
     other.commit()
 
     assert claim_ids("jobs") == waiting[:2]
@@ -268,7 +268,7 @@ def test_change_of_the_rules_that_awaits_a_sender_delays_no_completion(other):
     operator.end()
 
 
-def test_deletion_of_a_queue_is_retried_after_a_deadlock_with_a_note(other, open_session):
+def test_deletion_of_a_queue_is_retried_after_a_deadlock_with_a_dirty_key(other, open_session):
     """The deletion holds the queue's row, and meets messages stored after its last batch."""
     latecomer, obstacle, settler = (open_session() for _ in range(3))
     lock_row = "SELECT FROM mqlite_messages WHERE id = %(id)s FOR UPDATE"
