@@ -11,7 +11,7 @@ lists the parts of Celery that the app relies on.
    so the transaction cannot simply stay open. A task that succeeds keeps its result in its message.
    It is settled in the worker's ordinary batch, with its successors and its chord's count.
 4. In `results/chords.py`, a chord's last member enqueues a *join* message, which sends the body.
-5. Triggers leave a note for each end that the tracer does not see, such as a discard.
+5. Triggers write an *end record* for each end that the tracer does not see, such as a discard.
    `results/sweep.py` passes it on to the result backend, and a *report* message calls the errbacks.
 
 `results/other_backends.py` adapts steps 3 to 5 to the result backends of other packages.

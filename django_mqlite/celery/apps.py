@@ -35,7 +35,7 @@ class CeleryConfig(AppConfig):
         register(checks.check_celery, "mqlite")
         register(checks.check_deployment, "mqlite", deploy=True)
         pre_save.connect(loaddata.load_message, sender="django_mqlite.Message")
-        pre_save.connect(loaddata.reserve_noted_id, sender="mqlite_celery.Record")
+        pre_save.connect(loaddata.reserve_ended_id, sender="mqlite_celery.Record")
         post_migrate.connect(loaddata.finish_flush, sender=self)
         beat_init.connect(beat.prepare_beat)
         worker_init.connect(_adapt_worker)

@@ -56,10 +56,10 @@ def check_celery(**_: Any) -> list[CheckMessage]:
 def check_deployment(**_: Any) -> list[CheckMessage]:
     """Report what an operator should know, although the project needs no change."""
     apps = celery_apps() if handlers_can_be_read() else []
-    return list({note.msg: note for app in apps for note in _notes(app)}.values())
+    return list({info.msg: info for app in apps for info in _deployment_infos(app)}.values())
 
 
-def _notes(app: Any) -> Iterator[CheckMessage]:
+def _deployment_infos(app: Any) -> Iterator[CheckMessage]:
     if runs_own_beat(app):
         yield Info(
             "Workers do not send Celery's periodic tasks, because django_celery_beat is installed "

@@ -45,7 +45,7 @@ class ChordLoad(Load):
 
 
 def finish_flush(*, using: str, **options: object) -> None:
-    """Delete the notes that the triggers have left if `flush` emptied the app's table first."""
+    """Delete the end records that triggers wrote if `flush` emptied the app's table first."""
     connection = connections[using]
     if "plan" not in options and Record._meta.db_table in connection.introspection.table_names():
         Record.objects.using(using).filter(kind="ended").delete()
@@ -56,7 +56,7 @@ def load_message(*, instance: Message, raw: bool, using: str, **_: Any) -> None:
         load.add_message(instance)
 
 
-def reserve_noted_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
-    """Keep a new message from sharing the note that `loaddata` loads for an old one."""
+def reserve_ended_id(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Keep a new message from sharing the end record that `loaddata` loads for an old one."""
     if raw and instance.kind == "ended":
         reserve_ids(using, int(instance.name))

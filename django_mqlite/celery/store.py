@@ -293,7 +293,7 @@ class Records(NamedTuple):
         FORGET_POSTPONEMENTS.run(self.connection, id=id, keep=keep)
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
-        """Return the kind and name of expired rows, with the value and body of each note."""
+        """Return the kind and name of expired rows, with the value and body of each end record."""
         return DUE.all(self.connection, now=self.now, limit=limit)
 
     def take(self, kind: str, name: str) -> bool:

@@ -1,7 +1,7 @@
 """Keep the sequence of messages ahead of the ids that are in use.
 
 A tool that copies only rows leaves it behind. New messages would then overtake older ones in their
-group, fail on a duplicate id, or inherit the steps and notes of a deleted message.
+group, fail on a duplicate id, or inherit the steps and Celery end records of a deleted message.
 """
 
 from typing import NamedTuple

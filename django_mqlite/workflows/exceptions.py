@@ -75,10 +75,10 @@ class InDoubt(_RunError):
 
     def __init__(self, step: str, children: Sequence[int] = ()) -> None:
         others = f" and {len(children) - 1:,} more" if len(children) > 1 else ""
-        place = f" in #{children[0]}{others}" if children else ""
+        where = f" in #{children[0]}{others}" if children else ""
         super().__init__(
             "InDoubt",
-            f"step {step!r} was interrupted{place}, and may have had its effect: resume the run "
+            f"step {step!r} was interrupted{where}, and may have had its effect: resume the run "
             "as done, as failed, or to retry",
         )
 

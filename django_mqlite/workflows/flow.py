@@ -236,7 +236,7 @@ class Flow:
             self._replay.raised_at.add(step.name)
             self._replay.forget_restart()
         if step.state == "failed":
-            self._replay.failures.note(step)
+            self._replay.failures.add(step)
             raise StepFailed(step.name, outcomes)
         if step.state == "unstored":
             return [Missing(StepFailed(step.name, [outcome_of(step)]))]

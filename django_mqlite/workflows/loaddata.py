@@ -48,7 +48,7 @@ class RunLoad(Load):
         self._loaded_steps[step.run].append(step)
 
     def add_message(self, message: Message) -> None:
-        """Note a message that is about to be saved; detach the steps of another one with its id."""
+        """Track a message before it is saved; detach the steps of another one with its id."""
         self._loaded_ids.add(message.pk)
         if _is_begun_run(message):
             self._begun_runs.append(message.pk)

@@ -344,7 +344,7 @@ def test_members_that_end_together_and_two_sweeps_enqueue_one_join(add, total):
 
 @commits
 @on_postgresql
-def test_sweep_skips_the_note_of_a_redrive_that_has_not_committed(add):
+def test_sweep_skips_the_end_record_of_an_uncommitted_redrive(add):
     result = add.delay(1, 1)
     Message.objects.discard(id := Message.objects.get().pk)
 

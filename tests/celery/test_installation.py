@@ -60,7 +60,7 @@ def test_reversal_leaves_the_core_and_reapplying_gives_the_pinned_schema(migrate
     assert schema_of(connection, "celery") == golden(connection, "celery").read_text("utf-8")
 
 
-def test_flush_leaves_no_note_of_the_deleted_tasks(migrate, add, monkeypatch):
+def test_flush_leaves_no_end_record_of_the_deleted_tasks(migrate, add, monkeypatch):
     add.delay(1, 2)
     tables = connection.introspection.django_table_names
     monkeypatch.setattr(  # Django flushes in the order of a set

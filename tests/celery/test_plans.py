@@ -32,7 +32,7 @@ TRIGGERS = {
 POPULATIONS = {
     "one large chord": "'part', 'chord', '' || n, NULL",
     "results": "'result', '' || n, '', 9000000000000 + n",
-    "notes": "'ended', '' || n, '', 0",
+    "end records": "'ended', '' || n, '', 0",
 }
 
 KEY = "INDEX sqlite_autoindex_mqlite_celery_1"

@@ -103,10 +103,10 @@ class Node:
         """Record that the tasks run in children of this worker."""
         self._description["worker"] = name
 
-    def add_child(self, place: int) -> None:
-        """Record that this process is the child that runs tasks in this place."""
-        self._slots[2 * place] = os.getpid()
-        self._unused_slots = itertools.cycle(range(place, MAX_THREADS))
+    def add_child(self, index: int) -> None:
+        """Record that this process is the pool's child with this index."""
+        self._slots[2 * index] = os.getpid()
+        self._unused_slots = itertools.cycle(range(index, MAX_THREADS))
 
     @contextmanager
     def running(self, task: str, id: int) -> Iterator[None]:

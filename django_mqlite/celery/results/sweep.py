@@ -1,8 +1,8 @@
 """The sweep: pass on to Celery the ends that its tracer has not seen, and delete expired rows.
 
-A trigger leaves a note when a task is discarded, deleted, timed out or lost. The sweep stores its
-state, which also fails its chord and the links after it. It runs in a worker's main loop, so a
-*report* message does whatever may block: errbacks, signals and the calls of an external backend.
+A trigger writes an *end record* when a task is discarded, deleted, timed out or lost. The sweep
+stores the task's state, which also fails its chord and later links. It runs in a worker's main
+loop, so a *report* message does whatever may block: errbacks, signals and external backend calls.
 """
 
 import json
@@ -38,7 +38,7 @@ from .other_backends import is_external, record
 logger = get_logger("django_mqlite.worker")
 
 Facts = Mapping[str, str]
-"""The contents of a note, which are also the properties of its report."""
+"""The contents of an end record, which are also the properties of its report."""
 
 REVOCATIONS = {"Discarded": "revoked", "Deleted": "revoked", "TTLExpired": "expired"}
 
@@ -57,7 +57,7 @@ ERRORS = {
 """Celery's exception for a dead letter's reason, or else for the class of its last error."""
 
 RETRY_MS = 10_000
-"""The time after which a note is tried again that could not be passed on."""
+"""The delay before retrying an end record that could not be passed on."""
 
 LIBSQL_BATCH = 25
 TOO_LARGE_RETRY_MS = 60_000
@@ -68,7 +68,7 @@ BROKEN_CHORD_MS = 30 * 86_400_000
 
 @verb(retries=True)
 def sweep(using: str, *, limit: int) -> int:
-    """Handle a batch of notes and expired rows; return their number. Only reads while idle."""
+    """Handle a batch of end records and expired rows; return their number. Only reads if idle."""
     if not is_broker_of(celery_app()):
         return 0
     if is_libsql(connections[using]):
@@ -76,39 +76,39 @@ def sweep(using: str, *, limit: int) -> int:
     due = Records(connections[using], timing.now_ms()).due(limit)
     if not due:
         return 0
-    notes = {
-        name: _prepare(using, name, note, bytes(body))
-        for kind, name, note, body in due
+    writes = {
+        name: _prepare(using, name, value, bytes(body))
+        for kind, name, value, body in due
         if kind == "ended"
     }
     try:
-        return _take(using, due, notes)
+        return _take(using, due, writes)
     except TransactionTooLarge:  # try them singly and later, so that one cannot block the rest
         with write_transaction(using) as begun:
-            for index, name in enumerate(notes):
+            for index, name in enumerate(writes):
                 Records(*begun).expire("ended", name, TOO_LARGE_RETRY_MS + index * RETRY_MS)
         raise
 
 
-def _take(using: str, due: list[tuple[Any, ...]], notes: Mapping[str, list[Write]]) -> int:
+def _take(using: str, due: list[tuple[Any, ...]], writes: Mapping[str, list[Write]]) -> int:
     with running(None), short_lock_waits(using), write_transaction(using) as begun:
         records = Records(*begun)
-        if notes:
+        if writes:
             ring_results_after_commit(connections[using])
         return sum(
-            _pass_on(using, records, name, notes[name]) if note else records.take(kind, name)
-            for kind, name, note, _ in due
+            _pass_on(using, records, name, writes[name]) if value else records.take(kind, name)
+            for kind, name, value, _ in due
         )
 
 
 def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> bool:
-    """Replace the note with its writes, unless another sweep or a redrive has taken it."""
+    """Replace the end record with its writes, unless another sweep or a redrive has taken it."""
     try:
         with write_transaction(using):
             if not records.take("ended", id):
                 return False
             make_writes(writes)
-    except Exception as error:  # one note must not stop the others
+    except Exception as error:  # one end record must not stop the others
         if not can_commit(using):
             raise
         cause = error if isinstance(error, MqliteError) else type(error).__name__  # never a value
@@ -117,9 +117,9 @@ def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> 
     return True
 
 
-def _prepare(using: str, id: str, note: str, body: bytes) -> list[Write]:
-    """Return the writes for a note. Decoding runs the project's code, so no transaction is open."""
-    facts = {name: value or "" for name, value in json.loads(note).items()}
+def _prepare(using: str, id: str, end_record: str, body: bytes) -> list[Write]:
+    """Return an end record's writes. Decoding runs project code, so no transaction is open."""
+    facts = {name: value or "" for name, value in json.loads(end_record).items()}
     if facts["role"] == envelope.REPORT:
         return []
     app = app_of_task(facts["task"], envelope.sender_in(body))

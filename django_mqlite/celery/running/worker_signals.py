@@ -39,20 +39,20 @@ def serving(name: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]
     if (node := this_node()) and (worker := celery_worker()):
         if node.pid == os.getpid():
             return nullcontext()
-        node.add_child(_place())
+        node.add_child(_child_index())
         return _in_prefork_child(worker, shutdown)
     app = celery_app()
     return _in_runworker(app, name, shutdown) if is_broker_of(app) else nullcontext()
 
 
-def _place() -> int:
+def _child_index() -> int:
     return int(vars(multiprocessing.current_process())["index"])
 
 
 @contextmanager
 def _in_prefork_child(worker: Any, shutdown: ShutdownEvents) -> Iterator[None]:
     process = multiprocessing.current_process()
-    index = billiard.current_process().index = _place()
+    index = billiard.current_process().index = _child_index()
     process.name = billiard.current_process().name = f"ForkPoolWorker-{index + 1}"
     worker.app.loader.init_worker_process()
     if "%i" in str(worker.logfile).lower():

@@ -30,8 +30,8 @@ class Failures:
         """True if reach() has to be called even for a step that has succeeded."""
         return bool(self.cancellable or self._unanswered or self._last_versions)
 
-    def note(self, step: Row) -> None:
-        """Remember the place in the workflow at which this step raises StepFailed."""
+    def add(self, step: Row) -> None:
+        """Track a step that raises StepFailed, according to the blocks that enclose it."""
         shields = self._shields
         self.cancellable = None if shields.cover(step.kind) else step
         if shields.is_compensating():
@@ -40,7 +40,7 @@ class Failures:
             self._in_cleanups[step.name] = step
 
     def reach(self, name: str, kind: str) -> None:
-        """Note the next step. Outside a `finally` block, it is a reaction to earlier failures."""
+        """Track the next step. Outside a `finally` block, it is a reaction to earlier failures."""
         is_version = kind == "version"
         self._last_versions = [*self._last_versions, name] if is_version else []
         may_react = self.cancellable or self._unanswered or (is_version and self._in_cleanups)

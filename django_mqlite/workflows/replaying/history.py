@@ -59,9 +59,9 @@ class History:
 
     def successor_of(self, version: Row) -> str | None:
         """Return the first step with an effect that followed the version just reached."""
-        place = max((row.ordinal for row in self._steps if row.name in self.reached), default=0)
+        current = max((row.ordinal for row in self._steps if row.name in self.reached), default=0)
         for row in self.unreached():
-            if row.kind in WORK and row.ordinal > place and row.started_at >= version.started_at:
+            if row.kind in WORK and row.ordinal > current and row.started_at >= version.started_at:
                 return row.name
         return min(self.begun - self.reached - {UNKNOWN_STEP}, default=None)
 

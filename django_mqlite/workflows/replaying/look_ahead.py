@@ -62,7 +62,7 @@ class LookAhead:
         self._wrappers = ExitStack()
 
     def pass_version(self, history: History, version: Row, *, is_retired: bool) -> None:
-        """Note a call of version(). Raises EndOfLookAhead."""
+        """Track a call of version(). Raises EndOfLookAhead."""
         if version.state == "pinned" and not is_retired:
             self._last_version = version
         if self.is_active:
@@ -106,7 +106,7 @@ class LookAhead:
         return True
 
     def _skip(self, history: History, name: str, kind: str, *, is_open: bool) -> None:
-        """Skip the step, unless it is a wait that may take the replay beyond the run's place."""
+        """Skip the step, unless it is a wait that the run may not have passed yet."""
         history.reached.update({name} if is_open else ())
         self._has_skipped_work |= kind in WORK
         is_gate = is_open or (kind not in WORK and self._has_skipped_work)

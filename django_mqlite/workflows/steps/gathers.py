@@ -139,7 +139,7 @@ def check_same_calls(step: Row, children: Sequence[Row], calls: Sequence[Call]) 
 
     A call may change in place, as the function of a step may.
     """
-    count = sum(row.position == place for place, row in enumerate(children, 1))  # no siblings
+    count = sum(row.position == index for index, row in enumerate(children, 1))  # no siblings
     has_outcomes = any(row.value not in (None, "null") for row in children)
     if len(calls) < count and not (calls and has_outcomes and step.state == "done"):
         return  # a list of the work that is left shrinks by itself
