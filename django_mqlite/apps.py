@@ -17,8 +17,15 @@ from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends
 from .logs import enable_loggers, escape_tracebacks
+from .monitoring.observer import MonitoringExtension
+from .queue.delivery.failure_logs import connect_logging
+from .queue.upkeep.copies import note_loaded_row, record_first_home
+from .queue.upkeep.loaddata import keep_ids, reserve_original_id
+from .queue.workers import running_workers
+from .schedules.dispatcher import SchedulesExtension
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
+from .topics.match_counts import TopicsExtension
 from .transactions.ids import advance_ids
 from .transactions.pools import track_cursors
 from .transactions.schema_check import (
@@ -28,13 +35,6 @@ from .transactions.schema_check import (
     start_migrating,
     upgrade_if_migrating,
 )
-from .verbs.delivery.failure_logs import connect_logging
-from .verbs.schedules.dispatcher import SchedulesExtension
-from .verbs.sending.match_counts import TopicsExtension
-from .verbs.statistics.observer import MonitoringExtension
-from .verbs.upkeep.copies import note_loaded_row, record_first_home
-from .verbs.upkeep.loaddata import keep_ids, reserve_original_id
-from .verbs.workers import running_workers
 
 
 class MqliteConfig(AppConfig):

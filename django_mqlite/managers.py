@@ -9,22 +9,22 @@ Verbs run on the database that the routers choose for writing. `db_manager(alias
 
 from django.db import models
 
+from .access_keys import KeyT, KeyVerbs
+from .monitoring.inspection.find import FindVerbs
+from .monitoring.statistics.queues import QueueStatsVerbs
+from .operations.activate import ActivateVerbs
+from .operations.dead_letters import DeadLetterVerbs
+from .operations.discard import DiscardVerbs
+from .operations.empty_and_prune import DeletionVerbs
+from .queue.delivery.claim import ClaimVerbs
+from .queue.lookup import LookupVerbs
+from .queue.queues import QueueVerbs
+from .queue.sending.enqueue import EnqueueVerbs
+from .queue.support.base import M, MessageT
+from .schedules.control import SCHEDULE_ROWS, ScheduleVerbs
+from .topics.publish import PublishVerbs
+from .topics.subscriptions import TopicVerbs
 from .types import State
-from .verbs.access_keys import KeyT, KeyVerbs
-from .verbs.activate import ActivateVerbs
-from .verbs.dead_letters import DeadLetterVerbs
-from .verbs.delivery.claim import ClaimVerbs
-from .verbs.discard import DiscardVerbs
-from .verbs.inspection.find import FindVerbs
-from .verbs.lookup import LookupVerbs
-from .verbs.queues import QueueVerbs
-from .verbs.schedules.control import SCHEDULE_ROWS, ScheduleVerbs
-from .verbs.sending.enqueue import EnqueueVerbs
-from .verbs.sending.topic_publish import PublishVerbs
-from .verbs.sending.topics import TopicVerbs
-from .verbs.statistics.queues import QueueStatsVerbs
-from .verbs.support.base import M, MessageT
-from .verbs.upkeep.empty_and_prune import DeletionVerbs
 
 __all__ = [
     "AccessKeyManager",

@@ -63,7 +63,7 @@ def connect_logging() -> None:
         stacklevel=2,
     )
     # The receivers' module imports this one, so an import at the top would be circular.
-    import_string("django_mqlite.verbs.delivery.failure_logs.connect_logging")()
+    import_string("django_mqlite.queue.delivery.failure_logs.connect_logging")()
 
 
 def send_after_commit(

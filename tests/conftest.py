@@ -69,8 +69,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_sentry",
     "integration/monitoring/test_tracing",
     "integration/testing/test_drain",
-    "integration/verbs/test_referenced_dead_letters",
-    "integration/verbs/test_unique_dead_letters",
+    "integration/operations/",
     "integration/worker/claiming/test_consumer",
     "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",
@@ -173,7 +172,7 @@ def clock(mqlite_clock):
 @pytest.fixture
 def full_batches(monkeypatch):
     """Give bulk changes batches of 1,000 on libSQL too, where their size depends on the time."""
-    monkeypatch.setattr("django_mqlite.verbs.support.batches.is_libsql", lambda connection: False)
+    monkeypatch.setattr("django_mqlite.queue.support.batches.is_libsql", lambda connection: False)
 
 
 @pytest.fixture

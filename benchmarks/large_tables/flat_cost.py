@@ -7,7 +7,7 @@ from django.db import connection, transaction
 from benchmarks.measure import Figure, as_rows, figure, timed
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.upkeep.sweeps import activate_due, release_expired_leases
+from django_mqlite.queue.upkeep.sweeps import activate_due, release_expired_leases
 
 ACTIVE = (1_000, 100_000, 1_000_000)
 OTHERS = 200_000

@@ -19,13 +19,13 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
+from ..access_keys import checked_patterns
 from ..conf import get_settings
 from ..exceptions import MqliteError
 from ..models import AccessKey
 from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
-from ..verbs.access_keys import checked_patterns
 from .base import BaseAdmin, log, nothing_changed, validated
 from .formatting import LazyText, badge
 

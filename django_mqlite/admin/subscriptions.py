@@ -18,9 +18,9 @@ from ..conf import get_settings
 from ..exceptions import MqliteError, NameConflict
 from ..message import new_message
 from ..models import Subscription
+from ..topics.filters import FilterVariables, check_filter, evaluate
+from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
-from ..verbs.sending.match_counts import match_counts
-from ..verbs.sending.topic_filters import FilterVariables, check_filter, evaluate
 from .base import BaseAdmin, validated
 from .charts import grouped
 from .formatting import printable, shortened

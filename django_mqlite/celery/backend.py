@@ -19,13 +19,13 @@ from .. import timing
 from ..conf import get_settings
 from ..exceptions import MessageTooLarge, TransactionRefused
 from ..models import Message
+from ..queue.waiting import next_ring, poll_pause
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
 from ..transactions.outages import optional_write
 from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
-from ..verbs.waiting import next_ring, poll_pause
 from .callers import as_broker
 from .envelope import CONTINUATION_FACTOR, as_text
 from .exceptions import NotSupported

@@ -22,7 +22,7 @@ from django.db import Error, connections
 from ..models import Message
 from ..recurrence import Schedule
 from ..recurrence.cron import SHORTEST_PERIOD_MS, Cron, Every, Ticks
-from ..store.schedules import schedules_store
+from ..schedules.store import schedules_store
 from ..timing import epoch_ms
 from ..utils.validation import NAME
 from .callers import reconnecting

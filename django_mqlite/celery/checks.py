@@ -12,8 +12,8 @@ from kombu import serialization
 
 from ..conf import get_settings
 from ..handlers.discovery import broken_modules, handlers_can_be_read
+from ..queue.upkeep.dead_letter_limits import queues_without_bounds
 from ..utils.foreign_code import safe_repr
-from ..verbs.upkeep.dead_letter_limits import queues_without_bounds
 from .beat import read_entries, runs_own_beat
 from .envelope import limit_ms
 from .project import (

@@ -8,9 +8,9 @@ from django.db import connections
 
 from ..message import CELERY
 from ..models import Message
+from ..queue.upkeep.loaddata import Load, reserve_ids
 from ..types import UNFINISHED
 from ..utils.foreign_code import get_logger
-from ..verbs.upkeep.loaddata import Load, reserve_ids
 from .models import Record
 
 logger = get_logger("django_mqlite.tasks")

@@ -22,6 +22,8 @@ from django.db.transaction import atomic
 from .. import timing
 from ..exceptions import MqliteError, TransactionLeftOpen
 from ..models import Message
+from ..queue.delivery.settle import Settlement
+from ..queue.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from ..transactions import (
     in_callers_transaction,
     is_in_transaction,
@@ -32,8 +34,6 @@ from ..transactions.outages import limited_waits
 from ..transactions.own_connections import past_wrappers
 from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
-from ..verbs.delivery.settle import Settlement
-from ..verbs.delivery.under_lease import commit, holds_lease, retrying, settle_in_transaction
 from .callers import as_broker, reconnecting
 from .envelope import without_continuations
 from .project import celery_app, sends_on_rollback

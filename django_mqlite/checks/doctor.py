@@ -11,11 +11,8 @@ from typing import Any
 from django.core.checks import run_checks
 
 from ..conf import Settings
-from ..sqlite3.driver import has_wal_reset_bug
-from ..types import TaskWarning
-from ..utils.formatting import printable
-from ..verbs.health import health, refusal_problems
-from ..verbs.health.problems import (
+from ..monitoring.health import health, refusal_problems
+from ..monitoring.health.problems import (
     BROKEN_CODE,
     COPY,
     LOW_DISK_SPACE,
@@ -24,10 +21,13 @@ from ..verbs.health.problems import (
     WAL_TOO_LARGE,
     Problem,
 )
-from ..verbs.health.storage import LOW_DISK
-from ..verbs.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
-from ..verbs.upkeep.database_file import find_damage, unused_bytes
-from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
+from ..monitoring.health.storage import LOW_DISK
+from ..monitoring.inspection.task_warnings import LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT
+from ..operations.database_file import find_damage, unused_bytes
+from ..queue.upkeep.storage import DatabaseFile, DatabaseServer, storage
+from ..sqlite3.driver import has_wal_reset_bug
+from ..types import TaskWarning
+from ..utils.formatting import printable
 from . import checking, settings_are_valid
 
 FREE_PAGES_RATIO = 0.25

@@ -15,12 +15,12 @@ from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..libsql import is_libsql
 from ..migrations._0002_format_1 import is_format_1
+from ..queue.workers import live_workers
+from ..schedules.control import stored_definitions
 from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
 from ..utils.validation import suggestion
-from ..verbs.schedules.control import stored_definitions
-from ..verbs.workers import live_workers
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode

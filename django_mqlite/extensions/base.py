@@ -159,7 +159,7 @@ class Extension:
         return ()
 
     def runs_condition(self, reason: str, event: str = "") -> Q | None:
-        """Return the condition that `verbs/inspection/runs.py` describes; None without runs."""
+        """Return the condition for runs that wait for `event` or `reason`; None without runs."""
         return None
 
     def waits_of(self, using: str, ids: Collection[int]) -> Mapping[int, RunWait]:

@@ -155,5 +155,5 @@ def without_middleware(manager: ManagerT) -> ManagerT:
     their context, such as the active language, is not that of the message.
     """
     plain: Any = copy(manager)
-    plain._runs_middleware = False  # noqa: SLF001 - read by verbs/sending/enqueue.py
+    plain._runs_middleware = False  # noqa: SLF001 - read by queue/sending/enqueue.py
     return plain  # type: ignore[no-any-return]

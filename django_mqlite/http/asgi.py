@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from django.db import Error
 
-from ..verbs.waiting import await_task
+from ..queue.waiting import await_task
 from .broker import Broker, record_request
 from .dispatch import ClientGone, Dispatch
 from .errors import invalid_argument

@@ -15,7 +15,7 @@ from ..routers import queue_alias
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
 from . import wire
-from .access_keys import Key, Keyring, configured_keyring
+from .authentication import Key, Keyring, configured_keyring
 from .errors import Refusal, refusal_of
 from .metrics import process_counts, render
 from .openapi import document

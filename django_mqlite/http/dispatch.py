@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from . import wire
-from .access_keys import Key
+from .authentication import Key
 from .broker import Broker, Reply, error_reply
 from .errors import Refusal, invalid_argument
 from .limits import check_items, check_json

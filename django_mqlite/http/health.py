@@ -14,8 +14,8 @@ from django.views.decorators.http import require_safe
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import MqliteError
+from ..monitoring.health import lasting_problems, refusal_problems
 from ..routers import queue_alias
-from ..verbs.health import lasting_problems, refusal_problems
 
 KEPT_MS = 5_000
 CHECKS_APART = 20

@@ -7,7 +7,7 @@ A broker writes its clients' completions to the database when it is scraped, whe
 every 15 s while clients complete messages. A killed broker, or a WSGI process that ends, loses the
 rest.
 
-The label `task` is bounded: see MAX_TASKS in verbs/statistics/task_counter.py.
+The label `task` is bounded: see MAX_TASKS in monitoring/statistics/task_counter.py.
 """
 
 import re
@@ -27,24 +27,24 @@ from django.views.decorators.http import require_safe
 from .. import timing
 from ..exceptions import MqliteError
 from ..models import AccessKey, Queue, Schedule
-from ..routers import queue_alias
-from ..signals import message_completed
-from ..transactions import service_connection
-from ..types import QueueStats, ScheduleStatus
-from ..utils.foreign_code import get_logger
-from ..verbs.health import find_problems
-from ..verbs.schedules.statuses import declared_statuses
-from ..verbs.statistics.client_counts import ClientCounts
-from ..verbs.statistics.delivery_stats import (
+from ..monitoring.health import find_problems
+from ..monitoring.statistics.client_counts import ClientCounts
+from ..monitoring.statistics.delivery_stats import (
     OUTCOMES,
     DurationTotals,
     counted_deliveries,
     delivery_totals,
 )
-from ..verbs.statistics.slots import busy_slots
-from ..verbs.statistics.task_stats import counted_runs, stats_by_task
-from ..verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
-from ..verbs.workers import live_workers
+from ..monitoring.statistics.slots import busy_slots
+from ..monitoring.statistics.task_stats import counted_runs, stats_by_task
+from ..queue.upkeep.storage import DatabaseFile, DatabaseServer, storage
+from ..queue.workers import live_workers
+from ..routers import queue_alias
+from ..schedules.statuses import declared_statuses
+from ..signals import message_completed
+from ..transactions import service_connection
+from ..types import QueueStats, ScheduleStatus
+from ..utils.foreign_code import get_logger
 
 try:
     from prometheus_client import CollectorRegistry, Histogram, generate_latest, start_http_server

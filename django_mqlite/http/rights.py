@@ -7,7 +7,7 @@ from django.db.models import QuerySet
 
 from ..models import DeadLetter
 from ..types import Right
-from .access_keys import Key
+from .authentication import Key
 from .errors import Refusal
 
 RESERVED = "application/vnd.django-mqlite."

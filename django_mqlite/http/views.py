@@ -18,8 +18,8 @@ from django.db.transaction import non_atomic_requests
 from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
+from ..queue.waiting import wait_for_task
 from ..transactions.pools import release_pooled_connections
-from ..verbs.waiting import wait_for_task
 from .broker import Broker, Reply, record_request
 from .dispatch import Dispatch
 from .errors import invalid_argument

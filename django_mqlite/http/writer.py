@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from django.db import Error, connections
 
 from ..libsql import OutcomeUnknown
+from ..queue.support.base import runs_foreign_code
 from ..transactions import (
     TransactionConflict,
     can_commit,
@@ -28,7 +29,6 @@ from ..transactions import (
 )
 from ..transactions.outages import may_have_committed
 from ..utils.foreign_code import get_logger
-from ..verbs.support.base import runs_foreign_code
 
 logger = get_logger("django_mqlite.http")
 

@@ -13,13 +13,13 @@ from ..fields import (
 from ..managers import (
     AccessKeyManager,
 )
+from ..queue.support.decorator import async_twin, verb
 from ..timing import epoch_ms, now_ms
 from ..types import (
     RIGHTS,
     Right,
     patterns_of,
 )
-from ..verbs.support.decorator import async_twin, verb
 from .base import GuardedModel
 
 

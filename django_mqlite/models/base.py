@@ -5,7 +5,7 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, models
 
-from ..verbs.support.orm_guards import read_any_text, refuse_columns, refuse_create
+from ..queue.support.orm_guards import read_any_text, refuse_columns, refuse_create
 
 
 class GuardedModel(models.Model):

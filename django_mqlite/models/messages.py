@@ -19,6 +19,10 @@ from ..managers import (
     DeadLetterManager,
     MessageManager,
 )
+from ..queue.delivery.progress import as_number, as_progress
+from ..queue.delivery.state import Delivery
+from ..queue.delivery.under_lease import report_progress, retrying
+from ..queue.support.decorator import async_twin, verb
 from ..timing import Duration, epoch_ms, milliseconds, now_ms
 from ..types import (
     Abandonment,
@@ -33,10 +37,6 @@ from ..types import (
     State,
     fingerprint,
 )
-from ..verbs.delivery.progress import as_number, as_progress
-from ..verbs.delivery.state import Delivery
-from ..verbs.delivery.under_lease import report_progress, retrying
-from ..verbs.support.decorator import async_twin, verb
 from .base import GuardedModel
 
 PROGRESS_INTERVAL_MS = 1_000

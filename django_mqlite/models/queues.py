@@ -16,10 +16,10 @@ from ..managers import (
     QueueManager,
     SubscriptionManager,
 )
+from ..queue.support.decorator import async_twin, verb
 from ..types import (
     OrderingMode,
 )
-from ..verbs.support.decorator import async_twin, verb
 from .base import GuardedModel
 
 

@@ -10,14 +10,14 @@ from django.db import connections
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
+from ..queue.sending.enqueue import instance_of
+from ..queue.sending.enqueue_rows import Enqueued, store_many
+from ..queue.support.decorator import verb
 from ..transactions import after_commit, write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.tracing import current_trace, traced, with_trace
-from ..verbs.sending.enqueue import instance_of
-from ..verbs.sending.enqueue_rows import Enqueued, store_many
-from ..verbs.support.decorator import verb
 from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
 from .calls import Call
 from .compat import Task, is_observed, send_signal

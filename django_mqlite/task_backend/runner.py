@@ -26,12 +26,12 @@ from ..handlers.retries import postpone, retry_policy
 from ..message import TASK, encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
+from ..queue.delivery.under_lease import retrying
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import get_logger, is_interrupt, run_guarded
-from ..verbs.delivery.under_lease import retrying
 from .codec import check_shape
 from .compat import (
     AnyTask,

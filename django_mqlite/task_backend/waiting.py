@@ -14,13 +14,13 @@ from django.utils.asyncio import async_unsafe
 from .. import timing
 from ..exceptions import TransactionRefused
 from ..models import Message
+from ..queue.waiting import await_task, wait_for_task
+from ..queue.workers import LIVE_WITHIN_MS, registered_workers
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import in_callers_transaction, is_in_transaction
 from ..transactions.django_internals import is_test_run
 from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
-from ..verbs.waiting import await_task, wait_for_task
-from ..verbs.workers import LIVE_WITHIN_MS, registered_workers
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
 from .compat import AnyResult, TaskResultDoesNotExist, TaskResultStatus
 

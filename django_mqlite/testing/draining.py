@@ -11,14 +11,14 @@ from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
+from ..queue.upkeep.copies import refuse_copy
 from ..recurrence import Schedule
+from ..schedules.dispatcher import Dispatcher
 from ..timing import EPOCH, MILLISECOND, clock_in_use, epoch_ms
 from ..transactions import in_callers_transaction
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_integer
-from ..verbs.schedules.dispatcher import Dispatcher
-from ..verbs.upkeep.copies import refuse_copy
 from ..worker.inline.connections import worker_connections
 from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
 from ..worker.upkeep.reaper import run_round, urgent_sweeps

@@ -1,4 +1,4 @@
-"""The verbs: transaction, time, signals."""
+"""The former paths of `access_keys.NewKey`, which programs of earlier releases import."""
 
 from ..utils.deprecation import former_module
 

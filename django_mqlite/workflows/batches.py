@@ -10,6 +10,8 @@ from django.db import connections
 
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
+from ..queue.delivery.under_lease import retrying
+from ..queue.support.decorator import verb
 from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
 from ..task_backend.compat import R_co
@@ -17,8 +19,6 @@ from ..task_backend.from_messages import new_result_id, unchecked_task
 from ..task_backend.options import options_of
 from ..transactions import write_transaction
 from ..types import NewMessage
-from ..verbs.delivery.under_lease import retrying
-from ..verbs.support.decorator import verb
 from .exceptions import Cancelled, StepOutcome
 from .journal import Journal, retrying_database_errors
 from .steps.children import Children, drafts_of, listed

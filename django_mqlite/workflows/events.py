@@ -7,13 +7,13 @@ from uuid import UUID
 from asgiref.sync import sync_to_async
 
 from ..models import Message
+from ..queue.support.decorator import verb
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
 from ..task_backend.from_messages import shared_backend
 from ..task_backend.runner import encoded_value
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr
-from ..verbs.support.decorator import verb
 from .recovery.cancellation import store_cancel
 from .recovery.redrives import has_ended
 from .runs import is_run

@@ -14,6 +14,8 @@ from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
+from ..queue.delivery.progress import keep_newest_progress
+from ..queue.delivery.under_lease import holds_lease, retrying
 from ..store import for_connection
 from ..store.base.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.from_messages import named_task
@@ -22,8 +24,6 @@ from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import Abandonment, Lease, State
-from ..verbs.delivery.progress import keep_newest_progress
-from ..verbs.delivery.under_lease import holds_lease, retrying
 from .exceptions import Cancelled
 from .replaying.run_state import UNKNOWN_STEP, RunState
 from .steps.inbox import oldest_event, renew_first_events
@@ -74,7 +74,7 @@ class Journal:
         return steps_of(connections[self.using])
 
     def retrying(self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
-        """Run the query as `verbs.delivery.under_lease.retrying()` does. Raises JournalError."""
+        """Run the query as `queue.delivery.under_lease.retrying()` does. Raises JournalError."""
         with retrying_database_errors():
             return retrying(self.message, query, find=find)
 

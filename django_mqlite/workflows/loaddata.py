@@ -14,9 +14,9 @@ from django.db.models import Exists, OuterRef, QuerySet
 from .. import timing
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import Message
+from ..queue.upkeep.loaddata import Load, has_table, reserve_ids
 from ..types import State
 from ..utils.foreign_code import get_logger
-from ..verbs.upkeep.loaddata import Load, has_table, reserve_ids
 
 if TYPE_CHECKING:
     from .models import Step

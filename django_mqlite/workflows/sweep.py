@@ -11,10 +11,10 @@ from django.db import connections
 
 from ..extensions import Extension
 from ..models import Message
+from ..queue.support.decorator import verb
 from ..transactions import one_statement, write_lock, write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..transactions.outages import limited_waits
-from ..verbs.support.decorator import verb
 from .store import steps_of
 
 PROMPT_BATCH = 250

@@ -15,10 +15,10 @@ from django.db import connections
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue
+from django_mqlite.queue.workers import registered_workers, unregister
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.workers import registered_workers, unregister
 from example_project.processes import Child, Processes
-from tests.support.verbs import register_counted, tallies
+from tests.support.operations import register_counted, tallies
 from tests.support.waiting import wait_until
 
 ALIAS = "shop"

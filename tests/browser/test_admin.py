@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from django_mqlite.verbs.support.batches import BATCH
+from django_mqlite.queue.support.batches import BATCH
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.support.waiting import wait_until
 

@@ -7,12 +7,12 @@ import pytest
 from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue, Task
+from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.task_counter import TaskCounter
+from django_mqlite.queue.workers import register, unregister
 from django_mqlite.testing import FakeClock
-from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.statistics.task_counter import TaskCounter
-from django_mqlite.verbs.workers import register, unregister
+from tests.support.operations import record, register_counted
 from tests.support.task_runs import json_call, write
-from tests.support.verbs import record, register_counted
 
 from .site import ALIAS, QUEUE
 from .test_accessibility import serious_faults

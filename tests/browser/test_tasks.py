@@ -7,8 +7,8 @@ import pytest
 from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Task
+from django_mqlite.monitoring.statistics.task_counter import TaskCounter
 from django_mqlite.types import Completion
-from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from tests.support.task_runs import PLANTED, SIX_TASKS, json_call, write
 
 from .site import ALIAS, QUEUE

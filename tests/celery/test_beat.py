@@ -23,9 +23,9 @@ from django_mqlite import timing
 from django_mqlite.celery.beat import read_entries
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, Queue, Schedule
+from django_mqlite.schedules.control import stored_definitions
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.testing import drain
-from django_mqlite.verbs.schedules.control import stored_definitions
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.support.transactions import another_connection
 
 pytestmark = pytest.mark.usefixtures("clock")

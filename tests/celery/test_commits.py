@@ -14,11 +14,11 @@ from django_mqlite.celery import runs
 from django_mqlite.celery.models import Record
 from django_mqlite.celery.results.sweep import RETRY_MS, sweep
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.delivery import under_lease
 from django_mqlite.testing import drain
-from django_mqlite.verbs.delivery import under_lease
 from django_mqlite.worker.running.executor import Executor
+from tests.support.operations import claim_as_worker, outage
 from tests.support.transactions import another_connection, lock_tables
-from tests.support.verbs import claim_as_worker, outage
 from tests.support.waiting import PATIENCE
 
 commits = pytest.mark.django_db(transaction=True)

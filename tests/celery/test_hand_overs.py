@@ -14,16 +14,16 @@ from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.managers import MessageManager
 from django_mqlite.migrations import _0005_postgresql
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue import waiting
 from django_mqlite.testing import drain
 from django_mqlite.transactions.doorbell import BY_VENDOR
-from django_mqlite.verbs import waiting
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.startup import check_writable
 from tests.support.engines import Running, execute
+from tests.support.operations import outage
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401
 from tests.support.systems import has_doorbell
 from tests.support.transactions import another_connection
-from tests.support.verbs import outage
 from tests.support.waiting import PATIENCE, wait_until
 
 # ruff: noqa: F811

@@ -15,8 +15,8 @@ from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import DeadLetter, Message, Schedule
+from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.testing import assert_enqueued, drain
-from django_mqlite.verbs.upkeep.sweeps import release_worker
 from tests.integration.mqlite_command.calls import answer, mqlite
 from tests.support import plans
 from tests.support.extensions import without_tasks

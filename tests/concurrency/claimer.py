@@ -37,7 +37,7 @@ class Claimer:
     def turn(self) -> bool:
         """Return whether there may be something left to do."""
         from django_mqlite.models import Message  # noqa: PLC0415 - after setup
-        from tests.support.verbs import activate, reap  # noqa: PLC0415
+        from tests.support.operations import activate, reap  # noqa: PLC0415
 
         try:
             reap()

@@ -22,8 +22,8 @@ def main(kind: str, clock: str, schedules: str) -> None:
     from django.conf import settings  # noqa: PLC0415 - after setup
 
     from django_mqlite.handlers import Handler  # noqa: PLC0415
+    from django_mqlite.schedules.dispatcher import Dispatcher  # noqa: PLC0415
     from django_mqlite.timing import use_clock  # noqa: PLC0415
-    from django_mqlite.verbs.schedules.dispatcher import Dispatcher  # noqa: PLC0415
     from django_mqlite.worker.options import WorkerOptions  # noqa: PLC0415
     from django_mqlite.worker.processes.process import run_worker_process  # noqa: PLC0415
     from django_mqlite.worker.shutdown import Shutdown  # noqa: PLC0415

@@ -23,7 +23,7 @@ class Claimer:
         self.deferred: dict[str, list[int]] = {queue: [] for queue in queues}
 
     def run(self) -> None:
-        from tests.support.verbs import reap  # noqa: PLC0415 - after setup
+        from tests.support.operations import reap  # noqa: PLC0415 - after setup
 
         while True:
             try:

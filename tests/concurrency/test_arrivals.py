@@ -8,7 +8,7 @@ import pytest
 from django.db import transaction
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.store.find import postgresql as find
+from django_mqlite.monitoring.store.find import postgresql as find
 from tests.support.engines import Running
 from tests.support.waiting import HOUR
 

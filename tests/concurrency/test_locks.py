@@ -11,9 +11,16 @@ from django_mqlite import QueueNotFound, TopicNotFound, enqueue, enqueue_many, p
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.timing import moment, use_clock
 from django_mqlite.transactions import write_transaction
+from tests.support.operations import (
+    activate,
+    claim_ids,
+    claim_one,
+    dead_letter,
+    enqueue_and_claim,
+    reap,
+)
 from tests.support.subsets import variations
 from tests.support.transactions import another_connection, another_writer_gets_in
-from tests.support.verbs import activate, claim_ids, claim_one, dead_letter, enqueue_and_claim, reap
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

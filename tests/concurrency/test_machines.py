@@ -9,8 +9,8 @@ import pytest
 from django.db import transaction
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.workers import live_workers
+from django_mqlite.monitoring.health import health
+from django_mqlite.queue.workers import live_workers
 from tests.support.engines import Running
 from tests.support.machines import CLOCK_ERROR, MACHINE
 from tests.support.subsets import short_and_long

@@ -17,12 +17,12 @@ from django.db import connections
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import check_server
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import LISTENERS
 from django_mqlite.transactions import service_connection
 from django_mqlite.transactions.doorbell.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.worker.claiming.connection_budget import warn_about_connections
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening

@@ -11,9 +11,9 @@ from django_mqlite.exceptions import NotPossible
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
-from django_mqlite.store.database import move as store
+from django_mqlite.operations.move import Move
+from django_mqlite.operations.store import move as store
 from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep.move import Move
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support import engines
 from tests.support.engines import execute

@@ -5,9 +5,9 @@ from django.core.management import CommandError, call_command
 
 from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
-from django_mqlite.store.database import move as store
+from django_mqlite.operations.move import Move
+from django_mqlite.operations.store import move as store
 from django_mqlite.testing import drain
-from django_mqlite.verbs.upkeep.move import Move
 from django_mqlite.workflows import Call, batch, cancel, send
 from django_mqlite.workflows.models import Step
 from tests.integration.mqlite_command.calls import mqlite

@@ -10,9 +10,9 @@ from django.db.backends.sqlite3.base import SQLiteCursorWrapper
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
+from tests.support.operations import activate, claim_one, reap
 from tests.support.power_loss import power_losses, record, state_of
 from tests.support.subsets import short_and_long
-from tests.support.verbs import activate, claim_one, reap
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.6")]
 

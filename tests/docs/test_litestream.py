@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from django_mqlite.checks import doctor
-from django_mqlite.verbs.health import storage as storage_rules
+from django_mqlite.monitoring.health import storage as storage_rules
 from tests.support.pages import blocks_of, calls_of
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until

@@ -154,7 +154,7 @@ def unknown_options(command: str, arguments: str) -> set[str]:
 
 
 def test_codes_of_why_are_in_the_docs():
-    files = (PACKAGE / "verbs/inspection/explain").glob("*.py")
+    files = (PACKAGE / "monitoring/inspection/explain").glob("*.py")
     of_core = "".join(file.read_text(encoding="utf-8") for file in files)
     codes = set(CODE.findall(of_core))
     codes |= set(re.findall(r'Reason\(\s*"(\w+)"', of_core))

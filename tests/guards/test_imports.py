@@ -70,7 +70,7 @@ def test_web_process_imports_no_worker_and_no_library_for_it(database):
 
     imported = set(run(WEB_PROCESS, database).split())
 
-    assert "django_mqlite.verbs.sending.enqueue" in imported
+    assert "django_mqlite.queue.sending.enqueue" in imported
     assert imported.intersection(FOR_WORKERS_AND_COMMANDS) == set()
 
 

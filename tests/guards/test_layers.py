@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from graphlib import TopologicalSorter
 from importlib.util import find_spec
 
@@ -71,7 +72,8 @@ def test_imports_have_no_cycle(imports):
 
 def test_annotations_do_not_point_upwards(imports):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-    layers = project["tool"]["importlinter"]["contracts"][0]["layers"]
+    contract = project["tool"]["importlinter"]["contracts"][0]
+    layers, exceptions = contract["layers"], contract["ignored_imports"]
     depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
     depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}
 
@@ -80,6 +82,7 @@ def test_annotations_do_not_point_upwards(imports):
         for module, depth in depth_of.items()
         for name in imports[module]
         if depth_of.get(name, depth) < depth
+        if not any(fnmatch(f"{module} -> {name}", exception) for exception in exceptions)
     ]
 
     assert upwards == []
@@ -90,14 +93,16 @@ def test_annotations_do_not_point_upwards(imports):
     ("module", "imported", "contract"),
     [
         (
-            "verbs/delivery/claim.py",
+            "queue/delivery/claim.py",
             "django_mqlite.worker.running.pool",
             "Imports only go downwards",
         ),
-        ("admin/access_keys.py", "django_mqlite.store", "The edges use the verbs, never the store"),
-        ("timing.py", "django", "The store, its foundation and the client do not import Django"),
+        ("task_backend/backend.py", "django_mqlite.topics.routing", "Imports only go downwards"),
+        ("admin/access_keys.py", "django_mqlite.topics.store", "The edges never import a store"),
+        ("admin/access_keys.py", "django_mqlite.store", "The edges never import a store"),
+        ("timing.py", "django", "The stores, their foundation and the client do not import Django"),
     ],
-    ids=["layers", "edges", "without Django"],
+    ids=["layers", "features", "store of a feature", "edges", "without Django"],
 )
 def test_forbidden_import_breaks_its_contract(subprocesses, tmp_path, module, imported, contract):
     """`make lint` checks the contracts on the package; this test proves that they can fail."""

@@ -8,8 +8,8 @@ from threading import Thread
 
 import httpx
 
-from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 from tests.http.serving import TOKEN
 from tests.support.waiting import PATIENCE

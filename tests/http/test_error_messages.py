@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from django_mqlite.http.access_keys import Keyring
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.errors import refusal_of
 from tests.http.serving import Client, b64, lease_of
 from tests.http.test_additions import OwnClient

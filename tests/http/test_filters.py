@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.conformance.sending.test_9_filter_language import DOCUMENTED, MESSAGES
+from tests.conformance.topics.test_9_filter_language import DOCUMENTED, MESSAGES
 from tests.http.serving import b64
 
 pytestmark = pytest.mark.rule("9.7")

@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.models import AccessKey
-from django_mqlite.store.database.move import KEYS
+from django_mqlite.operations.store.move import KEYS
 from django_mqlite.types import RIGHTS
 from tests.http.generated import ECHO, SHUT, Generated, Known, extreme_bodies, requests
 from tests.http.serving import Client, start_server

@@ -14,7 +14,8 @@ import pytest
 
 from django_mqlite.http import limits
 from django_mqlite.http.rpcs import RPCS
-from django_mqlite.verbs.sending import enqueue, routing
+from django_mqlite.queue.sending import enqueue
+from django_mqlite.topics import routing
 from tests.http.serving import Client, b64, start_server
 from tests.support.waiting import PATIENCE, wait_until
 

@@ -13,8 +13,8 @@ from django.test import RequestFactory
 
 from django_mqlite import enqueue
 from django_mqlite.http import views
-from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.long_polls import Polls, Waiter
 from django_mqlite.http.rpcs.receive import wait_seconds

@@ -14,8 +14,8 @@ from django.core.management import call_command
 from django.core.management.base import CommandError
 
 from django_mqlite.extensions import extensions, optional_apps
-from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.server import ConnectionLimits
 from django_mqlite.http.server import Server as HttpServer

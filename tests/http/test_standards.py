@@ -9,12 +9,12 @@ import pytest
 from django.db import OperationalError
 
 from django_mqlite.exceptions import MigrationRequired
-from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
-from django_mqlite.verbs.queues import QueueVerbs
-from django_mqlite.verbs.sending import topic_filters
-from django_mqlite.verbs.statistics.delivery_stats import counted_deliveries, delivery_totals
+from django_mqlite.monitoring.statistics.delivery_stats import counted_deliveries, delivery_totals
+from django_mqlite.queue.queues import QueueVerbs
+from django_mqlite.topics import filters as topic_filters
 from tests.http.serving import TOKEN, Client, start_server
 from tests.support.workers import ALIAS
 
@@ -89,7 +89,7 @@ def test_failed_authentication_reveals_nothing_about_the_database(
     local, monkeypatch, caplog, error
 ):
     monkeypatch.setattr(
-        "django_mqlite.verbs.access_keys.KeyVerbs.authenticate", fail_with(error), raising=True
+        "django_mqlite.access_keys.KeyVerbs.authenticate", fail_with(error), raising=True
     )
 
     response = local.post("ListQueues", headers={"Authorization": "Bearer mqk_" + "0" * 64})

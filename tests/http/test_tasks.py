@@ -15,16 +15,16 @@ from django.db import OperationalError, connections
 from django.test import RequestFactory
 
 from django_mqlite.http import asgi, views
-from django_mqlite.http.access_keys import Keyring
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.http.rpcs.services import OWN_SERVICE
 from django_mqlite.message import former_names
 from django_mqlite.models import AccessKey, Message, Queue
+from django_mqlite.queue import waiting
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 from django_mqlite.types import RIGHTS
-from django_mqlite.verbs import waiting
 from tests.http.in_process import serve_in_process
 from tests.http.polls import ENDLESS_MS, observe_polls
 from tests.http.serving import TOKEN

@@ -6,7 +6,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import RequestFactory
 
 from django_mqlite.http import views
-from django_mqlite.http.access_keys import Keyring, configured_keyring
+from django_mqlite.http.authentication import Keyring, configured_keyring
 from django_mqlite.http.broker import Broker
 from tests.http.in_process import serve_in_process
 from tests.http.serving import Client, start_server

@@ -10,8 +10,8 @@ from threading import Thread
 import httpx
 import pytest
 
-from django_mqlite.http.access_keys import Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.server import ConnectionLimits, Server
 from django_mqlite.worker.shutdown import Shutdown

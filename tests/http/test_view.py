@@ -8,7 +8,7 @@ from django.db import connections
 from django.test import RequestFactory
 
 from django_mqlite.http import views
-from django_mqlite.http.access_keys import Keyring
+from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
 
 PATH = "mqlite.v1.AdminService/TestFilter"

@@ -16,8 +16,8 @@ from django_mqlite import (
     TransactionRefused,
 )
 from django_mqlite.http import wire
-from django_mqlite.http.access_keys import ROOT, Keyring
 from django_mqlite.http.asgi import MqliteBroker
+from django_mqlite.http.authentication import ROOT, Keyring
 from django_mqlite.http.broker import Broker
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.http.rpcs.send import SendRequest

@@ -8,8 +8,8 @@ import pytest
 from django.core.checks import run_checks
 from django.db import connection, connections
 
+from django_mqlite.queue.upkeep.storage import storage
 from django_mqlite.transactions.doorbell.sqlite import doorbell_path
-from django_mqlite.verbs.upkeep.storage import storage
 from tests.settings import OWN_ENGINE
 from tests.support import engines
 from tests.support.source import ROOT

@@ -12,10 +12,10 @@ from django_mqlite.http.errors import refusal_of
 from django_mqlite.libsql import OutcomeUnknown, ServerUnavailable, TransactionLost, stream
 from django_mqlite.libsql.connection import RETRY_FOR, kind_of
 from django_mqlite.libsql.errors import TransactionTooLarge
+from django_mqlite.queue.support.decorator import verb
 from django_mqlite.transactions import libsql as transactions
 from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.rollbacks import write_despite_rollback
-from django_mqlite.verbs.support.decorator import verb
 from tests.libsql.relay import (
     DROP_REPLY,
     HALF_REPLY,

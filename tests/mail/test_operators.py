@@ -16,8 +16,8 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.admin import MessageAdmin
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, read_envelope
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.monitoring.inspection import find
 from django_mqlite.testing import drain
-from django_mqlite.verbs.inspection import find
 from tests.integration.admin.pages import listed
 
 from .conftest import ANN, BOB, EVE, SECRET, parsed, send

@@ -9,9 +9,9 @@ from django.core.mail.backends import smtp
 
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, read_envelope
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.testing import drain
-from django_mqlite.verbs.upkeep.sweeps import interrupt
-from tests.support.verbs import reap
+from tests.support.operations import reap
 
 from .conftest import ANN, BOB, DROP, EVE, LATE, LOST, SECRET, parsed, send, unsent
 

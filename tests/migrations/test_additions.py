@@ -5,7 +5,7 @@ from django.db import connection, connections
 
 from django_mqlite import publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
-from tests.support.verbs import activate, claim_one, enqueue_and_claim, reap
+from tests.support.operations import activate, claim_one, enqueue_and_claim, reap
 from tests.support.workers import ALIAS
 
 

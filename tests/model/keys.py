@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.inspection.explain.limit_keys import MAX_NAMED
+from django_mqlite.monitoring.inspection.explain.limit_keys import MAX_NAMED
 from tests.model.dead_letters import DeadLetters
 from tests.model.machine import all_options, rate_option
 from tests.model.strategies import (

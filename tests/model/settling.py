@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Abandonment, Completion, Deferral, Rejection
-from django_mqlite.verbs.delivery.settle import Settlement
 from tests.model.claiming import Claiming
 from tests.model.strategies import (
     earlies,

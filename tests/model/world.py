@@ -11,7 +11,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, MqliteError
 from django_mqlite.models import Message
-from django_mqlite.store.database.move import CONTINUE_IDS
+from django_mqlite.operations.store.move import CONTINUE_IDS
 from django_mqlite.testing import FakeClock
 from django_mqlite.timing import epoch_ms
 from django_mqlite.types import Abandonment

@@ -12,8 +12,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -10,12 +10,12 @@ import psutil
 import pytest
 
 from django_mqlite.models import Message
+from django_mqlite.queue.workers import register
 from django_mqlite.types import WorkerRecord
 from django_mqlite.utils import process_identity
 from django_mqlite.utils.platforms import system
-from django_mqlite.verbs.workers import register
 from django_mqlite.worker.upkeep.registry import other_machine, release_dead_workers
-from tests.support.verbs import claim_one, state_of
+from tests.support.operations import claim_one, state_of
 
 pytestmark = pytest.mark.skipif(psutil.WINDOWS, reason="NOT TESTED: Windows has no libc")
 

@@ -14,13 +14,13 @@ from django.db.migrations import RunSQL
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
+from django_mqlite.queue.support.orm_guards import GuardedQuerySet
 from django_mqlite.transactions.django_internals import (
     check_before_next_query,
     is_only_in_test_case,
     newest_commit_hooks,
 )
 from django_mqlite.transactions.own_connections import without_tracing
-from django_mqlite.verbs.support.orm_guards import GuardedQuerySet
 from tests.support.waiting import PATIENCE
 
 pytestmark = pytest.mark.sample

@@ -20,8 +20,8 @@ from tests.releases.releases import (
     optional_apps,
     releases_since,
 )
+from tests.support.operations import claim_one
 from tests.support.schema import golden, schema_of
-from tests.support.verbs import claim_one
 from tests.support.workers import ALIAS
 
 pytestmark = pytest.mark.rule("11.4")

@@ -23,8 +23,8 @@ from django_mqlite.task_backend import (
 )
 from django_mqlite.task_backend.compat import task
 from django_mqlite.utils.deprecation import MOVED
+from tests.support.operations import enqueue_and_claim
 from tests.support.source import ROOT
-from tests.support.verbs import enqueue_and_claim
 
 
 @task

@@ -14,11 +14,11 @@ from django.db import IntegrityError, connections
 
 from django_mqlite import MigrationRequired, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.upkeep.sweeps import activate_due
+from django_mqlite.queue.upkeep.sweeps import activate_due
 from tests.releases.releases import contents, environment_for, restored
+from tests.support.operations import claim_ids
 from tests.support.schema import golden, schema_of
 from tests.support.source import ROOT
-from tests.support.verbs import claim_ids
 from tests.support.workers import ALIAS
 
 pytestmark = pytest.mark.rule("11.4")

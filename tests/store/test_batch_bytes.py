@@ -4,7 +4,7 @@ import pytest
 from django.db import connection
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.support import batches
+from django_mqlite.queue.support import batches
 
 pytestmark = [
     pytest.mark.sqlite_only("only SQLite has one write lock"),

@@ -4,9 +4,9 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.types import Abandonment
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import activate, claim_one, reap, row_of
+from tests.support.operations import activate, claim_one, reap, row_of
 
 pytestmark = pytest.mark.django_db
 

@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message
-from django_mqlite.verbs.delivery.turns import admit_dirty_keys
+from django_mqlite.queue.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.reads import reads
 from tests.support.subsets import short_and_long, variations

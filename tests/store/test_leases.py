@@ -4,8 +4,8 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import claim_one, reap
+from django_mqlite.queue.upkeep import sweeps
+from tests.support.operations import claim_one, reap
 
 pytestmark = pytest.mark.django_db
 

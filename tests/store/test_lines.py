@@ -8,8 +8,15 @@ from django.db import IntegrityError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import activate, claim_ids, claim_one, dead_letter, enqueue_and_claim, reap
+from django_mqlite.queue.upkeep import sweeps
+from tests.support.operations import (
+    activate,
+    claim_ids,
+    claim_one,
+    dead_letter,
+    enqueue_and_claim,
+    reap,
+)
 
 pytestmark = pytest.mark.django_db
 

@@ -9,7 +9,7 @@ from django.db.models.signals import post_init, pre_init
 from django.test.utils import isolate_apps
 
 from django_mqlite.models import Message
-from tests.support.verbs import claim_one, enqueue_and_claim
+from tests.support.operations import claim_one, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
 

@@ -11,7 +11,7 @@ from django_mqlite.conf import QUEUE_OPTIONS, queue_columns
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
 from tests.support.extensions import without_tasks
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
 

@@ -7,7 +7,7 @@ import pytest
 from django_mqlite import enqueue
 from django_mqlite.models import Message
 from django_mqlite.types import Abandonment, Completion, Deferral, Rejection
-from tests.support.verbs import claim_one, enqueue_and_claim, reap
+from tests.support.operations import claim_one, enqueue_and_claim, reap
 
 pytestmark = pytest.mark.django_db
 

@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite import LockLost, signals
 from django_mqlite.models import DeadLetter, Message
-from tests.support.verbs import dead_letter, enqueue_and_claim
+from tests.support.operations import dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
 

@@ -7,8 +7,8 @@ import pytest
 from django.db import connections
 
 from django_mqlite.exceptions import UnsupportedDatabase
+from django_mqlite.monitoring.store.health import health_store
 from django_mqlite.store import VENDORS, for_connection
-from django_mqlite.store.health import health_store
 
 
 def test_each_connection_keeps_a_store_of_its_own():

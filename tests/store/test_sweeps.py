@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite import enqueue
-from django_mqlite.verbs.upkeep.sweeps import next_event_in
-from tests.support.verbs import activate, claim_one
+from django_mqlite.queue.upkeep.sweeps import next_event_in
+from tests.support.operations import activate, claim_one
 
 pytestmark = pytest.mark.django_db
 

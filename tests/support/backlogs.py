@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management import call_command
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.upkeep.sweeps import activate_due, expire
+from django_mqlite.queue.upkeep.sweeps import activate_due, expire
 from tests.support.task_runs import new_entry
 
 

@@ -12,13 +12,13 @@ from django.core.management import call_command
 from django_mqlite import Reject
 from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.task_backend import Call, task_options
 from django_mqlite.task_backend.compat import task
-from django_mqlite.verbs.upkeep.sweeps import release_worker
 from django_mqlite.worker.inline import worker as inline
 from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, workflow
 from django_mqlite.workflows.models import Step
-from tests.support.verbs import overwrite
+from tests.support.operations import overwrite
 
 ATTEMPTS = 3
 

@@ -6,11 +6,11 @@ from dataclasses import asdict
 from django.db import connection
 
 from django_mqlite.models import Message, MetaEntry
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.timing import now_ms
 from django_mqlite.types import ScheduleRecord
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 
 SETTINGS = {"TASK_MODULES": [__name__]}
 REPORT, INTERNAL = f"{__name__}.report", f"{__name__}.internal"

@@ -5,10 +5,11 @@ import re
 from collections.abc import Iterable, Mapping
 from importlib import import_module
 
+from django_mqlite.operations.store import sqlite_file
 from django_mqlite.store import VENDORS
 from django_mqlite.store.base import postgresql_locks
 from django_mqlite.store.base.statement import Statement
-from django_mqlite.store.database import connection_limits, sqlite_file, transactions
+from django_mqlite.store.database import connection_limits, transactions
 from tests.support.source import PACKAGE, module_of, python_files
 
 PARAMETER = re.compile(r"%\((\w+)\)s")

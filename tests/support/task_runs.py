@@ -7,9 +7,9 @@ from typing import Any
 from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
+from django_mqlite.monitoring.statistics.task_counter import TaskCounter
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
-from django_mqlite.verbs.statistics.task_counter import TaskCounter
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 

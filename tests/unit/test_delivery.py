@@ -5,8 +5,8 @@ import time
 
 import pytest
 
+from django_mqlite.queue.delivery.state import Delivery
 from django_mqlite.testing import FakeClock
-from django_mqlite.verbs.delivery.state import Delivery
 
 pytestmark = pytest.mark.rule("14.1")
 

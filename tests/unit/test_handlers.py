@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django_mqlite import handler, handlers
 from django_mqlite.exceptions import HandlersNotImported, NoHandler
 from django_mqlite.extensions import Extension, extensions, tasks
-from django_mqlite.verbs.delivery.state import Delivery
+from django_mqlite.queue.delivery.state import Delivery
 from tests.support.extensions import without_tasks
 
 

@@ -9,18 +9,18 @@ from django.core.management import CommandError, call_command
 from django_mqlite.http.errors import refusal_of
 from django_mqlite.http.metrics import render
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.health.problems import STUCK
+from django_mqlite.monitoring.statistics.task_stats import task_stats
+from django_mqlite.queue.support import batches
 from django_mqlite.task_facts import task_facts
 from django_mqlite.timing import iso, moment
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.health.problems import STUCK
-from django_mqlite.verbs.statistics.task_stats import task_stats
-from django_mqlite.verbs.support import batches
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, cancel, send, workflow
 from django_mqlite.workflows.sweep import sweep
+from tests.support.operations import dead_letter
 from tests.support.runs import mqlite
-from tests.support.verbs import dead_letter
 
 from .shown import broken, child, fan_out, message_of, order, started
 

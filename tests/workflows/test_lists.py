@@ -9,14 +9,14 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.inspection import find, plain_states
-from django_mqlite.verbs.inspection.plain_states import plain_counts
+from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.inspection import find, plain_states
+from django_mqlite.monitoring.inspection.plain_states import plain_counts
 from django_mqlite.workflows import Call, batch, send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
-from tests.support.verbs import deferred, enqueue_and_claim
+from tests.support.operations import deferred, enqueue_and_claim
 
 from .shown import child, fan_out, order, started
 

@@ -31,6 +31,7 @@ from django_mqlite.workflows import (
     workflow,
 )
 from django_mqlite.workflows.steps import children
+from tests.support.operations import overwrite
 from tests.support.runs import (
     any_task,
     any_workflow,
@@ -48,7 +49,6 @@ from tests.support.runs import (
     start,
     value_of,
 )
-from tests.support.verbs import overwrite
 
 pytestmark = pytest.mark.sqlite_only("the errors are raised before any SQL that differs")
 

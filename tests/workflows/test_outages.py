@@ -7,10 +7,11 @@ import pytest
 from django.db import connection
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.delivery import under_lease
+from django_mqlite.queue.delivery import under_lease
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.workflows import Cancelled, batch, cancel, send
 from django_mqlite.workflows.sweep import sweep
+from tests.support.operations import claim_as_worker, outage
 from tests.support.runs import (
     child,
     counting,
@@ -22,7 +23,6 @@ from tests.support.runs import (
     start,
     value_of,
 )
-from tests.support.verbs import claim_as_worker, outage
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.9")]
 

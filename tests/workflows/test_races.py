@@ -9,25 +9,25 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.store.dead_letters.postgresql import PostgreSQLDeadLetters
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import (
     LOCK_MESSAGES_TO_DELETE,
     LOCK_MESSAGES_TO_UPDATE,
 )
-from django_mqlite.store.dead_letters.postgresql import PostgreSQLDeadLetters
 from django_mqlite.store.settle.postgresql import PostgreSQLSettle
 from django_mqlite.testing import drain
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
 from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, batch, cancel, resume, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.store.postgresql import PostgreSQLSteps as SQL  # noqa: N814
 from django_mqlite.workflows.sweep import sweep
 from tests.support.engines import Running, execute
+from tests.support.operations import activate, claim_ids, claim_one, reap
 from tests.support.reads import reads
 from tests.support.subsets import short_and_long
-from tests.support.verbs import activate, claim_ids, claim_one, reap
 from tests.workflows.racing import (
     Paused,
     child_states,

@@ -7,9 +7,9 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep.retention import prune_completed
 from django_mqlite.testing import drain
 from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep.retention import prune_completed
 from django_mqlite.workflows import StepFailed, WaitTimeout, batch, send
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep

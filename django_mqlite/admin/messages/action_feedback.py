@@ -9,8 +9,8 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 
 from ...models import Message
+from ...queue.support.references import format_ids
 from ...types import BulkCount
-from ...verbs.support.references import format_ids
 from ..base import BaseAdmin
 from ..formatting import LazyText
 from .actions import Action

@@ -15,10 +15,10 @@ from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter, Message
+from ...queue.support.batches import BATCH
+from ...queue.support.references import referenced
 from ...types import UNFINISHED, BulkCount, State
 from ...utils.formatting import state_label
-from ...verbs.support.batches import BATCH
-from ...verbs.support.references import referenced
 from ..base import BaseAdmin
 from ..formatting import LazyText, Plural, ngettext_lazy
 

@@ -29,11 +29,11 @@ from django.utils.translation import gettext_lazy as _
 from ... import timing
 from ...exceptions import MqliteError
 from ...models import DeadLetter, Message
+from ...queue.support.batches import BATCH
+from ...queue.support.references import format_ids
 from ...timing import epoch_ms
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
-from ...verbs.support.batches import BATCH
-from ...verbs.support.references import format_ids
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
 from .actions import Action, Options, is_permitted

@@ -15,13 +15,18 @@ from ... import timing
 from ...conf import get_settings
 from ...message.mail import MAIL
 from ...models import Message
+from ...monitoring.inspection.find import PARTS, LastErrorText
+from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, attach_waits
+from ...monitoring.inspection.shown_calls import (
+    format_call,
+    has_small_body,
+    is_call,
+    load_small_calls,
+)
+from ...monitoring.inspection.shown_mail import format_recipients, load_envelopes
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import format_duration, short_error
-from ...verbs.inspection.find import PARTS, LastErrorText
-from ...verbs.inspection.plain_states import NOT_DUE, WAITING, attach_waits
-from ...verbs.inspection.shown_calls import format_call, has_small_body, is_call, load_small_calls
-from ...verbs.inspection.shown_mail import format_recipients, load_envelopes
 from ..formatting import age, printable, shortened
 from .content import content_of
 from .filters import selects_runs

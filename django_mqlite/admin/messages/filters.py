@@ -16,13 +16,13 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...models import Message
+from ...monitoring.inspection.find import BLOCKED, PARTS, RETRYING
+from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, plain_condition
+from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
+from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
 from ...utils.formatting import STATES
-from ...verbs.inspection.find import BLOCKED, PARTS, RETRYING
-from ...verbs.inspection.plain_states import NOT_DUE, WAITING, plain_condition
-from ...verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
-from ...verbs.support.task_names import of_task
 from ..base import BaseAdmin, selects_all
 from ..formatting import LazyText
 

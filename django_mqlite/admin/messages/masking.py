@@ -17,8 +17,8 @@ from itertools import islice
 from typing import Any
 
 from ...message import CELERY, TASK
+from ...monitoring.inspection.shown_calls import parameters_of
 from ...utils.json_walk import walk
-from ...verbs.inspection.shown_calls import parameters_of
 
 MASK = "********"
 

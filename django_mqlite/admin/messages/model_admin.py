@@ -21,17 +21,12 @@ from ...extensions import extensions
 from ...extensions.tasks import extension_for
 from ...message.mail import MAIL
 from ...models import Message
+from ...monitoring.inspection.find import PARTS, RETRYING
+from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, page_of, waiting_parts
+from ...monitoring.inspection.runs import RUN_REASONS, has_runs
+from ...queue.support.task_names import IS_TASK, is_whole_name
 from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
-from ...verbs.inspection.find import PARTS, RETRYING
-from ...verbs.inspection.plain_states import (
-    NOT_DUE,
-    WAITING,
-    page_of,
-    waiting_parts,
-)
-from ...verbs.inspection.runs import RUN_REASONS, has_runs
-from ...verbs.support.task_names import IS_TASK, is_whole_name
 from ..base import selects_all
 from ..formatting import LazyText, printable
 from .actions import ACTIONS, ACTIVATE, DISCARD, MESSAGE_ACTIONS, Action, is_permitted

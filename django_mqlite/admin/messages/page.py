@@ -15,9 +15,9 @@ from django.utils.translation import gettext
 from ...extensions import Extension, workflow_extensions
 from ...message.mail import MAIL
 from ...models import Message
+from ...monitoring.inspection.plain_states import attach_waits
+from ...monitoring.inspection.task_warnings import stack_of
 from ...timing import moment
-from ...verbs.inspection.plain_states import attach_waits
-from ...verbs.inspection.task_warnings import stack_of
 from ..formatting import preformatted, printable, time_with_age, with_links
 from .actions import ACTIONS
 from .content import ContentView, content_of

@@ -6,7 +6,7 @@ from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.http import HttpRequest
 
 from ...models import Message
-from ...verbs.support.task_names import (
+from ...queue.support.task_names import (
     IS_TASK,
     NamedTasks,
     is_whole_name,

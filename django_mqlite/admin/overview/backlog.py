@@ -6,7 +6,7 @@ from typing import Any
 from django.utils.translation import gettext
 
 from ...models import Queue
-from ...verbs.statistics.backlog import BacklogMinute, Trend, format_per_minute, trends
+from ...monitoring.statistics.backlog import BacklogMinute, Trend, format_per_minute, trends
 from ..charts import Bar, count_chart, grouped
 
 

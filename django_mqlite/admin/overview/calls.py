@@ -7,11 +7,11 @@ from django.http import HttpRequest
 from django.utils.translation import gettext, ngettext
 
 from ...models import Message
+from ...monitoring.inspection.shown_calls import load_small_calls
+from ...monitoring.inspection.task_warnings import longest_running, task_warnings
+from ...queue.workers import split_by_life
 from ...types import State, TaskWarning
 from ...utils.formatting import format_duration
-from ...verbs.inspection.shown_calls import load_small_calls
-from ...verbs.inspection.task_warnings import longest_running, task_warnings
-from ...verbs.workers import split_by_life
 from ..charts import grouped
 from ..formatting import printable
 from ..messages.columns import MessageColumns

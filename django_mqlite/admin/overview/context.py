@@ -8,9 +8,9 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
 from ...models import Queue
+from ...monitoring.inspection.runs import has_runs
+from ...monitoring.statistics.backlog import trends
 from ...timing import EPOCH, moment
-from ...verbs.inspection.runs import has_runs
-from ...verbs.statistics.backlog import trends
 from ..charts import chart, combined, totals
 from .backlog import backlog_charts
 from .queue_table import QueueRow, queue_row

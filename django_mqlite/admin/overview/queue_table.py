@@ -8,15 +8,7 @@ from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
 from ...limits import KeyLimits
-from ...types import KeyStats, QueueOverview, State
-from ...utils.formatting import (
-    format_duration,
-    format_key_limits,
-    format_precise_duration,
-    printable,
-    state_label,
-)
-from ...verbs.health.problems import (
+from ...monitoring.health.problems import (
     CRASHING,
     HUNG,
     IN_DOUBT,
@@ -27,9 +19,17 @@ from ...verbs.health.problems import (
     UNKNOWN,
     UNSERVED,
 )
-from ...verbs.inspection.find import BLOCKED, RETRYING
-from ...verbs.inspection.plain_states import NOT_DUE, WAITING
-from ...verbs.statistics.backlog import Trend
+from ...monitoring.inspection.find import BLOCKED, RETRYING
+from ...monitoring.inspection.plain_states import NOT_DUE, WAITING
+from ...monitoring.statistics.backlog import Trend
+from ...types import KeyStats, QueueOverview, State
+from ...utils.formatting import (
+    format_duration,
+    format_key_limits,
+    format_precise_duration,
+    printable,
+    state_label,
+)
 from ..charts import grouped, sparkline, totals
 from .backlog import rates_text
 from .situation import ALARM, PLAIN, QUIET, WARNING, Situation, StatusItem, Urls

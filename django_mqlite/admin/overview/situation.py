@@ -9,12 +9,12 @@ from django.utils.http import urlencode
 from ... import timing
 from ...exceptions import QueueNotFound
 from ...models import Queue
+from ...monitoring.health import Health, health_of
+from ...monitoring.health.problems import BROKEN_CODE, Problem
+from ...monitoring.inspection.plain_states import PlainCounts, plain_counts
+from ...monitoring.statistics.deaths import dead_workers
+from ...queue.workers import registered_workers, split_by_life
 from ...types import QueueOverview, WorkerRecord
-from ...verbs.health import Health, health_of
-from ...verbs.health.problems import BROKEN_CODE, Problem
-from ...verbs.inspection.plain_states import PlainCounts, plain_counts
-from ...verbs.statistics.deaths import dead_workers
-from ...verbs.workers import registered_workers, split_by_life
 
 ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
 """The CSS classes of a figure, from the worst."""

@@ -4,9 +4,9 @@ from collections.abc import Iterator, Sequence
 
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from ...verbs.health import problems
-from ...verbs.health.problems import Problem
-from ...verbs.inspection.find import RETRYING
+from ...monitoring.health import problems
+from ...monitoring.health.problems import Problem
+from ...monitoring.inspection.find import RETRYING
 from ..charts import grouped
 from ..formatting import printable
 from .situation import ALARM, PLAIN, WARNING, Situation, StatusItem, Urls

@@ -7,9 +7,9 @@ from django.http import HttpRequest
 from django.utils.translation import gettext
 
 from ...models import Queue
+from ...monitoring.statistics.deaths import format_memory, recent_deaths, signal_name
 from ...types import Death, State, WorkerRecord
 from ...utils.formatting import format_duration, queue_labels
-from ...verbs.statistics.deaths import format_memory, recent_deaths, signal_name
 from ..charts import grouped
 from ..formatting import printable
 from ..messages.page import MessagePage

@@ -21,9 +21,9 @@ from ...message import TASK
 from ...message.former_names import current_path
 from ...models import Message, Schedule
 from ...recurrence import CATCH_UP, OVERLAP
+from ...schedules.control import RUNTIME_KEY
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
-from ...verbs.schedules.control import RUNTIME_KEY
 from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import printable
 from ..messages.content import ContentView, has_masks

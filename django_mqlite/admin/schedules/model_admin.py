@@ -17,11 +17,11 @@ from django.utils.translation import gettext_lazy as _
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules
 from ...models import Schedule
+from ...schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
+from ...schedules.statuses import schedule_names, statuses_of
 from ...transactions import write_transaction
 from ...types import Explanation, ScheduleStatus
 from ...utils.formatting import state_label
-from ...verbs.schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
-from ...verbs.schedules.statuses import schedule_names, statuses_of
 from ..base import log, nothing_changed
 from ..formatting import badge, printable
 from ..messages.content import has_masks

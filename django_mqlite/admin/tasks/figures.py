@@ -8,13 +8,13 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext, ngettext
 
 from ... import timing
+from ...monitoring.statistics.task_counts import HOUR, Period, Window
+from ...monitoring.statistics.task_jumps import Jump
+from ...monitoring.statistics.task_stats import TaskStats
+from ...monitoring.statistics.unfinished_calls import CallCounts
 from ...timing import EPOCH, moment
 from ...types import DeliveryTimes, PeriodTally
 from ...utils.formatting import format_precise_duration, format_share
-from ...verbs.statistics.task_counts import HOUR, Period, Window
-from ...verbs.statistics.task_jumps import Jump
-from ...verbs.statistics.task_stats import TaskStats
-from ...verbs.statistics.unfinished_calls import CallCounts
 from ..charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
 from ..formatting import age, printable
 from ..overview.situation import ALARM, PLAIN, QUIET, WARNING, StatusItem

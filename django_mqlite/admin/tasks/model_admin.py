@@ -13,9 +13,9 @@ from django.utils.translation import gettext_lazy as _
 from ... import timing
 from ...handlers.known_tasks import KnownTask
 from ...models import DeadLetter, Message, Queue, Task
-from ...verbs.statistics.task_counts import DAY, HOUR, Window
-from ...verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
-from ...verbs.statistics.unfinished_calls import call_counts
+from ...monitoring.statistics.task_counts import DAY, HOUR, Window
+from ...monitoring.statistics.task_stats import TaskStats, defined_tasks, task_stats
+from ...monitoring.statistics.unfinished_calls import call_counts
 from ..formatting import printable
 from ..overview.situation import StatusItem
 from ..permissions import RestrictedAdmin

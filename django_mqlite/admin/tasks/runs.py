@@ -16,11 +16,11 @@ from django.utils.translation import gettext, gettext_lazy
 
 from ...message.typed_json import plain_value
 from ...models import Message
+from ...monitoring.statistics.task_counts import EndedAttempt
+from ...monitoring.statistics.task_stats import TaskStats
 from ...timing import moment
 from ...utils.error_text import stored_failures
 from ...utils.formatting import format_precise_duration, state_label
-from ...verbs.statistics.task_counts import EndedAttempt
-from ...verbs.statistics.task_stats import TaskStats
 from ..formatting import age, failed_deliveries, printable
 from ..messages.page import MessagePage
 

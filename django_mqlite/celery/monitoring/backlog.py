@@ -12,9 +12,9 @@ from django.db.models import Q
 from ...message import CELERY
 from ...message.task_properties import CELERY_OWN
 from ...models import Message
+from ...queue.support.batches import BATCH
 from ...transactions import yield_to_other_writers
 from ...types import State
-from ...verbs.support.batches import BATCH
 from .. import envelope
 from ..callers import as_broker
 from ..models import Record

@@ -25,10 +25,10 @@ from kombu.utils.json import loads
 from ... import timing
 from ...exceptions import MqliteError
 from ...models import Message
+from ...queue.workers import LIVE_WITHIN_MS, running_workers
 from ...transactions import service_connection
 from ...utils.foreign_code import get_logger
 from ...utils.process_identity import ProcessIdentity, this_process
-from ...verbs.workers import LIVE_WITHIN_MS, running_workers
 from ...worker.options import MAX_THREADS
 from ...worker.upkeep.registry import WRITE_INTERVAL
 from ..models import Record

@@ -11,11 +11,11 @@ from typing import Any
 from celery.utils.functional import maybe_list
 
 from ...models import Message
+from ...operations.discard import discard_rows
+from ...queue.support.decorator import verb
 from ...transactions import after_commit, write_transaction
 from ...types import UNFINISHED, State
 from ...utils.validation import checked_text
-from ...verbs.discard import discard_rows
-from ...verbs.support.decorator import verb
 from .. import store
 from ..callers import as_broker
 from ..results.sweep import sweep

@@ -17,9 +17,9 @@ from django.db import Error
 
 from ...exceptions import MessageTooLarge, Reject
 from ...message import CELERY
+from ...queue.sending.enqueue import new_messages_of
 from ...types import NewMessage
 from ...utils.foreign_code import get_logger
-from ...verbs.sending.enqueue import new_messages_of
 from .. import envelope
 from ..project import stored_name
 from ..running.context import context_of, inherited_properties

@@ -16,9 +16,9 @@ from django.db import connections, router
 from kombu.exceptions import EncodeError
 
 from ...models import Message
+from ...queue.delivery.under_lease import holds_lease
 from ...transactions import after_commit
 from ...utils.foreign_code import get_logger
-from ...verbs.delivery.under_lease import holds_lease
 from ..backend import ResultBackend
 from ..running.context import context_of
 from ..runs import CommitFailed, TaskRun, current_run, read, records, write, write_records

@@ -16,11 +16,11 @@ from ...message.task_properties import CELERY_OWN
 from ...models import Message
 from ...progress.reports import Report, new_report
 from ...progress.tokens import ProgressToken
+from ...queue.delivery.progress import as_number
 from ...types import UNFINISHED, State
 from ...utils.error_text import storable_within, text_of
 from ...utils.formatting import escape_bidi
 from ...utils.validation import MAX_TEXT
-from ...verbs.delivery.progress import as_number
 from ..project import app_of_task
 from ..runs import records
 from .storage import is_storable

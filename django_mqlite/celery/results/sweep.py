@@ -21,10 +21,10 @@ from ...handlers.middleware import without_middleware
 from ...libsql import is_libsql
 from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
+from ...queue.support.decorator import verb
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.doorbell import ring_results_after_commit
 from ...utils.foreign_code import get_logger
-from ...verbs.support.decorator import verb
 from .. import envelope
 from ..project import app_of_task, celery_app, is_broker_of, stored_name
 from ..running.context import context_of, inherited_properties

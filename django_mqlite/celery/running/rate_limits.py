@@ -7,11 +7,11 @@ from celery.utils.time import rate
 
 from ...exceptions import Reject, Retry
 from ...models import Message
+from ...queue.delivery.settle import Settlement, restoring_states
+from ...queue.delivery.under_lease import holds_lease, retrying
+from ...queue.support.decorator import verb
 from ...transactions import write_transaction
 from ...types import Abandonment, Completion
-from ...verbs.delivery.settle import Settlement, restoring_states
-from ...verbs.delivery.under_lease import holds_lease, retrying
-from ...verbs.support.decorator import verb
 from ..runs import TaskRun
 from ..store import Records
 

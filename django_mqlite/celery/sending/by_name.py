@@ -12,7 +12,7 @@ from ...handlers.known_tasks import CallSkipped, Enqueue
 from ...handlers.middleware import without_middleware
 from ...message import MessageOptions
 from ...models import Message
-from ...verbs.sending.enqueue import new_messages_of
+from ...queue.sending.enqueue import new_messages_of
 from ..exceptions import NotSupported
 
 DUPLICATE_ERRORS = ("AlreadyQueued", "DuplicateTaskError")

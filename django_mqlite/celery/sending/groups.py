@@ -15,9 +15,9 @@ from celery.utils.functional import _regen
 from django.db import connections
 
 from ...models import Message
+from ...queue.support.decorator import verb
 from ...transactions import write_transaction
 from ...transactions.rollbacks import write_despite_rollback
-from ...verbs.support.decorator import verb
 from ..callers import as_broker, from_anywhere, replace_dropped_connection
 from ..project import is_broker_of
 from .writes import Send, make_writes

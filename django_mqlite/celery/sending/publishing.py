@@ -12,10 +12,10 @@ from django.db.models.signals import post_migrate
 from ...conf import get_settings
 from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...models import Message
+from ...queue.sending.enqueue import new_messages_of
+from ...queue.support.base import require_queue
 from ...transactions.schema_check import migrating, needs_migration
 from ...utils.validation import checked_text
-from ...verbs.sending.enqueue import new_messages_of
-from ...verbs.support.base import require_queue
 from .. import envelope
 from ..exceptions import NotSupported
 from ..models import Record

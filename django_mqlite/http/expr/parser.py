@@ -13,8 +13,8 @@ The translation keeps expr's meaning where CEL differs:
 import re
 from collections.abc import Mapping
 
-from ...verbs.sending.topic_filter_costs import Budget
-from ...verbs.sending.topic_filters import search_once
+from ...topics.filter_costs import Budget
+from ...topics.filters import search_once
 from .operators import (
     FUNCTIONS,
     METHODS,

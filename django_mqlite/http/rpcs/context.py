@@ -8,8 +8,8 @@ from ...handlers.known_tasks import Enqueue
 from ...handlers.middleware import without_middleware
 from ...managers import DeadLetterManager, MessageManager, QueueManager, SubscriptionManager
 from ...models import DeadLetter, Message, Queue, Subscription
-from ...verbs.sending.routing import Publication
-from ..access_keys import Key
+from ...topics.routing import Publication
+from ..authentication import Key
 
 
 @dataclass(slots=True, kw_only=True)

@@ -17,11 +17,11 @@ from ...exceptions import (
 )
 from ...message import FROM_OUTSIDE, LAST_VISIBLE_AT, ORIGIN, Draft, MessageOptions
 from ...models import Message
+from ...queue.sending.enqueue import new_messages_of
+from ...queue.support.base import runs_foreign_code
+from ...topics.routing import Publication, routes_of
 from ...utils.tracing import has_provider
 from ...utils.validation import checked_text
-from ...verbs.sending.enqueue import new_messages_of
-from ...verbs.sending.routing import Publication, routes_of
-from ...verbs.support.base import runs_foreign_code
 from .. import wire
 from ..errors import Refusal, invalid_argument
 from ..limits import BULK, MAX_FILTER_SECONDS, check_copies

@@ -7,7 +7,7 @@ from typing import Any, Literal, TypeVar, get_type_hints
 
 from ...types import Right
 from ...utils.tracing import within_trace
-from ..access_keys import Key
+from ..authentication import Key
 from ..limits import MAX_ITEMS
 from ..rights import check_right, check_sent_tasks
 from ..wire import Decoder, Request, Response

@@ -6,7 +6,7 @@ from django.db import connections
 
 from ... import __version__
 from ...models import MetaEntry
-from ...verbs.upkeep.storage import DatabaseFile, DatabaseServer, storage
+from ...queue.upkeep.storage import DatabaseFile, DatabaseServer, storage
 from ..wire import Response
 from .context import Context
 from .services import ADMIN_SERVICE, rpc

@@ -15,11 +15,11 @@ from ...handlers.known_tasks import CallSkipped, Enqueue, KnownTask
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...message.former_names import all_paths, current_path, original_path
 from ...models import Message
+from ...queue.sending.idempotency import enqueue_once
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
 from ...utils.validation import checked_text, optional_text, suggestion_sentence
-from ...verbs.sending.idempotency import enqueue_once
-from ..access_keys import Key
+from ..authentication import Key
 from ..errors import Refusal, invalid_argument
 from ..rights import denied
 from ..wire import Integer, Request, Response

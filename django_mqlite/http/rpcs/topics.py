@@ -6,8 +6,8 @@ from ... import timing
 from ...conf import get_settings
 from ...exceptions import MessageTooLarge
 from ...message import new_message
+from ...topics.filters import FilterVariables, check_filter, evaluate
 from ...types import patterns_of
-from ...verbs.sending.topic_filters import FilterVariables, check_filter, evaluate
 from .. import wire
 from ..errors import Refusal
 from ..expr.parser import translate

@@ -3,16 +3,16 @@
 from argparse import ArgumentParser
 
 from django_mqlite.models import AccessKey, Message
-from django_mqlite.routers import queue_alias
-from django_mqlite.types import UNFINISHED
-from django_mqlite.verbs.upkeep.copies import (
+from django_mqlite.queue.upkeep.copies import (
     adopt_copy,
     check_clearable,
     clear_copy,
     is_idle_at_home,
     needs_adoption,
 )
-from django_mqlite.verbs.upkeep.homes import location_of
+from django_mqlite.queue.upkeep.homes import location_of
+from django_mqlite.routers import queue_alias
+from django_mqlite.types import UNFINISHED
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import Output, cell, plural

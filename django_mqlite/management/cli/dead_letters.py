@@ -8,9 +8,9 @@ from django.core.management.base import CommandError
 
 from django_mqlite.managers import DeadLetterManager
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.confirmed import PendingChange, prepare_purge, prepare_redrive
+from django_mqlite.queue.support.references import format_ids
 from django_mqlite.types import BulkCount
-from django_mqlite.verbs.confirmed import PendingChange, prepare_purge, prepare_redrive
-from django_mqlite.verbs.support.references import format_ids
 
 from ..terminal.arguments import (
     Options,

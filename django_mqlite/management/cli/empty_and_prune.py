@@ -7,9 +7,9 @@ from django.core.management.base import CommandError
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue
+from django_mqlite.operations.confirmed import prepare_empty, prepare_prune
 from django_mqlite.types import State
 from django_mqlite.utils.formatting import state_label
-from django_mqlite.verbs.confirmed import prepare_empty, prepare_prune
 
 from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
 from ..terminal.output import Output, plural, require_terminal

@@ -7,7 +7,7 @@ from typing import TextIO
 from django.core.management.base import CommandError
 
 from django_mqlite.models import DeadLetter
-from django_mqlite.verbs.transfer import Import, export_dead_letters
+from django_mqlite.operations.export_import import Import, export_dead_letters
 
 from ..terminal.arguments import Options, Subcommand, add_selection, check_selection
 from ..terminal.input import (

@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from dataclasses import asdict
 
 from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bug
+from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.health.schedules import MAX_LISTED
+from django_mqlite.queue.upkeep.storage import DatabaseFile, DatabaseServer
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
 from django_mqlite.utils.formatting import format_duration, format_time, printable
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.health.schedules import MAX_LISTED
-from django_mqlite.verbs.upkeep.storage import DatabaseFile, DatabaseServer
 
 from ..terminal.arguments import Options, Subcommand, seconds
 from ..terminal.output import ERROR, SUCCESS, WARNING, Output, lines

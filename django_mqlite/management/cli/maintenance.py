@@ -4,8 +4,7 @@ from argparse import ArgumentParser
 from functools import partial
 from pathlib import Path
 
-from django_mqlite.routers import queue_alias
-from django_mqlite.verbs.upkeep.database_file import (
+from django_mqlite.operations.database_file import (
     BACKUP_ADVICE,
     VACUUM_ADVICE,
     back_up,
@@ -13,7 +12,8 @@ from django_mqlite.verbs.upkeep.database_file import (
     vacuum_fully,
     vacuum_incrementally,
 )
-from django_mqlite.verbs.upkeep.move import Move
+from django_mqlite.operations.move import Move
+from django_mqlite.routers import queue_alias
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import Output, cell

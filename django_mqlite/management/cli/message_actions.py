@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
+from django_mqlite.operations.confirmed import PendingChange, prepare_activate, prepare_discard
 from django_mqlite.types import UNFINISHED, Explanation, State
 from django_mqlite.utils.formatting import printable, state_label
-from django_mqlite.verbs.confirmed import PendingChange, prepare_activate, prepare_discard
 
 from ..terminal.arguments import (
     Options,

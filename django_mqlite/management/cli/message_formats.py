@@ -11,6 +11,8 @@ from django_mqlite.message import encode_json
 from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.shown_calls import format_call, has_small_body, is_call
+from django_mqlite.monitoring.inspection.shown_mail import format_recipients
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
@@ -20,8 +22,6 @@ from django_mqlite.utils.formatting import (
     listed_state_label,
     short_error,
 )
-from django_mqlite.verbs.inspection.shown_calls import format_call, has_small_body, is_call
-from django_mqlite.verbs.inspection.shown_mail import format_recipients
 
 from ..terminal.output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
 from ..terminal.table import Column

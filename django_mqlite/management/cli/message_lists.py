@@ -5,19 +5,19 @@ from argparse import ArgumentParser
 from django.db.models import Q
 
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.types import Page, State
-from django_mqlite.utils.validation import optional_error_class
-from django_mqlite.verbs.inspection.find import PARTS
-from django_mqlite.verbs.inspection.plain_states import (
+from django_mqlite.monitoring.inspection.find import PARTS
+from django_mqlite.monitoring.inspection.plain_states import (
     WAITING,
     attach_waits,
     page_of,
     plain_condition,
     waiting_parts,
 )
-from django_mqlite.verbs.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
-from django_mqlite.verbs.inspection.shown_calls import load_small_calls
-from django_mqlite.verbs.inspection.shown_mail import load_envelopes
+from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
+from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
+from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
+from django_mqlite.types import Page, State
+from django_mqlite.utils.validation import optional_error_class
 
 from ..terminal.arguments import TASK, Options, Subcommand, count, state
 from ..terminal.output import Output, shortened

@@ -17,6 +17,10 @@ from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
+from django_mqlite.monitoring.health import find_problems
+from django_mqlite.monitoring.health.problems import BROKEN_CODE, COPY, Problem
+from django_mqlite.monitoring.inspection.plain_states import attach_waits
+from django_mqlite.monitoring.inspection.task_warnings import Stack, stack_of
 from django_mqlite.routers import queue_alias
 from django_mqlite.task_facts import shown_result
 from django_mqlite.timing import iso, now_ms
@@ -31,10 +35,6 @@ from django_mqlite.utils.formatting import (
     printable,
 )
 from django_mqlite.utils.validation import MAX_TEXT, checked_id
-from django_mqlite.verbs.health import find_problems
-from django_mqlite.verbs.health.problems import BROKEN_CODE, COPY, Problem
-from django_mqlite.verbs.inspection.plain_states import attach_waits
-from django_mqlite.verbs.inspection.task_warnings import Stack, stack_of
 
 from ..terminal.arguments import Options, Subcommand, add_id, sequence_number
 from ..terminal.output import Output, cell, lines

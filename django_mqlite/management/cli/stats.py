@@ -10,13 +10,13 @@ from typing import Any
 from django_mqlite import timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.models import Queue
+from django_mqlite.monitoring.health import find_problems
+from django_mqlite.monitoring.health.problems import LATE, STUCK, UNSERVED
+from django_mqlite.monitoring.inspection.plain_states import PlainCounts, plain_counts
+from django_mqlite.monitoring.statistics.backlog import Trend, format_per_minute, trends
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
 from django_mqlite.utils.formatting import format_duration, format_key_limits, format_limits
-from django_mqlite.verbs.health import find_problems
-from django_mqlite.verbs.health.problems import LATE, STUCK, UNSERVED
-from django_mqlite.verbs.inspection.plain_states import PlainCounts, plain_counts
-from django_mqlite.verbs.statistics.backlog import Trend, format_per_minute, trends
 
 from ..terminal.arguments import Options, Subcommand, interval
 from ..terminal.output import ERROR, NO_QUEUES, WARNING, Marked, Output, age, repeat

@@ -5,7 +5,7 @@ from argparse import ArgumentParser
 from django.core.management.base import CommandError
 
 from django_mqlite.models import Subscription
-from django_mqlite.verbs.sending.match_counts import match_counts
+from django_mqlite.topics.match_counts import match_counts
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import Output, cell

@@ -7,14 +7,14 @@ from typing import Any
 
 from django_mqlite import timing
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.find import LastErrorText
+from django_mqlite.monitoring.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
+from django_mqlite.monitoring.statistics.task_jumps import Jump
+from django_mqlite.monitoring.statistics.task_stats import TaskStats, defined_tasks, task_stats
+from django_mqlite.monitoring.statistics.unfinished_calls import CallCounts, call_counts
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
 from django_mqlite.utils.formatting import format_precise_duration, format_share, short_error
-from django_mqlite.verbs.inspection.find import LastErrorText
-from django_mqlite.verbs.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
-from django_mqlite.verbs.statistics.task_jumps import Jump
-from django_mqlite.verbs.statistics.task_stats import TaskStats, defined_tasks, task_stats
-from django_mqlite.verbs.statistics.unfinished_calls import CallCounts, call_counts
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import ERROR, Marked, Output, ago, shortened

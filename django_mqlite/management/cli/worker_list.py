@@ -5,12 +5,12 @@ from typing import Any
 
 from django_mqlite import timing
 from django_mqlite.models import Queue
+from django_mqlite.monitoring.statistics.deaths import format_memory, recent_deaths, signal_name
+from django_mqlite.monitoring.statistics.slots import busy_slots
+from django_mqlite.queue.workers import identity_of, is_live, registered_workers
 from django_mqlite.timing import iso
 from django_mqlite.types import Death, WorkerRecord
 from django_mqlite.utils.formatting import queue_labels
-from django_mqlite.verbs.statistics.deaths import format_memory, recent_deaths, signal_name
-from django_mqlite.verbs.statistics.slots import busy_slots
-from django_mqlite.verbs.workers import identity_of, is_live, registered_workers
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import ERROR, Marked, Output, age, ago

@@ -25,8 +25,8 @@ from django_mqlite.management.terminal.arguments import (
 from django_mqlite.management.terminal.output import as_command_error
 from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.utils.foreign_code import get_logger
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper
@@ -88,8 +88,8 @@ class Command(ShellCommand):
         shutdown = Shutdown()
         with as_command_error():
             # Not before the extra is needed, so that `manage.py help` works without it.
-            from django_mqlite.http.access_keys import configured_keyring  # noqa: PLC0415
             from django_mqlite.http.asgi import MqliteBroker  # noqa: PLC0415
+            from django_mqlite.http.authentication import configured_keyring  # noqa: PLC0415
             from django_mqlite.http.broker import Broker  # noqa: PLC0415
             from django_mqlite.http.server import Server  # noqa: PLC0415
 

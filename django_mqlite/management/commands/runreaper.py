@@ -11,7 +11,7 @@ from django_mqlite.management.terminal.arguments import add_database, add_skip_c
 from django_mqlite.management.terminal.output import as_command_error
 from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all

@@ -13,9 +13,9 @@ from django.db import Error, connections
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.models import Queue
+from django_mqlite.queue.upkeep.copies import refusal
 from django_mqlite.transactions.schema_check import check_migrated
 from django_mqlite.utils.platforms import system
-from django_mqlite.verbs.upkeep.copies import refusal
 from django_mqlite.worker.processes.project_files import project_files, project_roots
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 

@@ -14,13 +14,13 @@ from django.db import connections
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.operations.dead_letters import per_second
+from django_mqlite.queue.support import message_ids
+from django_mqlite.queue.support.task_names import task_path
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
 from django_mqlite.types import UNFINISHED, State
 from django_mqlite.utils.formatting import printable
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
-from django_mqlite.verbs.dead_letters import per_second
-from django_mqlite.verbs.support import message_ids
-from django_mqlite.verbs.support.task_names import task_path
 
 from .output import Output
 

@@ -18,9 +18,9 @@ from django.utils.timezone import localtime
 
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
+from django_mqlite.operations.confirmed import PendingChange
 from django_mqlite.types import BulkCount
 from django_mqlite.utils.formatting import SECOND, format_duration, printable
-from django_mqlite.verbs.confirmed import PendingChange
 from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.progress_bar import progress_bar
 

@@ -5,8 +5,8 @@ import secrets
 import time
 
 from ...models import Message
+from ...queue.workers import held_leases
 from ...types import WORKER_TOKEN
-from ...verbs.workers import held_leases
 
 CHECKS = 60
 CHECK_INTERVAL = 1.0

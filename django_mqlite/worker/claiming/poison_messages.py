@@ -4,9 +4,9 @@ import time
 from collections.abc import Sequence
 
 from ...models import Message
+from ...queue.delivery.settle import Settlement
 from ...types import Abandonment
 from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_failures
-from ...verbs.delivery.settle import Settlement
 
 MAX_WAIT = 60.0
 """Seconds that a worker waits for its handlers; after that, a suspect runs beside them."""

@@ -17,14 +17,14 @@ from django.db import connections
 from ... import timing
 from ...limits import UNLIMITED, QueueLimits
 from ...models import Message
+from ...queue.delivery.claim import Shares
+from ...queue.delivery.claim_rows import most_per_statement
+from ...queue.delivery.scan_positions import ScanPositions
+from ...queue.delivery.settle import Settlement
+from ...queue.delivery.turns import queues_waiting_for_keys
 from ...store import for_connection
 from ...store.settle.hand_overs import successors_of
 from ...types import Completion
-from ...verbs.delivery.claim import Shares
-from ...verbs.delivery.claim_rows import most_per_statement
-from ...verbs.delivery.scan_positions import ScanPositions
-from ...verbs.delivery.settle import Settlement
-from ...verbs.delivery.turns import queues_waiting_for_keys
 from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL
 from ..upkeep.sweep_timer import SweepTimer

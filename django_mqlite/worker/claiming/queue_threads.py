@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from ...models import Message
-from ...verbs.delivery.claim import Shares
+from ...queue.delivery.claim import Shares
 from ..options import DEFAULT_THREADS, MAX_THREADS, WorkerOptions
 from .startup import NotReady
 

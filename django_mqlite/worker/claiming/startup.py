@@ -18,6 +18,7 @@ from ...extensions.tasks import (
 from ...handlers import Handler
 from ...libsql import is_libsql
 from ...models import Queue
+from ...queue.upkeep.copies import refuse_copy
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...transactions.ids import advance_ids
@@ -28,7 +29,6 @@ from ...transactions.schema_check import (
     schema_differences,
 )
 from ...utils.foreign_code import get_logger
-from ...verbs.upkeep.copies import refuse_copy
 from ..database_errors import advice
 from ..options import QueueSelection
 from .dormant_queues import next_is_task

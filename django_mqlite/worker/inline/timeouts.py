@@ -12,7 +12,7 @@ from typing import cast
 from ... import timing
 from ...handlers import Handler
 from ...models import Message
-from ...verbs.delivery.state import Delivery
+from ...queue.delivery.state import Delivery
 from ..running.watcher import Watcher
 
 

@@ -12,10 +12,10 @@ from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
+from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
-from ...verbs.upkeep.copies import refuse_copy
 from ..running.cleanup import sync_state_from_database
 from ..running.executor import timeout_of
 from ..running.handler_calls import run_handler

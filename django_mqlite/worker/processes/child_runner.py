@@ -21,15 +21,15 @@ from django.db import Error, connections
 from ... import timing
 from ...handlers import get_handlers
 from ...models import Message
+from ...queue.delivery.progress import has_unwritten, write_newest_progress
+from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
+from ...queue.delivery.state import Delivery
+from ...queue.support.base import plain_instances
 from ...transactions.doorbell import database_path
 from ...types import State
 from ...utils.error_text import is_requested
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.formatting import queue_labels
-from ...verbs.delivery.progress import has_unwritten, write_newest_progress
-from ...verbs.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
-from ...verbs.delivery.state import Delivery
-from ...verbs.support.base import plain_instances
 from .. import database_errors
 from ..running.cleanup import clean_up_connections, close_old_connections
 from ..running.context import SyncThread

@@ -17,8 +17,8 @@ import psutil
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...queue.delivery.state import Delivery
 from ...transactions.own_connections import own_wrapper
-from ...verbs.delivery.state import Delivery
 from ..subprocesses import MARK, kill, started_processes, with_descendants
 
 T = TypeVar("T")

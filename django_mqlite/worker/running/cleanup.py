@@ -22,13 +22,13 @@ from django.dispatch import receiver
 from ...exceptions import TransactionLeftOpen
 from ...handlers import Handler
 from ...models import Message
+from ...queue.delivery.state import Delivery
 from ...store.base.connection_state import state_of
 from ...transactions import is_in_transaction, leave_standby
 from ...transactions.django_internals import check_before_next_query
 from ...transactions.stale_connections import install_pool_checks
 from ...types import State
 from ...utils.foreign_code import get_logger
-from ...verbs.delivery.state import Delivery
 from .result import DeliveryResult, failed
 from .sqlite_cursors import close_unread_cursors
 

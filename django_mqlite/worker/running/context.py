@@ -18,7 +18,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from ...logs import CurrentMessage, current_message
 from ...models import Message
-from ...verbs.delivery.state import Delivery
+from ...queue.delivery.state import Delivery
 from .cancellation import interruptible
 from .cleanup import close_old_connections
 from .forks import end_forked_children

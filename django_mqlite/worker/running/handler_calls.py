@@ -12,16 +12,16 @@ from ...conf import get_settings
 from ...extensions import workflow_extensions
 from ...handlers import Handler, check_has_run
 from ...models import Message
-from ...types import HandlerResult, State
-from ...utils.foreign_code import is_interrupt
-from ...verbs.delivery.settle import Settlement
-from ...verbs.delivery.under_lease import (
+from ...queue.delivery.settle import Settlement
+from ...queue.delivery.under_lease import (
     confirm_lease,
     find_settled,
     may_be_released,
     run_atomically,
     settle_in_transaction,
 )
+from ...types import HandlerResult, State
+from ...utils.foreign_code import is_interrupt
 from .forks import ForkGuard, end_forked_children
 from .interrupts import Interruption
 from .middleware import await_in_middleware, call_in_middleware

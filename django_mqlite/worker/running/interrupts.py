@@ -14,8 +14,8 @@ from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
 
+from ...queue.delivery.state import Delivery, Phase
 from ...utils.platforms import system
-from ...verbs.delivery.state import Delivery, Phase
 from .cancellation import Activity, cancel_query
 
 FRAGILE_MODULES = frozenset({

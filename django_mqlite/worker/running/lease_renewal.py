@@ -11,10 +11,10 @@ from django.db import Error, connections
 from ... import timing
 from ...libsql import query_cost
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
+from ...queue.delivery.progress import write_newest_progress
+from ...queue.workers import ended_leases
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
-from ...verbs.delivery.progress import write_newest_progress
-from ...verbs.workers import ended_leases
 from ..brief_logger import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 from ... import timing
 from ...models import Message
+from ...queue.delivery.holds import end_holds, renew_holds
 from ...types import State
-from ...verbs.delivery.holds import end_holds, renew_holds
 
 RETRY_AFTER = 0.05
 """Seconds until the next attempt to end a hold that another transaction uses."""

@@ -10,7 +10,7 @@ from threading import Event
 from typing import NamedTuple
 
 from ...models import Message
-from ...verbs.delivery.settle import UNSTARTED, Settlement
+from ...queue.delivery.settle import UNSTARTED, Settlement
 from .prefetch import Prefetch
 
 

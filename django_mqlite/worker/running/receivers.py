@@ -13,8 +13,8 @@ from django.db import connections
 
 from ...extensions.tasks import extension_for
 from ...models import Message
+from ...queue.delivery.settle import Settlement, send_dead_lettered
 from ...utils.foreign_code import call_briefly
-from ...verbs.delivery.settle import Settlement, send_dead_lettered
 from .handler_connections import handler_thread
 
 Caller = Callable[[Callable[[], object]], None]

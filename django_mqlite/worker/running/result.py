@@ -6,9 +6,9 @@ from ... import timing
 from ...handlers import Handler
 from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ...models import Message
+from ...queue.delivery.settle import Settlement
 from ...types import Abandonment, Completion, HandlerResult, Outcome, State
 from ...utils.error_text import ErrorDetails, describe_error
-from ...verbs.delivery.settle import Settlement
 
 COMPLETION = Completion()
 

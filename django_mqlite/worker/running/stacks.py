@@ -9,8 +9,8 @@ from typing import Any
 
 from ... import timing
 from ...models import Message
+from ...queue.delivery.state import Delivery
 from ...timing import epoch_ms
-from ...verbs.delivery.state import Delivery
 
 MIN_RUN_MS = 1_000
 """Shorter deliveries are not sampled, so a worker with quick tasks stores nothing."""

@@ -12,10 +12,10 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
+from ...queue.delivery.settle import Settlement
+from ...queue.delivery.state import Delivery
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
-from ...verbs.delivery.settle import Settlement
-from ...verbs.delivery.state import Delivery
 from .cleanup import can_open_files
 from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 from ...exceptions import Discarded, LockLost
 from ...logs import CurrentMessage, log_name
 from ...models import Message
-from ...verbs.delivery.state import Delivery
+from ...queue.delivery.state import Delivery
 from ..brief_logger import logger
 from .cancellation import REPEAT_AFTER
 from .handler_calls import is_overdue

@@ -1,1 +1,1 @@
-"""A worker's background jobs: the reaper, schedules, its heartbeat, alerts and watchdogs."""
+"""A worker's background jobs: the reaper, its heartbeat, and watchdogs."""

@@ -6,9 +6,9 @@ import time
 from django.db import connections
 
 from ...exceptions import CopiedDatabase
+from ...queue.upkeep import copies
 from ...transactions.ids import advance_ids
 from ...utils.foreign_code import get_logger
-from ...verbs.upkeep import copies
 from ..shutdown import Shutdown
 
 logger = get_logger("django_mqlite.worker")

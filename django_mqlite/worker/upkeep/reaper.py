@@ -13,14 +13,11 @@ from ... import timing
 from ...extensions import extensions, optional_apps
 from ...extensions.base import TickDispatcher
 from ...libsql import query_cost
-from ...store.base.rows import QueueLine
-from ...transactions import service_connection, yield_to_other_writers
-from ...utils.foreign_code import get_logger
-from ...verbs.delivery.turns import admit_dirty_keys
-from ...verbs.upkeep.dead_letter_limits import Retention
-from ...verbs.upkeep.retention import prune_completed, prune_dead_letters, prune_records
-from ...verbs.upkeep.sweep_window import SweepWindow
-from ...verbs.upkeep.sweeps import (
+from ...queue.delivery.turns import admit_dirty_keys
+from ...queue.upkeep.dead_letter_limits import Retention
+from ...queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
+from ...queue.upkeep.sweep_window import SweepWindow
+from ...queue.upkeep.sweeps import (
     Keep,
     activate_due,
     expire,
@@ -30,6 +27,9 @@ from ...verbs.upkeep.sweeps import (
     release_expired_leases,
     repair_lines,
 )
+from ...store.base.rows import QueueLine
+from ...transactions import service_connection, yield_to_other_writers
+from ...utils.foreign_code import get_logger
 from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
 from ..shutdown import Shutdown

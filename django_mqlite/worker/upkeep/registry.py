@@ -11,12 +11,9 @@ from ... import timing
 from ...extensions import new_observer
 from ...extensions.observer import Children, Stacks
 from ...models import Message
-from ...transactions.doorbell import database_path
-from ...types import State, WorkerRecord
-from ...utils.process_identity import this_process
-from ...verbs.support.batches import BATCH
-from ...verbs.upkeep.sweeps import release_worker
-from ...verbs.workers import (
+from ...queue.support.batches import BATCH
+from ...queue.upkeep.sweeps import release_worker
+from ...queue.workers import (
     identity_of,
     is_live,
     register,
@@ -24,6 +21,9 @@ from ...verbs.workers import (
     unregister,
     within_max_age,
 )
+from ...transactions.doorbell import database_path
+from ...types import State, WorkerRecord
+from ...utils.process_identity import this_process
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
 

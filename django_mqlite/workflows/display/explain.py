@@ -6,11 +6,11 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from ...models import Message
+from ...monitoring.inspection.explain.context import reaper_text
 from ...store.base.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
 from ...utils.formatting import format_time
-from ...verbs.inspection.explain.context import reaper_text
 from ..models import Step
 from ..recovery.doubts import doubts_of, halfway_runs, has_parent_moved_on
 from ..store import BATCH, CANCEL, Counts

@@ -15,10 +15,10 @@ from django.utils.translation import gettext as _
 from ...message import TASK
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...monitoring.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
 from ...transactions.schema_check import missing_app_table
 from ...types import RunWait, TaskWarning
 from ...utils.validation import MAX_INTEGER
-from ...verbs.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
 from ..models import Step
 from ..store import BATCH, waiting
 from .timeline import awaited_events

@@ -6,10 +6,10 @@ from functools import partial
 from django.db import connections
 
 from ...models import Message
+from ...queue.support.batches import change_ids, repeat_step
+from ...queue.support.decorator import verb
 from ...store import for_connection
 from ...transactions import after_commit, write_transaction
-from ...verbs.support.batches import change_ids, repeat_step
-from ...verbs.support.decorator import verb
 from ..store import steps_of
 from ..sweep import PROMPT_BATCH, discard_unstarted, sweep_promptly
 from .redrives import has_ended

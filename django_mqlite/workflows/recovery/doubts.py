@@ -15,11 +15,11 @@ from django.db.models import Q, QuerySet
 from ... import timing
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...queue.delivery.state import TIMED_OUT
+from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...transactions import write_transaction
 from ...types import State
 from ...utils.error_text import stored_failures
-from ...verbs.delivery.state import TIMED_OUT
-from ...verbs.support.batches import BATCH as QUERY_SIZE
 from ..journal import Journal
 from ..models import Step
 from ..replaying.run_state import RunState

@@ -9,8 +9,8 @@ from django.db.models import Max, Q, QuerySet
 
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
+from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...types import UNFINISHED, State
-from ...verbs.support.batches import BATCH as QUERY_SIZE
 from ..models import Step
 from ..replaying.run_state import RunState
 from ..store import CANCEL, IN_DOUBT, STATE, steps_of

@@ -8,6 +8,8 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ...models import DeadLetter, Message
+from ...queue.support.batches import BATCH as QUERY_SIZE
+from ...queue.support.decorator import verb
 from ...store import for_connection
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
@@ -15,8 +17,6 @@ from ...task_backend.from_messages import shared_backend
 from ...transactions import write_transaction
 from ...types import State
 from ...utils.foreign_code import safe_repr
-from ...verbs.support.batches import BATCH as QUERY_SIZE
-from ...verbs.support.decorator import verb
 from ..events import run_of
 from ..models import Step
 from ..replaying.run_state import RunState

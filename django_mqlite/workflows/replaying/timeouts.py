@@ -4,9 +4,9 @@ from django.db import connections
 
 from ...logs import log_name
 from ...models import Message
+from ...queue.delivery.state import Delivery
 from ...types import State
 from ...utils.foreign_code import get_logger
-from ...verbs.delivery.state import Delivery
 
 logger = get_logger("django_mqlite.tasks")
 

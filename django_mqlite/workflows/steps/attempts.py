@@ -9,10 +9,10 @@ from django.db import transaction
 from ...exceptions import NothingHasRun
 from ...handlers import check_has_run
 from ...logs import queue_and_task
+from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
-from ...verbs.delivery.under_lease import run_atomically
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger

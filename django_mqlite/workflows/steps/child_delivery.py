@@ -12,10 +12,10 @@ from django.db import connections
 from ...handlers import Handler
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...queue.delivery.settle import Settlement
+from ...queue.delivery.under_lease import commit, settle_in_transaction
 from ...task_backend import Call
 from ...types import Completion, HandlerResult, State
-from ...verbs.delivery.settle import Settlement
-from ...verbs.delivery.under_lease import commit, settle_in_transaction
 from ..batches import Batch
 from ..exceptions import WorkflowError
 from ..journal import retrying_database_errors

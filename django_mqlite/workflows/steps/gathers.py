@@ -8,10 +8,10 @@ from hashlib import blake2b
 
 from ...message.former_names import original_path
 from ...models import DeadLetter
+from ...queue.support.batches import change_ids
 from ...task_backend import Call
 from ...task_backend.values import Conversion, Encoder
 from ...transactions import write_transaction
-from ...verbs.support.batches import change_ids
 from ..exceptions import InDoubt, StepFailed, WorkflowError
 from ..journal import Journal
 from ..recovery.cancellation import stop_children

@@ -7,9 +7,9 @@ from threading import Event
 from django_mqlite.celery import runs
 from django_mqlite.celery.results import sweep
 from django_mqlite.managers import MessageManager
+from django_mqlite.queue.delivery.under_lease import settle_in_transaction
 from django_mqlite.store.settle.hand_overs import HandOver
 from django_mqlite.transactions import write_transaction
-from django_mqlite.verbs.delivery.under_lease import settle_in_transaction
 from tests.support.waiting import wait_until
 
 from .project import add, file, note, task

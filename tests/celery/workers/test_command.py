@@ -8,8 +8,8 @@ import pytest
 from celery.exceptions import WorkerLostError
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.statistics.deaths import recent_deaths
-from django_mqlite.verbs.statistics.task_stats import task_stats
+from django_mqlite.monitoring.statistics.deaths import recent_deaths
+from django_mqlite.monitoring.statistics.task_stats import task_stats
 from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import ALIAS
 

@@ -17,8 +17,8 @@ from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from tests.support.engines import execute
+from tests.support.operations import claim_one, enqueue_and_claim, reap, row_of
 from tests.support.transactions import refusing
-from tests.support.verbs import claim_one, enqueue_and_claim, reap, row_of
 
 pytestmark = pytest.mark.django_db
 

@@ -9,11 +9,11 @@ from django.db import transaction
 from django_mqlite import QueueNotFound, enqueue
 from django_mqlite.limits import Rate
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.testing import drain
 from django_mqlite.types import Abandonment, Completion
-from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import claim_ids, claim_one, deferred, reap, state_of
+from tests.support.operations import claim_ids, claim_one, deferred, reap, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

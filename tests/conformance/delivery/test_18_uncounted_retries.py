@@ -10,8 +10,7 @@ from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.testing import TooManyDeliveries, drain
 from django_mqlite.types import Abandonment
 from tests.support import steps
-from tests.support.steps import FLAVOURS, enqueue_flavour, run_worker
-from tests.support.verbs import (
+from tests.support.operations import (
     activate,
     claim_ids,
     claim_one,
@@ -20,6 +19,7 @@ from tests.support.verbs import (
     row_of,
     state_of,
 )
+from tests.support.steps import FLAVOURS, enqueue_flavour, run_worker
 
 pytestmark = pytest.mark.django_db
 

@@ -10,7 +10,7 @@ from django_mqlite import Draft, enqueue, enqueue_many, publish, timing
 from django_mqlite.message import TASK
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import DeadLetter, Message, Subscription
-from tests.support.verbs import activate, claim_one, reap, row_of
+from tests.support.operations import activate, claim_one, reap, row_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("27.10")]
 

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from tests.support.verbs import claim_ids, claim_one
+from tests.support.operations import claim_ids, claim_one
 
 from .test_2_cost import steps_of
 

@@ -9,13 +9,13 @@ from django.db import connection, transaction
 
 from django_mqlite import Draft, LimitKeyRefused, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
+from django_mqlite.operations.export_import import Import, export_dead_letters
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.types import Abandonment, Completion
-from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.transfer import Import, export_dead_letters
-from django_mqlite.verbs.upkeep.sweeps import interrupt
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.engines import execute
-from tests.support.verbs import (
+from tests.support.operations import (
     activate,
     claim_ids,
     claim_one,

@@ -8,9 +8,9 @@ from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery import turns
+from django_mqlite.queue.delivery import turns
 from django_mqlite.worker.upkeep.reaper import run_all
-from tests.support.verbs import activate, claim_ids, claim_one, deferred, state_of
+from tests.support.operations import activate, claim_ids, claim_one, deferred, state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("27.8")]
 

@@ -8,7 +8,7 @@ from django.db import connection, transaction
 from django_mqlite import TransactionRefused, enqueue
 from django_mqlite.models import Message
 from django_mqlite.types import Lease
-from tests.support.verbs import activate, claim_ids, claim_one, enqueue_and_claim, reap
+from tests.support.operations import activate, claim_ids, claim_one, enqueue_and_claim, reap
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -7,8 +7,8 @@ from django.db import transaction
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite.models import Message, Queue
+from tests.support.operations import claim_ids, enqueue_and_claim
 from tests.support.transactions import committed_messages
-from tests.support.verbs import claim_ids, enqueue_and_claim
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("2.6")]
 

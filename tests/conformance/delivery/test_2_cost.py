@@ -10,16 +10,16 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
-from django_mqlite.verbs.upkeep.retention import prune_completed, prune_dead_letters, prune_records
-from django_mqlite.verbs.upkeep.sweeps import (
+from django_mqlite.queue.upkeep.dead_letter_limits import Retention
+from django_mqlite.queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
+from django_mqlite.queue.upkeep.sweeps import (
     activate_due,
     expire,
     next_event_in,
     release_expired_leases,
 )
-from tests.support.verbs import claim_one, enqueue_and_claim
+from django_mqlite.types import Completion
+from tests.support.operations import claim_one, enqueue_and_claim
 
 pytestmark = [
     pytest.mark.django_db,
@@ -213,7 +213,7 @@ def costs(clock):
 
 
 def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_queue, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.upkeep.dead_letter_limits.STEP", 50)
+    monkeypatch.setattr("django_mqlite.queue.upkeep.dead_letter_limits.STEP", 50)
     for name in ("jobs", "more-jobs"):
         make_queue(name)
     fill(clock, FEW)
@@ -263,7 +263,7 @@ def test_steps_of_a_table_scan_grow_with_the_table(clock, queue):
 def test_retention_keeps_its_index_after_many_deaths_at_once(
     clock, make_queue, monkeypatch, option
 ):
-    monkeypatch.setattr("django_mqlite.verbs.upkeep.dead_letter_limits.STEP", 10)
+    monkeypatch.setattr("django_mqlite.queue.upkeep.dead_letter_limits.STEP", 10)
     make_queue("jobs", **{option: 1})
     enqueue_many("jobs", range(MANY))
     with connection.cursor() as cursor:

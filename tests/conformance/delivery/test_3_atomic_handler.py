@@ -7,8 +7,8 @@ from django_mqlite import LockLost, Reject, enqueue, handler, handlers
 from django_mqlite.handlers.retries import outcome_of
 from django_mqlite.models import Message
 from django_mqlite.worker.running.executor import Executor
+from tests.support.operations import claim_one, enqueue_and_claim, reap, state_of
 from tests.support.transactions import another_connection, committed_messages
-from tests.support.verbs import claim_one, enqueue_and_claim, reap, state_of
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("3.7")]
 

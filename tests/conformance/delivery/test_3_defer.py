@@ -7,14 +7,7 @@ from django.db import transaction
 
 from django_mqlite import LockLost, TransactionRefused, enqueue
 from django_mqlite.models import DeadLetter, Message
-from tests.support.verbs import (
-    activate,
-    claim_ids,
-    enqueue_and_claim,
-    reap,
-    row_of,
-    state_of,
-)
+from tests.support.operations import activate, claim_ids, enqueue_and_claim, reap, row_of, state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("3.4")]
 

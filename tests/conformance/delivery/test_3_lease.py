@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite import LockLost
 from django_mqlite.models import Message
-from tests.support.verbs import claim_one, enqueue_and_claim, reap, state_of
+from tests.support.operations import claim_one, enqueue_and_claim, reap, state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("3.6")]
 

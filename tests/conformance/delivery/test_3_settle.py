@@ -9,8 +9,7 @@ from django.db import transaction
 
 from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from tests.support.transactions import committed_messages
-from tests.support.verbs import (
+from tests.support.operations import (
     activate,
     claim_ids,
     claim_one,
@@ -19,6 +18,7 @@ from tests.support.verbs import (
     row_of,
     state_of,
 )
+from tests.support.transactions import committed_messages
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -5,7 +5,7 @@ import pytest
 from django_mqlite import enqueue, signals
 from django_mqlite.models import Message
 from django_mqlite.types import Abandonment, Completion, Deferral, Lease, Rejection
-from tests.support.verbs import claim_one, enqueue_and_claim, state_of
+from tests.support.operations import claim_one, enqueue_and_claim, state_of
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("3.11")]
 

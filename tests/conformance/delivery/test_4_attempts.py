@@ -6,8 +6,8 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, ReceiveAttempt
-from django_mqlite.verbs.upkeep.retention import prune_records
-from tests.support.verbs import claim_one, reap, row_of
+from django_mqlite.queue.upkeep.retention import prune_records
+from tests.support.operations import claim_one, reap, row_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("4.5")]
 

@@ -8,8 +8,8 @@ from django.db import transaction
 
 from django_mqlite import LockLost, enqueue_many
 from django_mqlite.models import Message, SettlementReceipt
-from django_mqlite.verbs.upkeep.retention import prune_records
-from tests.support.verbs import activate, claim_one, enqueue_and_claim, row_of
+from django_mqlite.queue.upkeep.retention import prune_records
+from tests.support.operations import activate, claim_one, enqueue_and_claim, row_of
 
 pytestmark = pytest.mark.django_db
 

@@ -4,8 +4,8 @@ import pytest
 
 from django_mqlite import Draft, GroupRequired, PriorityRefused, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import activate, claim_ids, claim_one, reap
+from django_mqlite.queue.upkeep import sweeps
+from tests.support.operations import activate, claim_ids, claim_one, reap
 
 pytestmark = pytest.mark.django_db
 

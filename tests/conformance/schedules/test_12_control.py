@@ -15,11 +15,11 @@ from django_mqlite.checks.drift import check_database
 from django_mqlite.checks.settings import check_cron_expressions, check_schedules, check_settings
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, MetaEntry, Schedule
+from django_mqlite.monitoring.health import health
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import BaseTaskBackend, signals, task
 from django_mqlite.testing import drain
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.integration.mqlite_command.calls import answer, failed, mqlite
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -12,12 +12,12 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import timing
 from django_mqlite.models import Message, MetaEntry, Schedule
+from django_mqlite.monitoring.health import health
+from django_mqlite.queue.workers import register, registered_workers, unregister
 from django_mqlite.recurrence import read_schedule
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.schedules import dispatcher as dispatcher_module
-from django_mqlite.verbs.schedules.control import stored_definitions
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.workers import register, registered_workers, unregister
+from django_mqlite.schedules import dispatcher as dispatcher_module
+from django_mqlite.schedules.control import stored_definitions
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.integration.mqlite_command.calls import failed

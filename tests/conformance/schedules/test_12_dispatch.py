@@ -8,13 +8,9 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.recurrence import read_schedule
-from django_mqlite.verbs.schedules import ticks as verbs
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.schedules.records import (
-    AnotherProcessWasFaster,
-    parse_record,
-    store_record,
-)
+from django_mqlite.schedules import ticks as verbs
+from django_mqlite.schedules.dispatcher import Dispatcher
+from django_mqlite.schedules.records import AnotherProcessWasFaster, parse_record, store_record
 from django_mqlite.worker.upkeep.reaper import Reaper
 
 pytestmark = pytest.mark.django_db(transaction=True)

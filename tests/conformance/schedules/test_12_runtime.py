@@ -13,12 +13,12 @@ from django.db import OperationalError, connection, transaction
 from django_mqlite import MessageTooLarge, QueueNotFound, ScheduleExists, ScheduleNotFound
 from django_mqlite.libsql import query_cost
 from django_mqlite.models import Message, MetaEntry, Queue, Schedule
+from django_mqlite.monitoring.health import health
+from django_mqlite.schedules import runtime_ticks
+from django_mqlite.schedules import ticks as schedule_ticks
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import drain
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.schedules import runtime_ticks
-from django_mqlite.verbs.schedules import ticks as schedule_ticks
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from tests.support import schedulable
 from tests.support.pages import python_block

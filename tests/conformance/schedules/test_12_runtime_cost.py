@@ -7,9 +7,9 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite import enqueue
 from django_mqlite.http.metrics import DatabaseCollector
 from django_mqlite.models import Message
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.schedules import runtime_ticks
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.monitoring.health import health
+from django_mqlite.schedules import runtime_ticks
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.conformance.delivery.test_2_cost import steps_of
 from tests.support.engines import execute

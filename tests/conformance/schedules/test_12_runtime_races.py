@@ -4,8 +4,8 @@ import pytest
 
 from django_mqlite import ScheduleExists, enqueue
 from django_mqlite.models import Schedule
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.transactions import service_connection
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
 from tests.support.schedulable import dispatch, overwrite, runtime_keys, ticks
 from tests.support.sessions import Caller

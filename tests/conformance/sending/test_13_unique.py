@@ -14,9 +14,9 @@ from django_mqlite import (
     publish,
 )
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
-from django_mqlite.verbs.upkeep import sweeps
+from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.worker.upkeep.reaper import run_all
-from tests.support.verbs import claim_one, reap, state_of
+from tests.support.operations import claim_one, reap, state_of
 
 pytestmark = pytest.mark.django_db
 

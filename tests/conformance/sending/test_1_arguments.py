@@ -15,7 +15,7 @@ from django_mqlite.exceptions import MqliteError, QueueNotFound
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.types import Abandonment, Completion, Lease
 from tests.docs.test_reference import NAMES
-from tests.support.verbs import claim_one, dead_letter
+from tests.support.operations import claim_one, dead_letter
 
 
 class Number(enum.IntEnum):

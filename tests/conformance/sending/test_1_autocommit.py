@@ -5,7 +5,7 @@ from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("1.1")]
 

@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite import LockLost, QueueNotDeletable, QueueNotFound, enqueue
 from django_mqlite.models import Message, Queue, Subscription
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.rule("1.11")
 

@@ -13,12 +13,12 @@ from django_mqlite import MessageTooLarge, QueueNotFound, enqueue, enqueue_many,
 from django_mqlite.message import Draft
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
+from tests.support.operations import claim_one, row_of
 from tests.support.transactions import (
     another_connection,
     another_writer_gets_in,
     committed_messages,
 )
-from tests.support.verbs import claim_one, row_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

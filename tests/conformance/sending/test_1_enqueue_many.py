@@ -13,9 +13,9 @@ from django_mqlite import (
     enqueue_many,
 )
 from django_mqlite.models import Message
-from django_mqlite.verbs.sending import enqueue_rows
+from django_mqlite.queue.sending import enqueue_rows
+from tests.support.operations import claim_ids, row_of
 from tests.support.transactions import committed_messages
-from tests.support.verbs import claim_ids, row_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("1.6")]
 

@@ -4,10 +4,10 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.upkeep.database_file import back_up
+from django_mqlite.operations.database_file import back_up
 from tests.support.engines import database
 from tests.support.files import create_database
-from tests.support.verbs import claim_one
+from tests.support.operations import claim_one
 
 
 @pytest.mark.django_db

@@ -10,9 +10,9 @@ from django.db import connections, transaction
 
 from django_mqlite import Draft, DuplicateConflict, GroupRequired, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Dedup, Message
-from django_mqlite.verbs.upkeep.retention import prune_records
+from django_mqlite.queue.upkeep.retention import prune_records
+from tests.support.operations import claim_one, dead_letter
 from tests.support.transactions import committed_messages
-from tests.support.verbs import claim_one, dead_letter
 
 pytestmark = pytest.mark.django_db
 

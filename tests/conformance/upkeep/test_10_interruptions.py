@@ -4,9 +4,9 @@ import pytest
 
 from django_mqlite import LockLost, enqueue, enqueue_many, signals
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.store.base.rules import MAX_UNCOUNTED_INTERRUPTIONS
-from django_mqlite.verbs.upkeep.sweeps import interrupt
-from tests.support.verbs import claim_one, row_of, state_of
+from tests.support.operations import claim_one, row_of, state_of
 
 pytestmark = pytest.mark.django_db
 

@@ -9,11 +9,11 @@ from django.db import connection
 from django_mqlite.exceptions import LockLost
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
-from django_mqlite.verbs.upkeep.sweeps import interrupt
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.worker.upkeep import late_leases, reaper
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 from django_mqlite.worker.upkeep.registry import release_all
-from tests.support.verbs import activate, claim_as_worker, claim_ids, reap, row_of, state_of
+from tests.support.operations import activate, claim_as_worker, claim_ids, reap, row_of, state_of
 
 LEASE = 30
 

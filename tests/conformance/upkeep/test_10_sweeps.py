@@ -10,14 +10,20 @@ from django.db import connection
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.libsql import query_cost
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep import retention, sweeps
+from django_mqlite.queue.upkeep.dead_letter_limits import Retention
 from django_mqlite.store.base.rules import BATCH_BYTES
 from django_mqlite.types import Completion
-from django_mqlite.verbs.upkeep import retention, sweeps
-from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
 from django_mqlite.worker.upkeep import reaper
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from django_mqlite.worker.upkeep.registry import release_all
-from tests.support.verbs import claim_ids, dead_letter, enqueue_and_claim, poll_until_idle, state_of
+from tests.support.operations import (
+    claim_ids,
+    dead_letter,
+    enqueue_and_claim,
+    poll_until_idle,
+    state_of,
+)
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.3")]
 

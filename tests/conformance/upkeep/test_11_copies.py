@@ -15,11 +15,11 @@ from django.db import connections
 
 from django_mqlite import CopiedDatabase
 from django_mqlite.models import AccessKey, Message, MetaEntry, Schedule
+from django_mqlite.queue.upkeep import copies
+from django_mqlite.queue.workers import register
 from django_mqlite.testing import drain
 from django_mqlite.transactions.django_internals import is_test_run
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.upkeep import copies
-from django_mqlite.verbs.workers import register
 from django_mqlite.worker.inline.worker import InlineWorker
 from tests.http.in_process import serve_in_process
 from tests.http.serving import TOKEN
@@ -138,7 +138,7 @@ def test_home_that_only_migrate_has_recorded_protects_a_copy(database, settings,
 def test_running_worker_stops_when_production_is_restored(production, move, set_constants):
     of_production = home()
     move()
-    set_constants({"verbs.upkeep.copies.CHECK_INTERVAL": 0})
+    set_constants({"queue.upkeep.copies.CHECK_INTERVAL": 0})
     processes = [production.start(**STAGING).wait_ready(), production.run("runreaper", **STAGING)]
     processes[1].wait_said("the reaper has started")
 

@@ -8,7 +8,7 @@ from django.db import transaction
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Dedup, Message
-from tests.support.verbs import claim_ids, enqueue_and_claim
+from tests.support.operations import claim_ids, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

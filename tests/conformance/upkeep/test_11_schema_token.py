@@ -8,7 +8,7 @@ from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, p
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.store.base.rules import SCHEMA
 from django_mqlite.transactions import schema_check
-from tests.support.verbs import enqueue_and_claim
+from tests.support.operations import enqueue_and_claim
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("11.1")]
 

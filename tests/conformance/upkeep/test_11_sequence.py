@@ -142,7 +142,7 @@ def test_waiting_advance_does_not_move_the_sequence_back(queue):
 @pytest.mark.parametrize("notices_by", ["reconnecting", "the interval"])
 def test_running_worker_advances_the_sequence(database, set_constants, notices_by):
     interval = 3600 if notices_by == "reconnecting" else 0
-    set_constants({"verbs.upkeep.copies.CHECK_INTERVAL": interval})
+    set_constants({"queue.upkeep.copies.CHECK_INTERVAL": interval})
     set_sequence(49, ALIAS)
     database.enqueue("nobody")
     worker = database.start().wait_ready()

@@ -11,8 +11,8 @@ from django.utils import timezone
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite import timing as clock
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import (
+from django_mqlite.queue.upkeep import sweeps
+from tests.support.operations import (
     activate,
     claim_ids,
     claim_one,

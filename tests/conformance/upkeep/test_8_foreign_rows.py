@@ -16,11 +16,11 @@ from django_mqlite.fields import DocumentField, EpochMillisecondsField
 from django_mqlite.libsql import is_libsql
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
+from django_mqlite.queue.workers import register
 from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backends
 from django_mqlite.task_facts import NotATask
 from django_mqlite.testing import drain
 from django_mqlite.types import State, WorkerRecord
-from django_mqlite.verbs.workers import register
 from django_mqlite.worker.upkeep.reaper import run_all
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.integration.admin.pages import confirmation

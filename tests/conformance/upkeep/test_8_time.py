@@ -6,7 +6,14 @@ import pytest
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite.models import Message
-from tests.support.verbs import activate, claim_ids, claim_one, enqueue_and_claim, reap, state_of
+from tests.support.operations import (
+    activate,
+    claim_ids,
+    claim_one,
+    enqueue_and_claim,
+    reap,
+    state_of,
+)
 
 pytestmark = pytest.mark.django_db
 

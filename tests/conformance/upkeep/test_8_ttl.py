@@ -6,8 +6,8 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.verbs.upkeep import sweeps
-from tests.support.verbs import (
+from django_mqlite.queue.upkeep import sweeps
+from tests.support.operations import (
     activate,
     claim_ids,
     claim_one,

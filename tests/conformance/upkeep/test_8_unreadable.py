@@ -19,7 +19,7 @@ from django_mqlite.models import (
 )
 from django_mqlite.testing import drain
 from django_mqlite.timing import FIRST, LAST
-from tests.support.verbs import state_of
+from tests.support.operations import state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("8.6")]
 

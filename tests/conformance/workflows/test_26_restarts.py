@@ -8,6 +8,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, WaitTimeout, cancel, send
 from django_mqlite.workflows.replaying import replay
+from tests.support.operations import overwrite
 from tests.support.runs import (
     broken,
     children_of,
@@ -26,7 +27,6 @@ from tests.support.runs import (
     steps_of,
     value_of,
 )
-from tests.support.verbs import overwrite
 
 pytestmark = pytest.mark.rule("26.39")
 

@@ -17,6 +17,7 @@ from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, batch, cancel, send, workflow
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.replaying import replay
+from tests.support.operations import overwrite
 from tests.support.runs import (
     ATTEMPTS,
     broken,
@@ -37,7 +38,6 @@ from tests.support.runs import (
     steps_of,
     value_of,
 )
-from tests.support.verbs import overwrite
 
 
 def rolled_back(function):

@@ -14,7 +14,7 @@ from django_mqlite.libsql import is_libsql
 from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
 from django_mqlite.types import UNFINISHED, Completion
-from tests.support.verbs import dead_letter, deferred, enqueue_and_claim
+from tests.support.operations import dead_letter, deferred, enqueue_and_claim
 
 
 def completed(queue: Any = "jobs") -> Message:

@@ -8,7 +8,7 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Subscription
-from tests.support.verbs import record, register_counted, tallies
+from tests.support.operations import record, register_counted, tallies
 
 from .conftest import PERMISSIONS, VIEW
 from .pages import DEAD_LETTERS, LISTS, MAKERS, QUEUES, act, page_of, text_of

@@ -10,8 +10,8 @@ from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Schedule, Subscription
 from django_mqlite.types import Completion, State
 from django_mqlite.utils.formatting import escape_bidi
+from tests.support.operations import claim_one
 from tests.support.task_runs import deliver, enqueue_call, json_call, new_entry
-from tests.support.verbs import claim_one
 
 from .pages import DEAD_LETTERS, MESSAGES, QUEUES, action_of, page_of, text_of
 

@@ -5,7 +5,7 @@ from django.urls import reverse
 
 from django_mqlite.admin.messages.actions import MESSAGE_ACTIONS
 from django_mqlite.models import DeadLetter
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from .pages import DEAD_LETTERS, MESSAGES, QUEUES, confirmation
 

@@ -4,7 +4,7 @@ import pytest
 from django.urls import reverse
 from django.utils import translation
 
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from .pages import DEAD_LETTERS, QUEUES, act, page_of, text_of
 

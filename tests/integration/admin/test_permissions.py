@@ -10,7 +10,7 @@ from django.contrib.contenttypes.models import ContentType
 from django.urls import reverse
 
 from django_mqlite.models import Message, Queue
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from .conftest import PERMISSIONS, VIEW
 from .pages import (

@@ -15,7 +15,7 @@ from django_mqlite.admin.messages.actions import MESSAGE_ACTIONS
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.models import DeadLetter, Message, Queue
-from tests.support.verbs import dead_letter, enqueue_and_claim, state_of
+from tests.support.operations import dead_letter, enqueue_and_claim, state_of
 
 from .pages import MAKERS, STATE_OF_ACTION, confirmation, listed, selection
 

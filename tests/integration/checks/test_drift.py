@@ -10,12 +10,12 @@ from django_mqlite.exceptions import NameConflict
 from django_mqlite.extensions import extensions
 from django_mqlite.extensions.tasks import required_queues
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.queue.workers import register
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend.extension import TaskExtension
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.workers import register
 from tests.support.extensions import without_tasks
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 pytestmark = pytest.mark.django_db
 

@@ -9,8 +9,8 @@ from django.db import OperationalError, connection, connections, transaction
 from django_mqlite import enqueue
 from django_mqlite.http import metrics as module
 from django_mqlite.models import AccessKey, Message
+from django_mqlite.queue.workers import unregister
 from django_mqlite.signals import message_completed
-from django_mqlite.verbs.workers import unregister
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.integration.monitoring.test_metrics import get, samples, worker

@@ -20,11 +20,11 @@ from django_mqlite.handlers.periodic import periodic
 from django_mqlite.http import metrics as module
 from django_mqlite.http.metrics import metrics, render, serve
 from django_mqlite.models import AccessKey, Message, Queue
+from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.queue.workers import unregister
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.workers import unregister
+from tests.support.operations import dead_letter, deferred, register_counted
 from tests.support.source import ROOT
-from tests.support.verbs import dead_letter, deferred, register_counted
 
 pytestmark = pytest.mark.django_db
 

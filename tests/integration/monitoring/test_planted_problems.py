@@ -10,11 +10,11 @@ from django.test import Client
 from django.urls import reverse
 
 from django_mqlite.models import DeadLetter, Message, Subscription
-from django_mqlite.verbs.health import storage as storage_rules
-from django_mqlite.verbs.workers import register
+from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.queue.workers import register
 from tests.integration.admin.pages import hidden_in, text_of
 from tests.integration.mqlite_command.calls import failed, mqlite
-from tests.support.verbs import claim_one, deferred, enqueue_and_claim, record, state_of
+from tests.support.operations import claim_one, deferred, enqueue_and_claim, record, state_of
 
 OVERVIEW = reverse("admin:django_mqlite_queue_changelist")
 WORKER = "web-3:4711"

@@ -19,23 +19,30 @@ from django_mqlite.http.metrics import render
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import DeadLetter, Message, Queue, Schedule
+from django_mqlite.monitoring.health import find_problems, lasting_problems
+from django_mqlite.monitoring.health.alerts import update_alerts
+from django_mqlite.monitoring.health.announcements import Alerts
+from django_mqlite.monitoring.health.problems import Problem
+from django_mqlite.queue.upkeep.storage import oldest_transaction
+from django_mqlite.queue.upkeep.sweeps import expire
+from django_mqlite.queue.workers import register, unregister
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.signals import problem_began
 from django_mqlite.testing import drain
-from django_mqlite.verbs.health import find_problems, lasting_problems
-from django_mqlite.verbs.health.alerts import update_alerts
-from django_mqlite.verbs.health.announcements import Alerts
-from django_mqlite.verbs.health.problems import Problem
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.upkeep.storage import oldest_transaction
-from django_mqlite.verbs.upkeep.sweeps import expire
-from django_mqlite.verbs.workers import register, unregister
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import QUEUES, text_of
 from tests.integration.mqlite_command.calls import failed, mqlite
 from tests.support import postgresql, task_runs
+from tests.support.operations import (
+    activate,
+    claim_one,
+    overwrite,
+    record,
+    register_counted,
+    tallies,
+)
 from tests.support.task_runs import enqueue_call
-from tests.support.verbs import activate, claim_one, overwrite, record, register_counted, tallies
 from tests.workflows.test_admin import in_doubt
 
 # ruff: noqa: F811 - the fixtures above

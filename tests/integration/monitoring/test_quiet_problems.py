@@ -9,16 +9,16 @@ from django.contrib import admin
 from django.utils.html import strip_tags
 
 from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.health import health
+from django_mqlite.queue.workers import register, registered_workers
 from django_mqlite.testing import drain
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.workers import register, registered_workers
 from django_mqlite.workflows import send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import QUEUES, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.integration.tasks import calls
 from tests.support import task_runs
-from tests.support.verbs import record, register_counted
+from tests.support.operations import record, register_counted
 from tests.workflows.shown import order, started
 
 # ruff: noqa: F811 - the fixtures above

@@ -2,9 +2,9 @@
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.monitoring.statistics.delivery_stats import COMPLETED, FAILED
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.statistics.delivery_stats import COMPLETED, FAILED
-from tests.support.verbs import claim_one, deferred, register_counted
+from tests.support.operations import claim_one, deferred, register_counted
 
 LONG = "imports-of-articles-from-the-warehouse-in-another-country"
 QUEUES = {

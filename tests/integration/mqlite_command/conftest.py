@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from django_mqlite.queue.workers import register
 from django_mqlite.types import WorkerRecord
-from django_mqlite.verbs.workers import register
 from tests.support import postgresql
 
 from .calls import Terminal

@@ -8,8 +8,8 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import Message, Queue, Subscription
+from tests.support.operations import dead_letter
 from tests.support.source import ROOT
-from tests.support.verbs import dead_letter
 
 from .calls import mqlite
 

@@ -9,9 +9,9 @@ import pytest
 from django.core.management import CommandError
 from django.db import connections, transaction
 
-from django_mqlite.store.database import sqlite_file as store
-from django_mqlite.verbs.upkeep import database_file
-from django_mqlite.verbs.upkeep.storage import storage
+from django_mqlite.operations import database_file
+from django_mqlite.operations.store import sqlite_file as store
+from django_mqlite.queue.upkeep.storage import storage
 from tests.support.workers import ALIAS
 
 from .calls import answer, mqlite

@@ -4,8 +4,8 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import DeadLetter, Message, Subscription
+from tests.support.operations import claim_one, dead_letter, deferred, enqueue_and_claim, state_of
 from tests.support.sessions import Caller
-from tests.support.verbs import claim_one, dead_letter, deferred, enqueue_and_claim, state_of
 
 from .calls import mqlite
 

@@ -8,8 +8,8 @@ from django.db import connection
 
 from django_mqlite.models import DeadLetter
 from tests.support.bulk import restart_ids
+from tests.support.operations import dead_letter
 from tests.support.transactions import connect_driver, lock_tables
-from tests.support.verbs import dead_letter
 
 from .calls import answer, mqlite
 

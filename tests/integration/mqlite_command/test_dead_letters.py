@@ -7,7 +7,7 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import DeadLetter, Message
-from tests.support.verbs import dead_letter, enqueue_and_claim, state_of
+from tests.support.operations import dead_letter, enqueue_and_claim, state_of
 
 from .calls import answer, mqlite
 

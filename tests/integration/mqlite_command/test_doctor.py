@@ -11,9 +11,9 @@ from django.db import OperationalError, connection
 
 from django_mqlite.checks import doctor
 from django_mqlite.models import Message
-from django_mqlite.verbs.health import storage as storage_rules
-from django_mqlite.verbs.upkeep import database_file
-from django_mqlite.verbs.upkeep import storage as verb
+from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.operations import database_file
+from django_mqlite.queue.upkeep import storage as verb
 from tests.support.sessions import Session
 from tests.support.workers import ALIAS
 

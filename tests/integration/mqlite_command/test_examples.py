@@ -7,10 +7,10 @@ import pytest
 
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.upkeep.homes import Home, Location
+from django_mqlite.queue.upkeep.homes import Home, Location
+from django_mqlite.schedules.dispatcher import Dispatcher
+from tests.support.operations import claim_ids, claim_one, state_of
 from tests.support.runs import any_workflow, deliver, lose_leases, start
-from tests.support.verbs import claim_ids, claim_one, state_of
 from tests.support.workers import ALIAS
 
 from .calls import SLEEP, mqlite

@@ -7,12 +7,12 @@ from django.db import connection
 
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.health import health
-from django_mqlite.verbs.health import storage as storage_rules
-from django_mqlite.verbs.health.storage import LARGE_WAL
-from django_mqlite.verbs.health.survey import RESTART_MS
-from django_mqlite.verbs.workers import LIVE_WITHIN_MS
-from tests.support.verbs import claim_one, enqueue_and_claim
+from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.monitoring.health.storage import LARGE_WAL
+from django_mqlite.monitoring.health.survey import RESTART_MS
+from django_mqlite.queue.workers import LIVE_WITHIN_MS
+from tests.support.operations import claim_one, enqueue_and_claim
 
 from .calls import answer, failed, mqlite
 

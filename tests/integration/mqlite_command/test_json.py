@@ -10,7 +10,7 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import AccessKey, Message
-from tests.support.verbs import claim_one
+from tests.support.operations import claim_one
 
 from .busy_shop import fill
 from .calls import SLEEP, mqlite

@@ -5,7 +5,7 @@ from django.core.checks import run_checks
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.http.metrics import render
-from tests.support.verbs import claim_ids
+from tests.support.operations import claim_ids
 
 from .calls import answer, mqlite
 

@@ -7,7 +7,7 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import Message
-from tests.support.verbs import (
+from tests.support.operations import (
     claim_one,
     dead_letter,
     deferred,

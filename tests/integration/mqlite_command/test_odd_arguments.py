@@ -7,7 +7,7 @@ import pytest
 from django.core.management import CommandError, load_command_class
 
 from django_mqlite.management.cli import SUBCOMMANDS
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from .calls import mqlite
 

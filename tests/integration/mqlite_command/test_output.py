@@ -9,7 +9,7 @@ from django.db import connection
 
 from django_mqlite.models import Message, Subscription
 from tests.support.engines import execute
-from tests.support.verbs import enqueue_and_claim
+from tests.support.operations import enqueue_and_claim
 from tests.support.workers import ALIAS
 
 from .calls import Terminal, mqlite

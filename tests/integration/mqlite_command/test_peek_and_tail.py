@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
-from tests.support.verbs import dead_letter, enqueue_and_claim, row_of
+from tests.support.operations import dead_letter, enqueue_and_claim, row_of
 
 from .calls import SLEEP, answer, mqlite
 

@@ -17,16 +17,16 @@ from django_mqlite import enqueue, enqueue_many, handlers
 from django_mqlite.checks import postgresql
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.workers import register, registered_workers
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
-from django_mqlite.verbs.workers import register, registered_workers
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.integration.worker.claiming.test_consumer import FakePool
+from tests.support.operations import record
 from tests.support.statements import writes_of
-from tests.support.verbs import record
 from tests.support.waiting import PATIENCE, wait_until
 
 from .calls import answer, mqlite

@@ -6,7 +6,7 @@ from unittest.mock import ANY
 import pytest
 
 from django_mqlite.models import Message, Queue
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from .calls import SLEEP, Terminal, answer, mqlite
 

@@ -8,7 +8,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, Queue
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim
 
 from .calls import answer, mqlite
 
@@ -39,7 +39,7 @@ def test_list_filters_by_the_error_and_state_in_its_table(queue, option, ids):
 
 
 def test_list_reports_where_the_search_stopped(queue, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.inspection.find.MAX_SEARCHED", 100)
+    monkeypatch.setattr("django_mqlite.monitoring.inspection.find.MAX_SEARCHED", 100)
     Message.objects.enqueue_many("jobs", range(101))
 
     assert "among the 100 that were searched" in mqlite("list", "--error-class=KeyError")

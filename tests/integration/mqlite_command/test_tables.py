@@ -6,9 +6,9 @@ import pytest
 from rich.cells import cell_len
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.delivery_stats import Tally
 from tests.support.bulk import restart_ids
-from tests.support.verbs import register_counted
+from tests.support.operations import register_counted
 
 from .busy_shop import LONG, QUEUES, fill, worker
 from .calls import Terminal, mqlite

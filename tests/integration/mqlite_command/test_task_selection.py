@@ -6,7 +6,7 @@ import pytest
 from django.core.management import CommandError
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.support import task_names
+from django_mqlite.queue.support import task_names
 from tests.integration.tasks.test_search import MAIL, OTHER_MAIL, store_lookalikes, stored
 
 from .calls import answer, mqlite

@@ -8,8 +8,8 @@ from django.core.management import CommandError
 from django.db import OperationalError
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs import transfer
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, overwrite
+from django_mqlite.operations import export_import
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite
 
 from .calls import answer, mqlite
 
@@ -180,9 +180,9 @@ def test_failed_import_can_be_repeated(queue, load, monkeypatch):
     for number in range(5):
         dead_letter("jobs", number)
     exported = export_and_purge()
-    monkeypatch.setattr(transfer, "BATCH", 2)
-    monkeypatch.setattr(transfer, "PAGE", 2)
-    begin = transfer.write_transaction
+    monkeypatch.setattr(export_import, "BATCH", 2)
+    monkeypatch.setattr(export_import, "PAGE", 2)
+    begin = export_import.write_transaction
 
     def fail_after_a_batch(using):
         if DeadLetter.objects.exists():
@@ -190,7 +190,7 @@ def test_failed_import_can_be_repeated(queue, load, monkeypatch):
         return begin(using)
 
     with monkeypatch.context() as patch:
-        patch.setattr(transfer, "write_transaction", fail_after_a_batch)
+        patch.setattr(export_import, "write_transaction", fail_after_a_batch)
         with pytest.raises(CommandError, match=r"2 of 5 dead letters were imported\. Run the"):
             load(exported)
 

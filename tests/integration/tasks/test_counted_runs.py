@@ -6,9 +6,9 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.statistics.deaths import recent_deaths
-from django_mqlite.verbs.statistics.task_counter import TaskCounter
-from django_mqlite.verbs.statistics.task_stats import task_stats
+from django_mqlite.monitoring.statistics.deaths import recent_deaths
+from django_mqlite.monitoring.statistics.task_counter import TaskCounter
+from django_mqlite.monitoring.statistics.task_stats import task_stats
 from tests.releases.releases import check_out, manage
 from tests.support.task_runs import write
 from tests.support.worker_app.tasks import double, double_async

@@ -7,9 +7,9 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.testing import drain
-from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.claiming.startup import NotReady, dormant_queues, served_queues
 from django_mqlite.worker.options import QueueSelection, WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process

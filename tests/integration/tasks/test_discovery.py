@@ -14,10 +14,10 @@ from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.handlers import get_handlers
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, Schedule
+from django_mqlite.schedules.dispatcher import Dispatcher
+from django_mqlite.schedules.records import stored_schedules
 from django_mqlite.task_backend.compat import BaseTaskBackend, task
 from django_mqlite.testing import drain
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.schedules.records import stored_schedules
 from tests.support.extensions import without_tasks
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]

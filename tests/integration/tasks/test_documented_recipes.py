@@ -17,8 +17,8 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import cancel, send
+from tests.support.operations import dead_letter
 from tests.support.pages import python_block
-from tests.support.verbs import dead_letter
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 

@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from django_mqlite.models import Message
+from tests.support.operations import activate
 from tests.support.stepped_worker import make_worker  # noqa: F401
-from tests.support.verbs import activate
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -13,6 +13,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Retry
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep import sweeps
+from django_mqlite.queue.upkeep.retention import prune_completed
 from django_mqlite.task_backend import MqliteBackend
 from django_mqlite.task_backend.compat import (
     TaskResultDoesNotExist,
@@ -21,9 +23,7 @@ from django_mqlite.task_backend.compat import (
     task_backends,
 )
 from django_mqlite.timing import epoch_ms
-from django_mqlite.verbs.upkeep import sweeps
-from django_mqlite.verbs.upkeep.retention import prune_completed
-from tests.support.verbs import claim_one
+from tests.support.operations import claim_one
 
 from . import calls
 

@@ -13,12 +13,12 @@ from django_mqlite import Draft, aenqueue, apublish, enqueue, enqueue_many, publ
 from django_mqlite.handlers.middleware import RESERVED_PROPERTIES
 from django_mqlite.message import MAX_PROPERTIES
 from django_mqlite.models import DeadLetter, Message, Schedule, Subscription
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import Call, aenqueue_tasks, enqueue_tasks
 from django_mqlite.task_backend import Draft as TaskDraft
 from django_mqlite.transactions import TransactionConflict
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
 from tests.support.middleware import middleware, path_to
-from tests.support.verbs import dead_letter
+from tests.support.operations import dead_letter
 
 from . import calls
 

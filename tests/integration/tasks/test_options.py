@@ -9,6 +9,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import DuplicateConflict, enqueue
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Draft, task_options
 from django_mqlite.task_backend.compat import (
     InvalidTask,
@@ -18,10 +19,9 @@ from django_mqlite.task_backend.compat import (
     task,
 )
 from django_mqlite.task_backend.runner import handler_of
-from django_mqlite.verbs.upkeep import sweeps
 from django_mqlite.worker.running.executor import Executor
+from tests.support.operations import overwrite
 from tests.support.subsets import short_and_long
-from tests.support.verbs import overwrite
 
 from . import calls
 

@@ -20,7 +20,7 @@ from django_mqlite.progress.tokens import SALT
 from django_mqlite.task_backend import Call
 from django_mqlite.testing import drain
 from django_mqlite.workflows import batch, send, workflow
-from tests.support.verbs import claim_one, overwrite
+from tests.support.operations import claim_one, overwrite
 
 from .calls import echo, fail, note, reject
 

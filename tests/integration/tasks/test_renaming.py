@@ -8,9 +8,9 @@ import pytest
 
 from django_mqlite.message import former_names
 from django_mqlite.models import DeadLetter, Message, Schedule
+from django_mqlite.monitoring.health import health
 from django_mqlite.task_backend.compat import InvalidTask, task_backends
 from django_mqlite.testing import drain
-from django_mqlite.verbs.health import health
 from django_mqlite.workflows import send
 
 from .calls import seen

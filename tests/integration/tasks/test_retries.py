@@ -12,8 +12,8 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.shutdown import Shutdown
+from tests.support.operations import overwrite
 from tests.support.transactions import another_connection
-from tests.support.verbs import overwrite
 
 from . import calls
 

@@ -7,10 +7,10 @@ from django.db import connection
 
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.store.find import common as common_find
-from django_mqlite.store.find import postgresql as postgresql_find
+from django_mqlite.monitoring.store.find import common as common_find
+from django_mqlite.monitoring.store.find import postgresql as postgresql_find
+from django_mqlite.queue.support import batches, task_names
 from django_mqlite.types import Page
-from django_mqlite.verbs.support import batches, task_names
 from tests.support.engines import execute
 from tests.support.extensions import without_tasks
 from tests.support.reads import work_of

@@ -12,10 +12,10 @@ from django.db import transaction
 
 from django_mqlite.exceptions import DeadLettered, Discarded
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
-from django_mqlite.verbs.upkeep import sweeps
 from django_mqlite.worker.running.executor import Executor
 
 from . import calls

@@ -9,7 +9,7 @@ from django_mqlite.message import timeout_ms_of
 from django_mqlite.models import Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import InvalidTask
-from tests.support.verbs import overwrite
+from tests.support.operations import overwrite
 
 from . import calls
 

@@ -14,8 +14,8 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import UnknownTask, task_options
 from django_mqlite.task_backend.compat import TaskResultMismatch, signals, task, task_backends
 from django_mqlite.testing import drain
+from tests.support.operations import claim_one
 from tests.support.subsets import short_and_long
-from tests.support.verbs import claim_one
 from tests.support.waiting import PATIENCE, wait_until
 
 from . import calls

@@ -12,10 +12,10 @@ from django.dispatch import Signal
 from django_tasks import signals as package_signals
 
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import run
-from django_mqlite.verbs.delivery.settle import Settlement
 
 from . import calls
 

@@ -13,14 +13,14 @@ from django.test import override_settings
 
 from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
+from django_mqlite.queue import waiting
+from django_mqlite.queue.waiting import wait_for_task
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend import waiting as results
 from django_mqlite.testing import drain
 from django_mqlite.transactions import doorbell
 from django_mqlite.transactions.doorbell import postgresql, sqlite
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
-from django_mqlite.verbs import waiting
-from django_mqlite.verbs.waiting import wait_for_task
 from tests.support.systems import has_doorbell
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double

@@ -6,7 +6,7 @@ import pytest
 
 from django_mqlite import QueueNotFound, enqueue
 from tests.integration.tasks.calls import echo, note
-from tests.support.verbs import claim_one, dead_letter
+from tests.support.operations import claim_one, dead_letter
 
 pytestmark = pytest.mark.django_db
 

@@ -17,8 +17,8 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.testing import FakeClock, TooManyDeliveries, drain
 from django_mqlite.worker.upkeep.reaper import BATCH
 from tests.support import steps
+from tests.support.operations import state_of
 from tests.support.steps import FLAVOURS, enqueue_flavour
-from tests.support.verbs import state_of
 from tests.support.waiting import PATIENCE
 
 pytestmark = pytest.mark.django_db

@@ -11,8 +11,8 @@ from django_mqlite import Reject, enqueue, handler
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.watcher import Watcher
+from tests.support.operations import state_of
 from tests.support.steps import ASYNC_FLAVOURS, FLAVOURS, enqueue_flavour, run_worker
-from tests.support.verbs import state_of
 
 from .conftest import DRAINS, WORKER
 from .products import sampled_product

@@ -9,10 +9,10 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.signals import message_completed
 from django_mqlite.transactions import service_connection, write_transaction
 from django_mqlite.types import Completion, Deferral
-from django_mqlite.verbs.upkeep.sweeps import interrupt
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.queue_choice import MAX_EMPTY_CLAIM_PAUSE
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
@@ -25,10 +25,10 @@ from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fi
     shutdown,
 )
 from tests.support.engines import execute
+from tests.support.operations import claim_one, enqueue_and_claim, reap, row_of, state_of
 from tests.support.sessions import Caller
 from tests.support.steps import run_handler
 from tests.support.transactions import another_connection, connect_driver
-from tests.support.verbs import claim_one, enqueue_and_claim, reap, row_of, state_of
 from tests.support.waiting import wait_until
 
 pytestmark = [

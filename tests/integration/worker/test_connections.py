@@ -18,8 +18,8 @@ from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.executor import Executor
 from tests.support.engines import execute
+from tests.support.operations import enqueue_and_claim, row_of
 from tests.support.steps import function_of, run_handler
-from tests.support.verbs import enqueue_and_claim, row_of
 from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = [

@@ -22,9 +22,9 @@ from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.watchdogs import CHECK_INTERVAL, DatabaseFiles
 from tests.support import engines
+from tests.support.operations import state_of
 from tests.support.steps import run_handler
 from tests.support.systems import posix_only
-from tests.support.verbs import state_of
 from tests.support.waiting import wait_until
 
 COUNT = 12

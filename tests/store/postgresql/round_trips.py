@@ -7,8 +7,8 @@ import pytest
 from django.db import connection
 
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
 
 
 def round_trip(messages: Sequence[Message] = (), queues: Sequence[str] = ("jobs",), **options):

@@ -7,10 +7,10 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep.dead_letter_limits import STEP, Retention
+from django_mqlite.queue.upkeep.retention import prune_dead_letters
+from django_mqlite.queue.upkeep.sweeps import next_event_in
 from django_mqlite.transactions import group_commit
-from django_mqlite.verbs.upkeep.dead_letter_limits import STEP, Retention
-from django_mqlite.verbs.upkeep.retention import prune_dead_letters
-from django_mqlite.verbs.upkeep.sweeps import next_event_in
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.engines import execute
 from tests.support.subsets import variations

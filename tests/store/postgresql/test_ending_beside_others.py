@@ -6,12 +6,12 @@ from django.db import connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
+from django_mqlite.queue.delivery import lines
+from django_mqlite.queue.upkeep.sweeps import repair_lines
 from django_mqlite.store.base.rows import QueueLine
-from django_mqlite.verbs.delivery import lines
-from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from tests.support.engines import execute
+from tests.support.operations import claim_ids, enqueue_and_claim
 from tests.support.sessions import Caller
-from tests.support.verbs import claim_ids, enqueue_and_claim
 
 pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytest.mark.rule("6.8")]
 

@@ -6,8 +6,8 @@ from itertools import product
 import pytest
 
 from django_mqlite.models import SettlementReceipt
+from django_mqlite.queue.upkeep.retention import prune_records
 from django_mqlite.store.base.postgresql_locks import LINES, lock_names
-from django_mqlite.verbs.upkeep.retention import prune_records
 from tests.support.engines import execute
 
 pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytest.mark.rule("6.8")]

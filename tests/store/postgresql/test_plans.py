@@ -7,22 +7,22 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.monitoring.statistics.unfinished_calls import MAX_COUNTED
+from django_mqlite.monitoring.store.calls import ORDERS, PostgreSQLCalls
+from django_mqlite.queue.delivery.holds import end_holds, renew_holds
+from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.queue.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import MessageRow
-from django_mqlite.store.calls import ORDERS, PostgreSQLCalls
 from django_mqlite.store.round_trip import Lane
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.holds import end_holds, renew_holds
-from django_mqlite.verbs.delivery.settle import UNSTARTED, Settlement
-from django_mqlite.verbs.statistics.unfinished_calls import MAX_COUNTED
-from django_mqlite.verbs.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute
+from tests.support.operations import claim_as_worker
 from tests.support.reads import reads
-from tests.support.verbs import claim_as_worker
 
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),

@@ -5,8 +5,8 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
 from tests.support.engines import execute
 from tests.support.reads import reads
 

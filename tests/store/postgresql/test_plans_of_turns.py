@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
+from django_mqlite.queue.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
 from tests.support.engines import execute
 from tests.support.reads import reads

@@ -8,13 +8,13 @@ from django.db import OperationalError, connection
 from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery import claim_rows
+from django_mqlite.queue.delivery.scan_positions import MANY_ENTRIES, ScanPositions
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import LINES
 from django_mqlite.store.round_trip import PostgreSQLRoundTrip, RoundTripResult
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery import claim_rows
-from django_mqlite.verbs.delivery.scan_positions import MANY_ENTRIES, ScanPositions
-from django_mqlite.verbs.delivery.settle import Settlement
 from tests.store.postgresql.round_trips import round_trip, round_trips, states
 from tests.support.engines import execute
 from tests.support.sessions import Caller

@@ -13,13 +13,13 @@ from django_mqlite import enqueue, enqueue_many, signals, timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.migrations import _0005_postgresql as functions
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery import claim
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base import postgresql_locks as locks
 from django_mqlite.store.base.rules import RECEIPT_LIFE_MS, UNFINISHED
 from django_mqlite.testing import FakeClock
 from django_mqlite.types import Abandonment, Completion, NewMessage
 from django_mqlite.utils.validation import MAX_INTEGER
-from django_mqlite.verbs.delivery import claim
-from django_mqlite.verbs.delivery.settle import Settlement
 from tests.support.engines import execute
 
 pytestmark = pytest.mark.postgresql_only("SQLite has only the general statements")

@@ -12,19 +12,19 @@ from django.db import OperationalError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
+from django_mqlite.operations.store.activate import activate_store
+from django_mqlite.operations.store.dead_letters import dead_letters_store
+from django_mqlite.operations.store.dead_letters.common import Redelivery
+from django_mqlite.operations.store.deletion import deletion_store
+from django_mqlite.operations.store.discard import discard_store
+from django_mqlite.queue.upkeep.sweeps import repair_lines
 from django_mqlite.store import for_connection
-from django_mqlite.store.activate import activate_store
 from django_mqlite.store.base.postgresql_locks import UNIQUE_KEYS, lock_names
 from django_mqlite.store.base.rows import Finish, QueueLine, SettleResult
-from django_mqlite.store.dead_letters import dead_letters_store
-from django_mqlite.store.dead_letters.common import Redelivery
-from django_mqlite.store.deletion import deletion_store
-from django_mqlite.store.discard import discard_store
 from django_mqlite.types import Completion, Lease
-from django_mqlite.verbs.upkeep.sweeps import repair_lines
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
 from tests.support.engines import execute
-from tests.support.verbs import claim_ids, dead_letter, enqueue_and_claim, overwrite, state_of
+from tests.support.operations import claim_ids, dead_letter, enqueue_and_claim, overwrite, state_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.postgresql_only("interleaves two transactions")
@@ -401,7 +401,7 @@ def test_line_in_use_gets_its_head_later(line_without_head, first):
 
 
 def test_repair_goes_on_after_its_limit(groups, second, monkeypatch):
-    monkeypatch.setattr("django_mqlite.verbs.upkeep.sweeps.LINES_PER_REPAIR", 2)
+    monkeypatch.setattr("django_mqlite.queue.upkeep.sweeps.LINES_PER_REPAIR", 2)
     second.sql(WITHOUT_TRIGGERS)
     for group in ("a", "b", "c"):
         second.sql(ARRIVE.replace("'a'", f"'{group}'"))

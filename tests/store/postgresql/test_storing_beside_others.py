@@ -11,14 +11,14 @@ from django.db import IntegrityError, connection, transaction
 
 from django_mqlite import Draft, TransactionRefused, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim_rows import Claim, claim_rows
+from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.timing import now_ms
 from django_mqlite.transactions import TransactionConflict
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.claim_rows import Claim, claim_rows
-from django_mqlite.verbs.delivery.settle import Settlement
 from tests.support.engines import execute
+from tests.support.operations import claim_ids, claim_one
 from tests.support.sessions import Caller
-from tests.support.verbs import claim_ids, claim_one
 from tests.support.waiting import PATIENCE
 
 pytestmark = [

@@ -7,10 +7,10 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.turns import admit_dirty_keys
+from django_mqlite.queue.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
+from tests.support.operations import activate, claim_ids, claim_one
 from tests.support.sessions import Caller
-from tests.support.verbs import activate, claim_ids, claim_one
 from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytest.mark.rule("27.3")]

@@ -5,10 +5,10 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.upkeep.retention import prune_records
+from django_mqlite.queue.upkeep.sweeps import expire, release_expired_leases
 from django_mqlite.types import Completion
-from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.upkeep.retention import prune_records
-from django_mqlite.verbs.upkeep.sweeps import expire, release_expired_leases
 from tests.support.engines import execute
 from tests.support.sessions import Caller
 

@@ -19,7 +19,7 @@ from tests.integration.admin.pages import (
     text_after,
     text_of,
 )
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, row_of, state_of
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, row_of, state_of
 
 ACTIONS = sorted(STATE_OF_ACTION)
 

@@ -15,7 +15,7 @@ from tests.integration.admin.pages import (
     text_after,
     text_of,
 )
-from tests.support.verbs import dead_letter, row_of, state_of
+from tests.support.operations import dead_letter, row_of, state_of
 
 ENQUEUE = reverse("admin:django_mqlite_message_enqueue")
 JSON = {"format": "json"}

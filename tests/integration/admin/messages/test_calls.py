@@ -9,9 +9,9 @@ from django.urls import reverse
 
 from django_mqlite import task
 from django_mqlite.models import Message
+from django_mqlite.monitoring.statistics import unfinished_calls
+from django_mqlite.queue.upkeep.sweeps import release_expired_leases
 from django_mqlite.testing import drain
-from django_mqlite.verbs.statistics import unfinished_calls
-from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support.task_runs import enqueue_call, record

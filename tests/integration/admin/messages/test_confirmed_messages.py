@@ -11,8 +11,7 @@ from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.models import DeadLetter, Message
 from tests.integration.admin.pages import MESSAGES, act, hidden_in, text_after, text_of
 from tests.support.engines import execute
-from tests.support.reads import work_of
-from tests.support.verbs import (
+from tests.support.operations import (
     activate,
     claim_one,
     dead_letter,
@@ -20,6 +19,7 @@ from tests.support.verbs import (
     enqueue_and_claim,
     state_of,
 )
+from tests.support.reads import work_of
 
 
 def ask(client, action, query):

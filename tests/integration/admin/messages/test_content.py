@@ -9,9 +9,9 @@ from django.urls import reverse
 from django_mqlite.models import Message
 from tests.integration.admin.masking import SECRET
 from tests.integration.admin.pages import DEAD_LETTERS, page_of, text_of
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite
 from tests.support.pages import blocks_of
 from tests.support.source import ROOT
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, overwrite
 
 BODY = {"card": SECRET}
 

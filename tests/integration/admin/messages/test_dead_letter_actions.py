@@ -7,7 +7,7 @@ from django.urls import reverse
 from django_mqlite.admin.messages import bulk_actions
 from django_mqlite.models import DeadLetter, Message
 from tests.integration.admin.pages import DEAD_LETTERS, act, confirm, hidden_in, text_after, text_of
-from tests.support.verbs import claim_one, dead_letter, row_of, state_of
+from tests.support.operations import claim_one, dead_letter, row_of, state_of
 
 ACROSS = {"select_across": "1", "_selected_action": "0"}
 

@@ -9,7 +9,7 @@ from django.utils import timezone
 
 from django_mqlite import Reject
 from django_mqlite.models import Message
-from django_mqlite.verbs.inspection import find
+from django_mqlite.monitoring.inspection import find
 from tests.integration.admin.pages import (
     DEAD_LETTERS,
     LISTS,
@@ -19,7 +19,7 @@ from tests.integration.admin.pages import (
     page_of,
     text_of,
 )
-from tests.support.verbs import (
+from tests.support.operations import (
     claim_one,
     dead_letter,
     deferred,

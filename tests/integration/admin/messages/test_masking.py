@@ -13,10 +13,10 @@ from django_mqlite.admin.messages.masking import MASK
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.schedules.dispatcher import Dispatcher
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, listed, page_of, text_of
 from tests.integration.tasks import calls
-from tests.support.verbs import claim_one, enqueue_and_claim, overwrite
+from tests.support.operations import claim_one, enqueue_and_claim, overwrite
 
 SECRET = "hunter2"
 BY_KEY = {"ADMIN_MASKED_KEYS": ["password"]}

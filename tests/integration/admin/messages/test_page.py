@@ -7,7 +7,7 @@ from django.urls import reverse
 
 from django_mqlite.models import Message
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, page_of, text_of
-from tests.support.verbs import claim_one, dead_letter, enqueue_and_claim, overwrite, row_of
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite, row_of
 
 EVIL = "<script>alert(1)</script>"
 

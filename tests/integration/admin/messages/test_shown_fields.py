@@ -7,7 +7,7 @@ from django_mqlite.message.shown_fields import SHOWN_FIELDS, Section, ShownField
 from django_mqlite.models import Message
 from tests.integration.admin.pages import page_of, text_of
 from tests.integration.mqlite_command.calls import answer, mqlite
-from tests.support.verbs import enqueue_and_claim
+from tests.support.operations import enqueue_and_claim
 
 
 def test_each_column_is_listed_or_deliberately_left_out():

@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.verbs.support import task_names
+from django_mqlite.queue.support import task_names
 from tests.integration.admin.pages import (
     DEAD_LETTERS,
     MESSAGES,

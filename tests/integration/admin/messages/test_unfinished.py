@@ -19,7 +19,7 @@ from tests.integration.admin.pages import (
     text_after,
     text_of,
 )
-from tests.support.verbs import (
+from tests.support.operations import (
     claim_one,
     dead_letter,
     deferred,

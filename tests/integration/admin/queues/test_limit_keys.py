@@ -7,10 +7,10 @@ import pytest
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.admin import MessageAdmin
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.workers import register
+from django_mqlite.queue.workers import register
 from tests.integration.admin.conftest import VIEW
 from tests.integration.admin.pages import MESSAGES, QUEUES, page_of, text_of
-from tests.support.verbs import activate, claim_ids, record
+from tests.support.operations import activate, claim_ids, record
 
 from .test_forms import JOBS, OPTIONS, error_of
 from .test_overview import facts, status, texts

@@ -12,13 +12,13 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
+from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.monitoring.health.storage import LARGE_WAL, LOW_DISK
+from django_mqlite.monitoring.statistics.deaths import record_deaths
+from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.queue.workers import register, unregister
+from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.types import Death, LostRun
-from django_mqlite.verbs.health import storage as storage_rules
-from django_mqlite.verbs.health.storage import LARGE_WAL, LOW_DISK
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.statistics.deaths import record_deaths
-from django_mqlite.verbs.statistics.delivery_stats import Tally
-from django_mqlite.verbs.workers import register, unregister
 from tests.integration.admin.pages import (
     DEAD_LETTERS,
     MESSAGES,
@@ -28,8 +28,7 @@ from tests.integration.admin.pages import (
     text_of,
 )
 from tests.support.backlogs import Traffic, arrive
-from tests.support.task_runs import enqueue_call
-from tests.support.verbs import (
+from tests.support.operations import (
     claim_as_worker,
     claim_one,
     dead_letter,
@@ -38,6 +37,7 @@ from tests.support.verbs import (
     register_counted,
     tallies,
 )
+from tests.support.task_runs import enqueue_call
 
 PART = reverse("admin:django_mqlite_queue_overview")
 JOBS = reverse("admin:django_mqlite_queue_change", args=["jobs"])

@@ -12,10 +12,10 @@ from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
 from django_mqlite.admin.subscriptions import SubscriptionAdmin
 from django_mqlite.models import AccessKey, Message, Queue, Schedule, Subscription
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
-from django_mqlite.verbs.workers import register, unregister
+from django_mqlite.queue.workers import register, unregister
+from django_mqlite.schedules.dispatcher import Dispatcher
 from tests.integration.admin.pages import confirmation, selection
-from tests.support.verbs import dead_letter, record
+from tests.support.operations import dead_letter, record
 
 from .test_forms import OPTIONS
 

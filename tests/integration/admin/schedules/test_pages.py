@@ -6,7 +6,7 @@ from django.urls import reverse
 
 from django_mqlite.handlers.periodic import periodic
 from django_mqlite.models import Message, MetaEntry, Schedule
-from django_mqlite.verbs.schedules.dispatcher import Dispatcher
+from django_mqlite.schedules.dispatcher import Dispatcher
 from tests.integration.admin.pages import read_only, text_of, without_csrf_token
 
 PAGE = reverse("admin:django_mqlite_schedule_changelist")

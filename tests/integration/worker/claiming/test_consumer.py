@@ -14,9 +14,9 @@ from django_mqlite.limits import UNLIMITED
 from django_mqlite.managers import MessageManager
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.transactions.doorbell import postgresql, sqlite
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
-from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
@@ -30,11 +30,11 @@ from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
 from tests.settings import ENGINE
+from tests.support.operations import outage, reap, row_of, state_of
 from tests.support.statements import writes_of
 from tests.support.steps import run_handler
 from tests.support.systems import IS_WINDOWS, has_doorbell
 from tests.support.transactions import connect_driver, lock_tables
-from tests.support.verbs import outage, reap, row_of, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -11,8 +11,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery import scan_positions
 from django_mqlite.transactions.doorbell import postgresql as doorbell
-from django_mqlite.verbs.delivery import scan_positions
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES, WATCH_INTERVAL
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
@@ -32,8 +32,8 @@ from tests.integration.worker.claiming.test_muted_listeners import (  # noqa: F4
     read_answer,
 )
 from tests.support.engines import execute
+from tests.support.operations import state_of
 from tests.support.transactions import another_connection
-from tests.support.verbs import state_of
 
 pytestmark = [
     pytest.mark.postgresql_only("on SQLite, a claim takes the write lock"),

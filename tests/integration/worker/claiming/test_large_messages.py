@@ -5,9 +5,9 @@ import pytest
 
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.scan_positions import ScanPositions
 from django_mqlite.store.base.rules import LARGE_BYTES
 from django_mqlite.types import NewMessage
-from django_mqlite.verbs.delivery.scan_positions import ScanPositions
 from django_mqlite.worker.claiming import large_messages
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     ids,

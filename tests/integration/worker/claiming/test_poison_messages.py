@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.upkeep.sweeps import interrupt
+from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.worker.claiming import poison_messages
 from django_mqlite.worker.claiming.poison_messages import MAX_WAIT, PoisonMessages, is_suspect
 from django_mqlite.worker.upkeep.registry import release_all
-from tests.support.verbs import reap
+from tests.support.operations import reap
 
 pytestmark = pytest.mark.rule("10.8")
 

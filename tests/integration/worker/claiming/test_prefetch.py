@@ -11,15 +11,15 @@ from django_mqlite.handlers import Handler
 from django_mqlite.managers import MessageManager
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.statistics.slots import BusySlots, leases_in_slots
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.store import for_connection
-from django_mqlite.verbs.statistics.slots import BusySlots, leases_in_slots
-from django_mqlite.verbs.workers import registered_workers
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.running.prefetch import PATIENCE_MS, PAUSE_MS
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
+from tests.support.operations import outage, overwrite, row_of
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401
-from tests.support.verbs import outage, overwrite, row_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -18,7 +18,7 @@ from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fi
 )
 from tests.support import postgresql
 from tests.support.engines import execute
-from tests.support.verbs import row_of, state_of
+from tests.support.operations import row_of, state_of
 from tests.support.workers import at_alias
 
 TEXT = "Café “closed”"

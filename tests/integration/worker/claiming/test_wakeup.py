@@ -16,9 +16,9 @@ from django_mqlite.transactions.doorbell.sqlite import FAST_POLL, SLOW_POLL, doo
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
 from django_mqlite.utils.platforms import system
 from tests.settings import ENGINE
+from tests.support.operations import claim_one, enqueue_and_claim
 from tests.support.systems import has_doorbell
 from tests.support.transactions import another_connection
-from tests.support.verbs import claim_one, enqueue_and_claim
 from tests.support.waiting import HOUR, PATIENCE
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -15,10 +15,10 @@ from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep.memory_limit import Memory
+from tests.support.operations import row_of, state_of
 from tests.support.steps import PARALLEL_FLAVOURS, Work, run_handler
 from tests.support.subsets import cross_product
 from tests.support.systems import posix_only
-from tests.support.verbs import row_of, state_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.django_db(transaction=True)

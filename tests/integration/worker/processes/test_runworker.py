@@ -20,8 +20,8 @@ from django_mqlite.worker import database_errors
 from django_mqlite.worker.shutdown import SIGNALS, Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.support.engines import execute
+from tests.support.operations import enqueue_and_claim, state_of
 from tests.support.systems import posix_only
-from tests.support.verbs import enqueue_and_claim, state_of
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS
 

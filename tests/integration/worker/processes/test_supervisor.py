@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.models import Message
-from django_mqlite.verbs.workers import registered_workers
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, protocol, supervisor

@@ -8,12 +8,12 @@ from django.db import connection
 from django_mqlite import enqueue_many
 from django_mqlite.exceptions import LockLost
 from django_mqlite.models import Message
-from django_mqlite.verbs.delivery.settle import Settlement
-from django_mqlite.verbs.delivery.under_lease import commit
-from django_mqlite.verbs.statistics.delivery_stats import counted_deliveries, delivery_totals
+from django_mqlite.monitoring.statistics.delivery_stats import counted_deliveries, delivery_totals
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.under_lease import commit
 from django_mqlite.worker.running.result import COMPLETION
+from tests.support.operations import state_of
 from tests.support.steps import run_handler
-from tests.support.verbs import state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -19,6 +19,7 @@ from django_mqlite.logs import current_message
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from tests.settings import OWN_ENGINE
+from tests.support.operations import state_of
 from tests.support.steps import (
     EVERY_FLAVOUR,
     HANDLER_FLAVOURS,
@@ -27,7 +28,6 @@ from tests.support.steps import (
     run_handler,
 )
 from tests.support.subsets import cross_product, variations
-from tests.support.verbs import state_of
 from tests.support.waiting import PATIENCE
 from tests.support.workers import ALIAS, at_alias
 

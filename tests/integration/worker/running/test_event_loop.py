@@ -16,9 +16,9 @@ from django_mqlite import enqueue_many
 from django_mqlite.transactions import write_transaction
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.upkeep.registry import release_all
+from tests.support.operations import claim_as_worker, row_of
 from tests.support.steps import run_handler
 from tests.support.subsets import short_and_long
-from tests.support.verbs import claim_as_worker, row_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.django_db(transaction=True)

@@ -18,9 +18,9 @@ from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.worker.running import cleanup
 from django_mqlite.worker.running.executor import Executor
+from tests.support.operations import enqueue_and_claim, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of
 from tests.support.transactions import another_connection
-from tests.support.verbs import enqueue_and_claim, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -16,9 +16,9 @@ from django_mqlite.testing import drain
 from django_mqlite.worker.shutdown import Shutdown
 from tests.integration.tasks import calls
 from tests.support.odd_errors import ODD_ERRORS, DelayRaises, TextInterrupts
+from tests.support.operations import enqueue_and_claim, row_of, state_of
 from tests.support.steps import TASKS, Work, run_handler, work
 from tests.support.subsets import cross_product
-from tests.support.verbs import enqueue_and_claim, row_of, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -10,7 +10,7 @@ from django.db import Error, connection, connections, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
-from django_mqlite.verbs.delivery.state import Delivery
+from django_mqlite.queue.delivery.state import Delivery
 from django_mqlite.worker.running.handler_connections import (
     abort_transactions,
     handler_thread,
@@ -19,9 +19,9 @@ from django_mqlite.worker.running.handler_connections import (
 from django_mqlite.worker.running.sqlite_calls import calls_row_by_row
 from django_mqlite.worker.running.sqlite_cursors import tracked_cursors
 from tests.settings import ENGINE, OWN_ENGINE
+from tests.support.operations import state_of
 from tests.support.steps import run_handler
 from tests.support.transactions import another_connection
-from tests.support.verbs import state_of
 from tests.support.waiting import PATIENCE
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.9")]

@@ -25,7 +25,7 @@ from django_mqlite.worker.running.prefetch import Prefetch
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS, Watcher
-from tests.support.verbs import enqueue_and_claim, reap, row_of, state_of
+from tests.support.operations import enqueue_and_claim, reap, row_of, state_of
 from tests.support.waiting import wait_until
 
 LEASE = timedelta(seconds=30)

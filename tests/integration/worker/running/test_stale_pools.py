@@ -14,8 +14,8 @@ from django_mqlite.transactions import stale_connections
 from django_mqlite.worker.running import handler_connections
 from django_mqlite.worker.running.executor import Executor
 from tests.support.engines import execute
+from tests.support.operations import enqueue_and_claim
 from tests.support.steps import HANDLER_FLAVOURS, function_of, run_handler
-from tests.support.verbs import enqueue_and_claim
 from tests.support.waiting import HOUR, PATIENCE
 
 pytestmark = [

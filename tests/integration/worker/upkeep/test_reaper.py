@@ -13,9 +13,9 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
+from django_mqlite.queue.upkeep.dead_letter_limits import Retention
+from django_mqlite.queue.workers import register, registered_workers
 from django_mqlite.utils.process_identity import ProcessIdentity
-from django_mqlite.verbs.upkeep.dead_letter_limits import Retention
-from django_mqlite.verbs.workers import register, registered_workers
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep import reaper as reaper_module
@@ -31,8 +31,8 @@ from django_mqlite.worker.upkeep.reaper import (
     run_round,
 )
 from django_mqlite.worker.upkeep.registry import WorkerEntry
+from tests.support.operations import enqueue_and_claim, state_of
 from tests.support.statements import writes_of
-from tests.support.verbs import enqueue_and_claim, state_of
 
 
 @pytest.fixture(autouse=True)

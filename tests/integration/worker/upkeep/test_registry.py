@@ -13,11 +13,11 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
+from django_mqlite.monitoring import observer
+from django_mqlite.queue.workers import LIVE_WITHIN_MS, live_workers, register, registered_workers
 from django_mqlite.types import WorkerRecord
 from django_mqlite.utils import process_identity
 from django_mqlite.utils.process_identity import HOST_NAME_PREFIX, _process, this_process
-from django_mqlite.verbs.statistics import observer
-from django_mqlite.verbs.workers import LIVE_WITHIN_MS, live_workers, register, registered_workers
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep import registry
 from django_mqlite.worker.upkeep.registry import (
@@ -27,8 +27,8 @@ from django_mqlite.worker.upkeep.registry import (
     release_dead_workers,
 )
 from tests.support.another_user import result_as_another_user
+from tests.support.operations import claim_one, row_of, state_of
 from tests.support.statements import writes_of
-from tests.support.verbs import claim_one, row_of, state_of
 from tests.support.waiting import HOUR, PATIENCE
 
 OTHER_BOOT = "another-boot"

@@ -7,10 +7,10 @@ from django.db import connection
 
 from django_mqlite import Retry, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery import scan_positions
+from django_mqlite.queue.delivery.scan_positions import MAX_LANES, MAX_SECONDS, ScanPositions
+from django_mqlite.queue.upkeep.sweeps import release_expired_leases
 from django_mqlite.store.round_trip import Lane, RoundTripResult
-from django_mqlite.verbs.delivery import scan_positions
-from django_mqlite.verbs.delivery.scan_positions import MAX_LANES, MAX_SECONDS, ScanPositions
-from django_mqlite.verbs.upkeep.sweeps import release_expired_leases
 from tests.store.postgresql.old_transaction.workers import DEAD, RESCAN, pass_messages
 from tests.support.engines import execute
 from tests.support.reads import reads

@@ -1,0 +1,166 @@
+"""Check for problems at intervals, and announce when each begins and ends."""
+
+import logging
+import threading
+import time
+
+from django.db import InterfaceError, OperationalError, connections
+from django.utils import translation
+from django.utils.log import AdminEmailHandler
+
+from ... import timing
+from ...conf import get_settings
+from ...queue.workers import live_workers, within_max_age
+from ...signals import problem_began, problem_ended
+from ...utils.foreign_code import get_logger
+from ...utils.formatting import format_duration, printable
+from ..statistics.deaths import dead_workers
+from . import lasting_problems
+from .alerts import Changes, update_alerts
+from .problems import Problem
+
+logger = get_logger("django_mqlite.health")
+
+CHECK_INTERVAL = 15.0
+"""Seconds between two checks."""
+
+CRASH_LOOP = 2
+"""If this many workers have died in the last minute, a new one checks before its first claim. It
+may crash on the same message, and the problem would never be announced."""
+
+CHECKS_APART = 100
+"""The minimum pause after a check, as a multiple of its duration. A backlog makes checks slow, and
+they must not take the worker's time when it is needed most."""
+
+MAX_INTERVAL = 60.0
+
+MAX_ERRORS = 10
+"""The most ERROR records of one check, because each can become a mail. The others are warnings."""
+
+ANNOUNCE_TIMEOUT = 5.0
+"""Seconds that a process waits at its end for a slow mail server or receiver."""
+
+
+class Alerts:
+    """The health checks of one process.
+
+    Only the worker that started last runs them, because it has the newest code.
+    """
+
+    def __init__(self, using: str, worker: str) -> None:
+        self._using = using
+        self._worker = worker
+        self._max_age_ms = get_settings().health_max_age_ms
+        self._interval = within_max_age(CHECK_INTERVAL)
+        self.due_at = 0.0
+        """The monotonic time from which `poll()` is due."""
+        self._is_first = True
+        self._announcer: threading.Thread | None = None
+        self._is_failing = False
+
+    def poll(self) -> None:
+        """Check for problems. Only reads, unless one begins or ends."""
+        started = time.monotonic()
+        is_first, self._is_first = self._is_first, False
+        try:
+            if not is_first:
+                self._check()
+            elif self._follows_crashes():
+                self._check()
+                self.close()
+            self._is_failing = False
+        except Exception as error:  # an error of this check must not stop the work
+            if not self._is_failing:
+                logger.warning(
+                    "the check for problems has failed with %s; retrying",
+                    type(error).__name__,
+                    # The traceback of an outage would look like a bug in the worker.
+                    exc_info=not isinstance(error, OperationalError | InterfaceError),
+                )
+            self._is_failing = True
+        pause = min(
+            (time.monotonic() - started) * CHECKS_APART, MAX_INTERVAL, self._max_age_ms / 1000
+        )
+        self.due_at = time.monotonic() + (
+            self._interval / 4 if is_first else max(self._interval, pause)
+        )
+
+    def _follows_crashes(self) -> bool:
+        since = timing.now_ms() - 60_000
+        return sum(worker.seen_at > since for worker in dead_workers(self._using, ())) >= CRASH_LOOP
+
+    def _check(self) -> None:
+        watching = (worker for worker in live_workers(self._using) if worker.alerts)
+        # Prefer workers that have run for most of an interval (900 ms for each of its seconds). One
+        # that keeps crashing would always be the newest, and might die before each check.
+        lasting_ms = self._interval * 900
+        newest = max(
+            watching,
+            key=lambda w: (w.seen_at - w.started_at >= lasting_ms, w.started_at, w.worker),
+            default=None,
+        )
+        if newest is None or newest.worker != self._worker:
+            return
+        with translation.override(None):
+            problems = lasting_problems(self._using, loaded_at=newest.started_at)
+        changes = update_alerts(self._using, problems, max_age_ms=self._max_age_ms)
+        if changes.began or changes.ended:
+            # A mail server or a receiver may block, and the caller has to go on claiming.
+            arguments = (self._using, changes, self._announcer)
+            self._announcer = threading.Thread(
+                target=_announce, args=arguments, name="mqlite-alerts", daemon=True
+            )
+            self._announcer.start()
+
+    def close(self) -> None:
+        """Wait a moment for the announcements."""
+        if self._announcer:
+            self._announcer.join(ANNOUNCE_TIMEOUT)
+
+
+def _announce(using: str, changes: Changes, previous: threading.Thread | None) -> None:
+    if previous:
+        previous.join(ANNOUNCE_TIMEOUT)
+    try:
+        for number, alert in enumerate(changes.began):
+            level = logging.ERROR if number < MAX_ERRORS else logging.WARNING
+            _log(level, alert.problem, "has begun: %s", str(alert.problem))
+            problem_began.send_robust(Problem, using=using, problem=alert.problem)
+        for alert in changes.ended:
+            lasted = format_duration(max(1, (alert.gone_at - alert.began_at) // 1000) * 1000)
+            _log(
+                logging.INFO,
+                alert.problem,
+                "has ended after %s. It began as: %s",
+                lasted,
+                alert.problem.text,
+            )
+            problem_ended.send_robust(Problem, using=using, problem=alert.problem)
+        if logger.isEnabledFor(logging.ERROR):  # last, because a mail server may never answer
+            for alert in changes.began[:MAX_ERRORS]:
+                _mail_admins(alert.problem)
+    finally:
+        connections.close_all()
+
+
+def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
+    template = f"problem {problem.code} {template}"  # Sentry groups events by their template
+    names = {"queue": problem.queue, "task": printable(problem.task), "schedule": problem.schedule}
+    logger.log(level, template, *map(printable, texts), extra={"problem": problem.code, **names})
+
+
+def _mail_admins(problem: Problem) -> None:
+    """Use the handler with which Django mails its own errors, unless the project has set one."""
+    own: logging.Logger | None = logger.logger
+    while own is not None:
+        if any(isinstance(handler, AdminEmailHandler) for handler in own.handlers):
+            return
+        own = own.parent if own.propagate else None
+    text = f"problem {problem.code} has begun: {printable(str(problem))}"
+    record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, text, None, None)
+    for handler in logging.getLogger("django").handlers:
+        if isinstance(handler, AdminEmailHandler) and handler.filter(record):
+            try:
+                handler.emit(record)  # handle() would hold a lock that the process needs to exit
+            except Exception as error:  # noqa: BLE001 - the project's mail backend
+                logger.warning("an alert was not mailed: %s", type(error).__name__)

@@ -1,0 +1,1 @@
+"""Find messages, and explain their states. Reads only."""

@@ -1,0 +1,83 @@
+"""The facts that explanations are made from."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from ....limits import UNLIMITED, QueueLimits
+from ....queue.workers import HeldLease, is_live
+from ....store.base.rows import Hold, MessageStatus
+from ....types import Explanation, WorkerRecord
+from ....utils.formatting import short_error
+from ...statistics.backlog import Majority
+from .limit_keys import Reason
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ExplainContext:
+    """The other facts that decide when a message runs. `head` explains the head of its line."""
+
+    now: int
+    workers: tuple[WorkerRecord, ...]
+    head: Explanation | None = None
+    has_handler: bool = True
+    ahead: int | None = 0
+    """The number of messages that come first; None if keys take turns, so that it is not known."""
+    majority: Majority = field(default_factory=Majority)
+    """The task and the key that most of the queue's earlier messages have."""
+    key: Reason | None = None
+    """The reason why the message waits for its limit key, if it does."""
+    hold: Hold | None = None
+    """The hold of a discarded call for which the message waits, if it does."""
+    held: tuple[HeldLease, ...] = ()
+    """The live leases in the slots that workers have for the message's queue."""
+    limits: QueueLimits = UNLIMITED
+    """The limits of the message's queue; read only if it is active or waits for a token."""
+
+    def serving(self, queue: str) -> list[WorkerRecord]:
+        """Return the live workers that serve the queue."""
+        return [
+            worker for worker in self.workers if queue in worker.queues and self.is_live(worker)
+        ]
+
+    @property
+    def reaper_runs(self) -> bool:
+        return any(worker.reaps and self.is_live(worker) for worker in self.workers)
+
+    def is_live(self, worker: WorkerRecord) -> bool:
+        return is_live(worker, now=self.now)
+
+
+def worker_hint(reaper_runs: bool) -> str:
+    """Return the end of a sentence about a task or a schedule that waits for the reaper."""
+    return "" if reaper_runs else _("; start `manage.py runworker` without `--no-reaper`")
+
+
+def reaper_text(reaper_runs: bool) -> dict[str, Any]:
+    if reaper_runs:
+        return {"reaper": _("a reaper is running")}
+    return {
+        "reaper": _("no reaper is running: start `manage.py runworker` or `manage.py runreaper`")
+    }
+
+
+def explanation_of(
+    message: MessageStatus,
+    code: str,
+    text: str,
+    words: dict[str, Any] | None = None,
+    **facts: Any,
+) -> Explanation:
+    """Format the text with `words`, which are localized, and the facts, which scripts can read."""
+    facts = {
+        "id": message.id,
+        "queue": message.queue,
+        "state": message.state,
+        "delivery_count": message.delivery_count,
+        "max_delivery_count": message.max_delivery_count,
+        "paused": bool(message.paused),
+        "last_error": short_error(message.error_class, message.error_message),
+        **facts,
+    }
+    return Explanation(code=code, text=text % (facts | (words or {})), facts=facts)

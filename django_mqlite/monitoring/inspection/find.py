@@ -1,0 +1,340 @@
+"""Browse, find and explain messages. Reads only."""
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django.db import models
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import F, Func
+from django.utils.translation import gettext
+
+from ...message.mail import has_address, recipients_of
+from ...queue.support.base import M, Verbs, from_rows, require_queue
+from ...queue.support.decorator import async_twin, verb
+from ...queue.support.message_ids import sequence_number
+from ...queue.support.task_names import AnyTask, of_task, searched_tasks, task_path
+from ...timing import epoch_ms
+from ...types import Explanation, Page, State
+from ...utils.foreign_code import safe_repr
+from ...utils.validation import (
+    MAX_INTEGER,
+    checked_id,
+    checked_ids,
+    checked_integer,
+    checked_text,
+    encode_text,
+    optional_text,
+)
+from ..store.find import find_store
+from ..store.find.lists import MAIL_SECTION, Criteria, PageCursor
+from ..store.queue_counts import queue_counts_store
+from .explain.message import explain
+from .plain_states import IS_RETRY
+
+MAX_SEARCHED = 10_000
+"""Maximum messages whose contents are searched for one page."""
+MAX_SEARCHED_BYTES = 32 * 1024 * 1024
+"""The bytes of bodies after which the search for one page stops."""
+MIN_SEARCH_BATCH = 100
+"""Messages that are searched before their bytes are counted."""
+
+RETRYING, BLOCKED = "retrying", "blocked"
+
+
+class StatePart(NamedTuple):
+    """Some of the messages of a state."""
+
+    state: State
+    condition: models.Q
+
+
+PARTS: Mapping[str, StatePart] = {
+    RETRYING: StatePart(State.SCHEDULED, IS_RETRY),
+    BLOCKED: StatePart(State.ACTIVE, models.Q(blocked=True)),
+}
+"""Scheduled messages that wait for a retry, and active ones behind another of their group."""
+
+POSITION = re.compile(r"([0-9]{1,9})-([0-9]{1,18})")
+
+
+def _optional_state(state: Any) -> str | None:
+    """Return None or the name of a state; raise ValueError for other values."""
+    if state is not None and not (isinstance(state, str) and state in set(State)):
+        raise ValueError(f"state must be one of {', '.join(State)}, not {safe_repr(state)}")
+    return state
+
+
+class LastErrorText(Func):
+    """The text of the last recorded error of a message, or NULL.
+
+    Use it only for a few messages, selected by id, because it reads all `errors` of each.
+    """
+
+    output_field = models.TextField()
+    template = (
+        "CAST(CASE WHEN json_valid(%(expressions)s) "
+        "THEN json_extract(%(expressions)s, '$[#-1].message') END AS text)"
+    )
+
+    def __init__(self) -> None:
+        super().__init__(F("errors"))
+
+    def as_postgresql(self, compiler: Any, connection: BaseDatabaseWrapper, **context: Any) -> Any:
+        """Return the JSON of a text with U+0000, which PostgreSQL cannot decode."""
+        message = "(%(expressions)s -> -1 -> 'message')"
+        template = (
+            f"CASE WHEN strpos({message}::text, '\\u0000') > 0 THEN {message}::text "
+            f"ELSE {message} #>> '{{}}' END"
+        )
+        return self.as_sql(compiler, connection, template=template, **context)
+
+
+class FindVerbs(Verbs[M]):
+    """Browse, find and explain messages. Reads only."""
+
+    @verb
+    def browse(
+        self,
+        queue: str,
+        *,
+        from_id: int = 0,
+        state: str | None = None,
+        limit: int = 32,
+        max_bytes: int = MAX_INTEGER,
+    ) -> list[M]:
+        """Return the messages of `queue` in id order, starting at `from_id`.
+
+        `state` selects those in one state. The message that brings the bodies over `max_bytes` is
+        the last one. Raises QueueNotFound, and ValueError for an invalid state.
+        """
+        queue = checked_text(queue, "queue")
+        connection = self.connection
+        rows = find_store(self.connection).browse(
+            queue,
+            from_id=checked_id(from_id, "from_id"),
+            state=_optional_state(state),
+            limit=checked_integer(limit, "limit"),
+            max_bytes=checked_integer(max_bytes, "max_bytes"),
+        )
+        if not rows:
+            require_queue(connection, queue)
+        return from_rows(self.model, self.database, rows)
+
+    abrowse = async_twin(browse)
+
+    # Overrides Django's explain() of a query, which every query set still has.
+    @verb
+    def explain(self, id: int | str, *, quote_errors: bool = True) -> Explanation:  # type: ignore[override]
+        """Explain why the message is waiting, who is handling it, or how it ended.
+
+        The cost does not depend on the number of messages. The message may have been deleted. With
+        `quote_errors` False, the classes of errors are named but not their texts, which can quote
+        the body, and the limit key is hidden.
+        """
+        number = sequence_number(self.connection, id)
+        if number is None:
+            return _explain_unknown()
+        id = number if isinstance(id, str) else id  # the explanation names any number unchanged
+        return explain(self.connection, id, quote_errors=quote_errors)
+
+    aexplain = async_twin(explain)  # type: ignore[arg-type]
+
+    @verb
+    def find(  # noqa: PLR0913 - criteria, and a page
+        self,
+        *,
+        queue: str | None = None,
+        state: str | None = None,
+        group: str | None = None,
+        task: AnyTask | str | None = None,
+        text: str | None = None,
+        match_recipients: bool = False,
+        containing: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        among: models.QuerySet[Any] | None = None,
+        limit: int = 50,
+        after: str | None = None,
+    ) -> Page:
+        """Search for messages and return one page of their ids.
+
+        `state` may also be "retrying" (scheduled after a failed delivery) or "blocked" (active, but
+        behind another message of its group), without a group and a text.
+        `task` is a Task, its path or its short name. `text` is a sequence number, a message id, a
+        correlation id, a task's short name or the beginning of a subject (case-sensitive). `since`
+        and `until` are aware datetimes: the messages enqueued from one up to the other, in the
+        order of their ids. `after` is the `next` of the previous page. The order is:
+
+        - all messages, and those of a group or a task: newest first
+        - messages of a queue: by state
+        - messages of a state: by queue, except dead letters, which are newest first
+        - within a state: in delivery order; finished messages newest first
+
+        The cost of a page does not depend on the number of messages, except that a search for a
+        task may read that task's. `containing` is a text in the body or the errors
+        (case-sensitive); of a mail's body, it matches only the recipients, ignoring case. `among`
+        is a query set that the messages must be in. With `match_recipients`, a `text` with "@" also
+        finds the mail to that address, newest first, after its other matches. These three are
+        checked for at most 10,000 messages per page, and until 32 MiB of bodies have been read.
+        The page's `searched` says that the search stopped there; it continues with `after`.
+
+        Raises QueueNotFound, and ValueError for an invalid state, task or position.
+        """
+        limit = checked_integer(limit, "limit")
+        if isinstance(state, str) and state in PARTS:
+            if group is not None or text:
+                raise ValueError(f"state {state!r} cannot be combined with a group or a text")
+        else:
+            state = _optional_state(state)
+        queue = optional_text(queue, "queue")
+        group = optional_text(group, "group")
+        _check_search_text(text, "text")
+        _check_search_text(containing, "containing")
+        if among is not None and not isinstance(among, models.QuerySet):
+            raise TypeError(f"among must be a QuerySet of messages, not {safe_repr(among)}")
+        connection = self.connection
+        if queue is not None:
+            require_queue(connection, queue)
+        first, end = self.ids_enqueued(since, until)
+        path, named = task_path(connection, task), searched_tasks(connection, text)
+        if path and text:
+            among = (self.all() if among is None else among).filter(of_task(path))
+        tasks = (path,) if path and not text else named.paths
+        criteria = Criteria(queue, state, group, text or None, first, end, tasks)
+        limit = min(limit, MAX_INTEGER - 1)  # one more is read, for the next page
+        position = _parse_position(after)
+        if containing or among is not None:
+            page = self._search(criteria, containing or "", among, limit=limit, position=position)
+        else:
+            ids, following = find_store(self.connection).find(
+                criteria, limit=limit, position=position
+            )
+            page = Page(ids=tuple(ids), next=_format_position(following))
+        if match_recipients and text and "@" in text and page.next is None:
+            criteria, left = criteria._replace(recipient=text), limit - len(page.ids)
+            position = max(position, PageCursor(MAIL_SECTION))
+            mail = self._search(criteria, containing or "", among, limit=left, position=position)
+            page = replace(mail, ids=tuple(dict.fromkeys(page.ids + mail.ids)))
+        return replace(page, may_omit_tasks=True) if named.may_omit_tasks else page
+
+    afind = async_twin(find)
+
+    def ids_enqueued(self, since: datetime | None, until: datetime | None) -> tuple[int, int]:
+        """Return the first id of the messages enqueued from `since`, and the first from `until`.
+
+        Without a time, it is the lowest or the highest possible id.
+        """
+        bounds = [-MAX_INTEGER - 1, MAX_INTEGER]
+        for index, (name, at) in enumerate((("since", since), ("until", until))):
+            if at is not None:
+                if not isinstance(at, datetime):
+                    raise TypeError(f"{name} must be an aware datetime, not {safe_repr(at)}")
+                bounds[index] = find_store(self.connection).first_id_since(epoch_ms(at))
+        return bounds[0], bounds[1]
+
+    def _search(
+        self,
+        criteria: Criteria,
+        text: str,
+        among: models.QuerySet[Any] | None,
+        *,
+        limit: int,
+        position: PageCursor,
+    ) -> Page:
+        """Read the list in batches until a page is full, its end is reached, or a limit is."""
+        if not limit:  # other matches have filled the page
+            return Page(ids=(), next=_format_position(position))
+        matching: list[int] = []
+        searched = read_bytes = 0
+        batch = max(MIN_SEARCH_BATCH, limit)
+        while True:
+            ids, following = find_store(self.connection).find(
+                criteria, limit=batch, position=position
+            )
+            size = self._store.lookup.total_bytes(ids) if text or criteria.recipient else 0
+            if size > 2 * MAX_SEARCHED_BYTES and len(ids) > 1:  # each may be a mail of 50 MB
+                batch = len(ids) // 2
+                continue
+            kept = self._matching(ids, text, among, criteria.recipient)
+            wanted = [id for id in ids if id in kept][: limit - len(matching)]
+            matching += wanted
+            searched += len(ids)
+            read_bytes += size
+            if len(matching) == limit and wanted[-1] != ids[-1]:
+                count = ids.index(wanted[-1]) + 1
+                _, following = find_store(self.connection).find(
+                    criteria, limit=count, position=position
+                )
+            next_page = _format_position(following)
+            if following is None or len(matching) == limit:
+                return Page(ids=tuple(matching), next=next_page)
+            if searched >= MAX_SEARCHED or read_bytes >= MAX_SEARCHED_BYTES:
+                return Page(ids=tuple(matching), next=next_page, searched=searched)
+            position = following
+            affordable = (MAX_SEARCHED_BYTES - read_bytes) * searched // max(read_bytes, 1)
+            batch = max(MIN_SEARCH_BATCH, min(MAX_SEARCHED - searched, affordable))
+
+    def _matching(
+        self, ids: Sequence[int], text: str, among: models.QuerySet[Any] | None, address: str | None
+    ) -> set[int]:
+        kept = set(ids)
+        if among is not None:
+            rows = among.filter(pk__in=ids).order_by()
+            kept &= set(rows.values_list("pk", flat=True))
+        envelopes = (
+            find_store(self.connection).envelopes(sorted(kept))
+            if kept and (text or address)
+            else {}
+        )
+        mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
+        if address:
+            kept &= {id for id, recipients in mails.items() if has_address(recipients, address)}
+        if text and kept:
+            addressed = {id for id in mails if text.lower() in "\n".join(mails[id]).lower()}
+            kept &= addressed | find_store(self.connection).containing(sorted(kept), text)
+        return kept
+
+    def heads_of(self, ids: Iterable[int]) -> dict[int, int]:
+        """Return the message that each of these blocked messages waits for, by its id."""
+        heads = queue_counts_store(self.connection).blocking_heads(checked_ids(ids))
+        return {blocked: head.id for blocked, head in heads.items()}
+
+    def arrivals(self, after: int, *, queue: str | None = None, limit: int = 100) -> list[M]:
+        """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""
+        queue = optional_text(queue, "queue")
+        limit = checked_integer(limit, "limit")
+        after = checked_id(after, "after")
+        connection = self.connection
+        if queue is not None:
+            require_queue(connection, queue)
+        rows = find_store(self.connection).arrivals(queue, after=after, limit=limit)
+        return from_rows(self.model, self.database, rows)
+
+
+def _explain_unknown() -> Explanation:
+    """Explain a message id that no message has; nothing records whether one ever had it."""
+    text = gettext("is not stored: it was deleted, or no message has had this message id")
+    facts = dict.fromkeys(("id", "queue", "state", "enqueued_after", "enqueued_before"))
+    return Explanation(code="gone", text=text, facts=facts)
+
+
+def _check_search_text(value: object, name: str) -> None:
+    if value is not None and not isinstance(value, str):
+        raise TypeError(f"{name} must be a str, not {safe_repr(value)}")
+    encode_text(value or "", name)
+
+
+def _parse_position(text: str | None) -> PageCursor:
+    if text is None:
+        return PageCursor()
+    match = POSITION.fullmatch(text) if isinstance(text, str) else None
+    if match is None:
+        raise ValueError(f"after must be the `next` of a page, not {safe_repr(text)}")
+    return PageCursor(int(match[1]), int(match[2]) - 1)
+
+
+def _format_position(position: PageCursor | None) -> str | None:
+    return None if position is None else f"{position.section}-{position.offset + 1}"

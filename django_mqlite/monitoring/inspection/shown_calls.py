@@ -1,0 +1,85 @@
+"""Write the call of a task on one line, such as `approve(expense_id=7)`."""
+
+import json
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from inspect import Parameter
+from typing import TYPE_CHECKING, Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db.models.functions import Length
+from django.db.models.lookups import LessThanOrEqual
+
+from ...exceptions import MqliteError
+from ...extensions.tasks import extension_for
+from ...handlers.discovery import task_modules
+from ...message import CELERY, TASK
+from ...message.former_names import current_path
+from ...message.typed_json import plain_value
+from ...queue.support.base import get_model
+from ...utils.foreign_code import signature_of
+
+if TYPE_CHECKING:
+    from ...models import Message
+
+MAX_LISTED_BYTES = 4_096
+"""Lists omit the arguments of a larger call, because reading and masking them takes time."""
+
+
+def is_call(message: "Message") -> bool:
+    """Return whether the message is a call of a Django task or a Celery task."""
+    return message.content_type in (TASK, CELERY) and bool(message.subject)
+
+
+def load_small_calls(using: str, messages: "Iterable[Message]") -> None:
+    """Read the deferred bodies of the small calls among these messages, with one query."""
+    calls = {m.pk: m for m in messages if is_call(m) and "body" not in vars(m)}
+    is_small = LessThanOrEqual(Length("body"), MAX_LISTED_BYTES)
+    rows = get_model("Message").objects.using(using).filter(is_small, pk__in=calls).order_by()
+    for id, body in rows.values_list("pk", "body"):
+        calls[id].body = body
+
+
+def has_small_body(message: "Message") -> bool:
+    """Return whether the body has been read, and is small enough for a list."""
+    return "body" in vars(message) and len(message.body) <= MAX_LISTED_BYTES
+
+
+def format_call(message: "Message", shown_body: str | bytes | None) -> str:
+    """Return the call with the arguments of `shown_body`; "…" replaces them if it is no call."""
+    task = message.subject or ""
+    try:
+        call = plain_value(json.loads(shown_body or ""))
+        names = _prefixes(parameters_of(task, message.content_type), len(call["args"]))
+        arguments = [f"{name}{value!r}" for name, value in zip(names, call["args"], strict=True)]
+        arguments += [f"{name}={value!r}" for name, value in call["kwargs"].items()]
+    except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
+        arguments = ["…"]
+    return f"{task.rpartition('.')[2]}({', '.join(arguments)})"
+
+
+def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
+    """Return `name=` for each positional argument, if all of them have a name."""
+    names = [f"{p.name}=" for p in parameters[:count] if p.kind <= p.POSITIONAL_OR_KEYWORD]
+    return names if len(names) == count else [""] * count
+
+
+def parameters_of(name: str, content_type: str | None) -> list[Parameter]:
+    """Return the parameters that a task's caller fills; none if this process lacks the task.
+
+    The name comes from a message, so it must not choose a module to import.
+    """
+    if content_type == CELERY:
+        extension = extension_for(CELERY)
+        with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
+            if extension and (signature := extension.signature_named(name)):
+                return list(signature.parameters.values())
+        return []
+    task_modules()
+    for path in (name, current_path(name)):
+        module, _dot, attribute = path.rpartition(".")
+        task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
+        with suppress(AttributeError, TypeError, ValueError):
+            return list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
+    return []

@@ -1,0 +1,163 @@
+"""Find the calls that are probably in trouble although nothing has failed. Reads only."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from django.db import connections
+from django.utils.translation import gettext as _
+
+from ... import timing
+from ...extensions import extensions
+from ...extensions.tasks import extension_for, task_content_types
+from ...queue.workers import parse_object
+from ...store.base.rows import MessageStatus
+from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
+from ...utils.formatting import format_duration, format_precise_duration
+from ..statistics.delivery_stats import OUTCOMES, middle_of_class
+from ..statistics.task_counts import Period, TaskCounts
+from ..statistics.task_stats import counted_runs
+from ..statistics.unfinished_calls import call_groups
+from ..store.calls import RunningMessage, calls_store
+from ..store.statistics import statistics_store
+
+LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT = "long_running", "unknown_task", "unused_event"
+
+LONGER_BY_FACTOR, LONGER_BY_MS = 5, 30_000
+"""A call is long-running beyond this multiple of its task's 95th percentile, plus this time."""
+
+MIN_RUNS = 3
+"""The successful runs that a task needs to have a usual run time."""
+
+MIN_RUNS_FOR_P95 = 20
+"""With fewer runs, the median is used, because one earlier hang would be the percentile."""
+
+MAX_CHECKED = 1_000
+"""The most running messages that are checked, and about the most scheduled and deferred ones."""
+
+
+def longest_running(using: str) -> list[RunningMessage]:
+    """Return the messages that have been running longest, in that order."""
+    calls = calls_store(connections[using])
+    return calls.longest_running(now=timing.now_ms(), limit=MAX_CHECKED)
+
+
+def task_warnings(
+    using: str,
+    overviews: Sequence[QueueOverview],
+    workers: Sequence[WorkerRecord],
+    running: Iterable[RunningMessage],
+) -> list[TaskWarning]:
+    """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
+    states = {state for row in overviews for state, count in row.stats.counts.items() if count}
+    warnings = list(_long_running(using, running))
+    has_suspended = bool(states & {State.SCHEDULED, State.DEFERRED})
+    if has_suspended and task_content_types():
+        warnings += _unknown_tasks(using, workers)
+    for extension in extensions.values() if has_suspended else ():
+        warnings += extension.warnings(using)
+    queues = {overview.stats.queue for overview in overviews}
+    merged: dict[tuple[str, str, str], TaskWarning] = {}
+    for warning in warnings:
+        first = merged.get(key := (warning.code, warning.task, warning.queue))
+        merged[key] = first._replace(calls=first.calls + warning.calls) if first else warning
+    return [warning for warning in merged.values() if warning.queue in queues]
+
+
+def warnings_about(
+    using: str, message: MessageStatus, workers: Sequence[WorkerRecord]
+) -> Mapping[str, str]:
+    """Return the texts of the warnings about one message, by code."""
+    if message.state not in UNFINISHED or not extension_for(message.content_type):
+        return {}
+    if message.state == State.LOCKED:
+        running = [row for row in longest_running(using) if row.id == message.id]
+        return {warning.code: warning.text for warning in _long_running(using, running)}
+    texts = {
+        warning.code: warning.text
+        for extension in (extensions.values() if message.has_workflow_role else ())
+        for warning in extension.warnings(using, message.id)
+    }
+    task = message.subject or ""
+    refusal = _refusal(task, workers) if message.uncounted_retries else ""
+    if text := _absence(task, message.content_type) or refusal:
+        texts[UNKNOWN_TASK] = text
+    return texts
+
+
+def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[TaskWarning]:
+    """Workflows are left out, because only the last delivery of a run is timed."""
+    now = timing.now_ms()
+    calls = [c for c in running if c.task and not c.is_run and now - c.locked_at > LONGER_BY_MS]
+    tasks = {(call.task, call.queue) for call in calls}
+    counted = counted_runs(using, lambda task, queue: (task, queue) in tasks) if calls else {}
+    for call in calls:
+        task, ran_ms = call.task or "", now - call.locked_at
+        usual = usual_run(counted.get((task, call.queue), TaskCounts()))
+        if usual and ran_ms > usual.limit_ms:
+            text = _("has been running for %(time)s, but usually takes %(usual)s") % {
+                "time": format_duration(ran_ms),
+                "usual": format_precise_duration(usual.median_ms),
+            }
+            yield TaskWarning(LONG_RUNNING, call.id, call.queue, task, text)
+
+
+class UsualRun(NamedTuple):
+    """The run times of a task. A call that runs for longer than `limit_ms` may be stuck."""
+
+    median_ms: int
+    limit_ms: int
+    max_ms: int
+
+
+def usual_run(counts: TaskCounts) -> UsualRun | None:
+    """Return the run times of a task, or None if it has not succeeded often enough."""
+    times = Period(0, run_classes=counts.run_classes).run
+    if times is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
+        return None
+    usual_ms = times.p95_ms if sum(counts.run_classes) >= MIN_RUNS_FOR_P95 else times.median_ms
+    longest = max(label for label, count in enumerate(counts.run_classes) if count)
+    limit_ms = usual_ms * LONGER_BY_FACTOR + LONGER_BY_MS
+    return UsualRun(times.median_ms, limit_ms, max_ms=middle_of_class(longest + 1))
+
+
+def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
+    """A worker postpones such a call by at most five minutes, so it is among the first due."""
+    for group in call_groups(using, [State.SCHEDULED, State.DEFERRED], limit=MAX_CHECKED):
+        if (task := group.task) is None:
+            continue
+        if text := _absence(task, group.content_type):
+            yield TaskWarning(UNKNOWN_TASK, group.first, group.queue, task, text, group.messages)
+        elif (id := group.first_postponed) and (text := _refusal(task, workers)):
+            yield TaskWarning(UNKNOWN_TASK, id, group.queue, task, text, group.postponed)
+
+
+def _absence(task: str, content_type: str | None) -> str:
+    extension = extension_for(content_type)
+    if extension and extension.lacks_task(task):
+        return _("cannot run, because the code does not define %(task)s") % {"task": task}
+    return ""
+
+
+def _refusal(task: str, workers: Iterable[WorkerRecord]) -> str:
+    text = _("was postponed, because worker %(worker)s lacks %(task)s or has another version of it")
+    names = (worker.worker for worker in workers if task in worker.unknown_tasks)
+    return next((text % {"worker": name, "task": task} for name in names), "")
+
+
+class Stack(NamedTuple):
+    """The frames of a running handler, and the time of the sample in epoch milliseconds."""
+
+    text: str
+    sampled_at: int
+
+
+def stack_of(using: str, worker: str | None, lease_fingerprint: str | None) -> Stack | None:
+    """Return the last stack that the worker has stored for this lease, if any. Reads only."""
+    if not (worker and lease_fingerprint):
+        return None
+    match parse_object(statistics_store(connections[using]).stacks(worker)):
+        case {"sampled_at": int(at), "stacks": dict(stacks)}:
+            for text, leases in stacks.items():
+                if isinstance(leases, list) and lease_fingerprint in leases:
+                    return Stack(text, at)
+    return None

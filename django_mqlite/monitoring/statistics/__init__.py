@@ -1,0 +1,1 @@
+"""The counts of messages, deliveries and tasks, and the deaths of workers."""

@@ -1,0 +1,66 @@
+"""The slots that registered workers have for one queue, and the leases that occupy them."""
+
+from collections.abc import Iterable, Sequence
+
+from django.db import connections
+
+from ... import timing
+from ...queue.workers import HeldLease, held_leases
+from ...types import WorkerRecord
+from ..store.statistics import statistics_store
+
+
+def slots_for(queue: str, serving: Iterable[WorkerRecord]) -> int:
+    """Return how many messages of the queue the workers that serve it can handle at once."""
+    return sum(
+        worker.queue_slots.get(queue, worker.slots - sum(worker.queue_slots.values()))
+        for worker in serving
+    )
+
+
+def _competes(queue: str, held: HeldLease, worker: WorkerRecord) -> bool:
+    """Return True if the worker's lease occupies a slot that the queue could use."""
+    other = held.lease.queue
+    return other == queue or not (queue in worker.queue_slots or other in worker.queue_slots)
+
+
+def leases_in_slots(using: str, queue: str, serving: Sequence[WorkerRecord]) -> list[HeldLease]:
+    """Return the live leases that occupy the queue's slots in these workers. Reads only."""
+    workers = {worker.worker: worker for worker in serving}
+    leases: dict[str, list[HeldLease]] = {name: [] for name in workers}
+    for held in sorted(held_leases(using, list(workers)), key=lambda held: -held.ran_ms):
+        if _competes(queue, held, workers[held.worker]):
+            leases[held.worker].append(held)
+    # A worker's other leases are those of prefetched messages.
+    return [held for name, own in leases.items() for held in own[: workers[name].slots]]
+
+
+class BusySlots:
+    """The occupied slots of workers, read once for all queues.
+
+    Single leases are read only for workers whose queues have their own slots.
+    """
+
+    def __init__(self, using: str, workers: Sequence[WorkerRecord]) -> None:
+        divided = [worker.worker for worker in workers if worker.queue_slots]
+        undivided = [worker.worker for worker in workers if not worker.queue_slots]
+        self._counts = busy_slots(using, undivided)
+        self._leases: dict[str, list[HeldLease]] = {}
+        for held in held_leases(using, divided) if divided else ():
+            self._leases.setdefault(held.worker, []).append(held)
+
+    def of(self, queue: str, serving: Iterable[WorkerRecord]) -> int:
+        """Return how many of the queue's slots in these workers are occupied."""
+        return sum(
+            min(self._counts.get(worker.worker, 0), worker.slots)  # the rest is prefetched
+            + sum(_competes(queue, held, worker) for held in self._leases.get(worker.worker, ()))
+            for worker in serving
+        )
+
+
+def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
+    """Return the number of live leases that each of these workers holds. Reads only."""
+    if not workers:
+        return {}
+    now = timing.now_ms()
+    return dict(statistics_store(connections[using]).busy_slots(workers, now=now))

@@ -1,0 +1,102 @@
+"""The statistics of tasks, as the admin, the commands and the metrics show them. Reads only."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+
+from ... import timing
+from ...exceptions import MqliteError
+from ...extensions.tasks import get_known_tasks
+from ...handlers.known_tasks import KnownTask
+from ..store.statistics import statistics_store
+from .task_counts import TaskCounts, from_json, merged
+from .task_jumps import Jump, jumps
+
+LISTED_FOR_MS = 30 * 86_400_000
+"""The time after its last run for which a task is listed although the code does not define it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskStats:
+    """The runs of a task function in all its queues."""
+
+    name: str
+    queues: tuple[str, ...]
+    counts: TaskCounts
+    jumps: tuple[Jump, ...]
+
+    @property
+    def last_run_ms(self) -> int:
+        """The end of the last run in epoch milliseconds, or 0."""
+        return self.counts.last_runs[0].ended_at if self.counts.last_runs else 0
+
+
+Includes = Callable[[str, str], bool]
+"""Receives a task and a queue, and returns False to leave out their runs."""
+
+
+def counted_runs(using: str, includes: Includes) -> dict[tuple[str, str], TaskCounts]:
+    """Return the stored counts by task and queue."""
+    rows = statistics_store(connections[using]).all_task_counts()
+    return {(task, queue): from_json(text) for task, queue, text in rows if includes(task, queue)}
+
+
+def task_stats(
+    using: str,
+    *,
+    known: Iterable[KnownTask] = (),
+    unfinished: Iterable[tuple[str, str]] = (),
+    includes: Includes = lambda task, queue: True,
+) -> list[TaskStats]:
+    """Return the tasks that have run or are `known`: the largest jumps first, then the busiest.
+
+    A task that keeps the processor busy also slows down the others of its worker, but by less.
+    `unfinished` adds the tasks that have running or waiting calls, each with a queue.
+    """
+    listed = [*((task.path, task.queue) for task in known), *unfinished]
+    unrun = {(task, queue): TaskCounts() for task, queue in listed if includes(task, queue)}
+    defined = {task for task, _queue in unrun}
+    now = timing.now_ms()
+    return sorted(
+        (
+            task
+            for task in stats_by_task(unrun | counted_runs(using, includes))
+            if task.name in defined or now - task.last_run_ms < LISTED_FOR_MS
+        ),
+        key=lambda task: (
+            -len(task.jumps),
+            -sum(j.after / max(j.before, 1) for j in task.jumps if j.kind == "run_time"),
+            -sum(period.runs for period in task.counts.periods),
+            task.name,
+        ),
+    )
+
+
+def stats_by_task(counted: Mapping[tuple[str, str], TaskCounts]) -> list[TaskStats]:
+    """Return the statistics of each task, from its counts by queue."""
+    by_task: defaultdict[str, dict[str, TaskCounts]] = defaultdict(dict)
+    for (name, queue), counts in counted.items():
+        by_task[name][queue] = counts
+    now = timing.now_ms()
+    return [_stats(name, by_queue, now=now) for name, by_queue in by_task.items()]
+
+
+def _stats(name: str, by_queue: dict[str, TaskCounts], *, now: int) -> TaskStats:
+    counts = merged(list(by_queue.values()), now=now)
+    return TaskStats(
+        name=name,
+        queues=tuple(sorted(filter(None, by_queue))),
+        counts=counts,
+        jumps=tuple(jumps(counts.periods)),
+    )
+
+
+def defined_tasks() -> dict[str, KnownTask]:
+    """Return the tasks that this process knows; none if their modules cannot be imported."""
+    try:
+        return get_known_tasks()
+    except (ImproperlyConfigured, MqliteError):
+        return {}  # the system checks report errors in the project's code

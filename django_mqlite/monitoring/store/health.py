@@ -1,0 +1,230 @@
+"""Read the signs that work has stopped, and keep the record of alerts.
+
+A worker runs these statements at intervals, so none of them counts finished or scheduled messages.
+"""
+
+from abc import abstractmethod
+from typing import Any, NamedTuple, Protocol
+
+from ...limits import QueueLimits
+from ...message import CELERY_RETRY
+from ...message.task_properties import WORKFLOW_ROLE
+from ...store import FeatureStore
+from ...store.base.meta import MetaRows
+from ...store.base.postgresql import PostgreSQL
+from ...store.base.sqlite import SQLite
+from ...store.base.statement import Statement
+from ...store.limits import LIMIT_COLUMNS, queue_limits
+from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
+from .queue_counts import due_behind_keys
+
+HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
+                  OR m.reply_to = '{CELERY_RETRY}')"""
+MAY_FAIL = f"({HAS_FAILED} OR m.uncounted_retries > 0)"
+
+OF_QUEUE = "FROM mqlite_messages WHERE queue = q.name AND state = '{}'"
+DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
+                   AND finished_at BETWEEN %(died_after)s AND {{}}
+                 ORDER BY finished_at DESC, id DESC"""
+FAILING_STATES = ("active", "locked", "scheduled")
+
+
+def failures_text(join: str, *, failure_times: str) -> str:
+    """Return the text of FAILURES. `join` adds the first `limit` of the `rows` of `q` as `m`.
+
+    Dead letters are read twice: the newest could all be too young to prove a lasting failure.
+    """
+    samples = [
+        (f"{OF_QUEUE.format(state)} ORDER BY {ORDERS[state]}", SHARE.format(state=state), MAY_FAIL)
+        for state in FAILING_STATES
+    ]
+    samples += [
+        (DEAD_LETTERS.format(until), "%(dead_letters)s", "true")
+        for until in ("%(now)s", "%(long_ago)s")
+    ]
+    parts = (
+        f"""
+        SELECT m.id, q.name, {TASK}, m.content_type, m.state, m.delivery_count, m.uncounted_retries,
+               m.enqueued_at, m.visible_at, m.finished_at, {failure_times}, m.error_class,
+               m.dead_letter_reason, {HAS_FAILED} OR m.finished_at > 0,
+               CASE WHEN CAST(m.properties AS TEXT) LIKE '%%"scheduled_for":%%'
+                    THEN CAST(m.properties AS TEXT) END,
+               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%'
+          FROM mqlite_queues AS q {join.format(rows=rows, limit=limit)}
+         WHERE NOT q.paused AND {condition}
+        """
+        for rows, limit, condition in samples
+    )
+    shares = (SHARE_TABLE.format(state=state, order=ORDERS[state]) for state in FAILING_STATES)
+    return f"WITH {','.join(shares)}{'UNION ALL'.join(parts)}"
+
+
+class DueQueue(NamedTuple):
+    """The times since which a queue's messages could be claimed, or wait for the reaper."""
+
+    name: str
+    claimable_since: int | None
+    unswept_since: int | None
+    oldest_blocked: int | None
+    held_by_keys: int
+    has_leases: bool
+    limits: QueueLimits
+
+
+class FailedMessage(NamedTuple):
+    """A message that has failed, or else has been postponed. `task` is None for a plain one."""
+
+    id: int
+    queue: str
+    task: str | None
+    content_type: str | None
+    state: str
+    delivery_count: int
+    uncounted_retries: int
+    enqueued_at: int
+    visible_at: int
+    finished_at: int
+    first_failure: object
+    last_failure: object
+    """The times of the stored errors, unless another program has written something else."""
+    error_class: str | None
+    reason: str | None
+    has_failed: int | None
+    tick_properties: str | None
+    """The properties as JSON, if they may be those of a schedule's tick."""
+    has_workflow_role: int | None
+
+
+class Health(MetaRows, Protocol):
+    FAILURES: Statement
+
+    @abstractmethod
+    def avoid_jit(self) -> None:
+        """Keep the server from compiling the statements of this transaction."""
+
+    # The same times as in the statistics of a queue. Only the first two subqueries read more than
+    # one entry of their index.
+    DUE_QUEUES: Statement = Statement(f"""
+        SELECT name,
+               (SELECT min(+visible_at) FROM mqlite_messages
+                 WHERE queue = name AND state = 'active' AND blocked = false),
+               (SELECT min(+id) FROM mqlite_messages
+                 WHERE queue = name AND state = 'active' AND blocked = true),
+               CASE WHEN max_in_flight_per_key > 0 OR key_rate_count > 0
+                    THEN (SELECT count(*) FROM mqlite_messages
+                           WHERE queue = name AND state = 'active' AND blocked = false) END,
+               (SELECT visible_at FROM mqlite_messages
+                 WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s
+                   AND blocked = false
+                 ORDER BY visible_at LIMIT 1),
+               (SELECT locked_until FROM mqlite_messages
+                 WHERE queue = name AND state = 'locked' ORDER BY locked_until LIMIT 1),
+               rate_tokens, rate_updated_at, {LIMIT_COLUMNS}
+          FROM mqlite_queues
+         WHERE NOT paused
+         ORDER BY name
+    """)
+
+    def due_queues(self, *, now: int) -> list[DueQueue]:
+        """Return each queue that is not paused, with the times since which its messages wait."""
+        return [self._due_queue(row, now) for row in self.DUE_QUEUES.all(self.connection, now=now)]
+
+    def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
+        name, since, blocked, claimable, scheduled, first_expiry, level, taken_at, *columns = row
+        limits = queue_limits(columns, now=now)
+        held, since = due_behind_keys(self.connection, name, limits, claimable, since)
+        if since is not None:
+            since = max(since, _first_token_at(limits, level, taken_at))
+        unswept = [at for at in (scheduled, first_expiry) if at is not None and at <= now]
+        return DueQueue(
+            name, since, min(unswept, default=None), blocked, held, first_expiry is not None, limits
+        )
+
+    def failures(
+        self, *, now: int, long_ago: int, died_after: int, limit: int
+    ) -> list[FailedMessage]:
+        """Return the failed or postponed ones among about `limit` messages of each state.
+
+        Each queue adds its newest dead letters, and the newest of those that died `long_ago`.
+        """
+        rows = self.FAILURES.all(
+            self.connection,
+            now=now,
+            long_ago=long_ago,
+            died_after=died_after,
+            limit=limit,
+            dead_letters=limit // 20,
+        )
+        return list({row[0]: FailedMessage._make(row) for row in rows}.values())
+
+    def alerts(self) -> str | None:
+        """Return the problems that have been announced and have not ended, as JSON."""
+        return self._read("alerts")
+
+    # Of two processes that have read the same alerts, one changes no row, and announces nothing.
+    REPLACE_ALERTS: Statement = Statement("""
+        INSERT INTO mqlite_meta (key, value, updated_at) VALUES ('alerts', %(alerts)s, %(now)s)
+        ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
+         WHERE mqlite_meta.value = %(before)s
+    """)
+
+    def replace_alerts(self, alerts: str, *, before: str | None, now: int) -> bool:
+        """Store the alerts if the stored ones are still `before`, None for no row."""
+        return self.REPLACE_ALERTS.run(self.connection, alerts=alerts, before=before, now=now) > 0
+
+    def last_stop(self) -> int:
+        """Return the time at which a worker last stopped as requested, or 0."""
+        text = self._read("stopped") or ""
+        return int(text) if text.isdecimal() else 0
+
+    def write_stop(self, *, now: int) -> None:
+        self._write("stopped", str(now), now=now)
+
+
+def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
+    """Return when the rate allowed a claim again; 0 unless the last claim used up most tokens."""
+    if limits.bucket is None or not taken_at:
+        return 0
+    rate = limits.bucket.rate
+    if 2 * (level // rate.period_ms) >= rate.count:
+        return 0
+    return taken_at + max(0, rate.period_ms - level) // rate.count
+
+
+SQLITE_FAILURES = failures_text(
+    "CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {rows} LIMIT {limit})",
+    failure_times="""
+        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[0].failed_at') END,
+        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].failed_at') END""",
+)
+
+
+class SQLiteHealth(SQLite, Health):
+    FAILURES = Statement(SQLITE_FAILURES)
+
+    def avoid_jit(self) -> None:
+        """Do nothing: SQLite has no such compiler."""
+
+
+POSTGRESQL_FAILURES = failures_text(
+    """CROSS JOIN LATERAL (
+           SELECT id, subject, content_type, reply_to, properties, state, delivery_count,
+                  uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
+                  dead_letter_reason
+             {rows} LIMIT {limit}) AS m""",
+    failure_times="m.errors -> 0 ->> 'failed_at', m.errors -> -1 ->> 'failed_at'",
+)
+
+
+class PostgreSQLHealth(PostgreSQL, Health):
+    FAILURES = Statement(POSTGRESQL_FAILURES)
+
+    # The planner assumes hundreds of queues, each with all messages, and would spend up to 0.4 s on
+    # compiling statements that take a few milliseconds.
+    AVOID_JIT = Statement("SET LOCAL jit = off")
+
+    def avoid_jit(self) -> None:
+        self.AVOID_JIT.run(self.connection)
+
+
+health_store = FeatureStore[Health](SQLiteHealth, PostgreSQLHealth)

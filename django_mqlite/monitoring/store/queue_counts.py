@@ -1,0 +1,236 @@
+"""Count the messages of queues by state, and find those that have waited longest."""
+
+import json
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from ...limits import QueueLimits
+from ...message.task_properties import WORKFLOW_ROLE
+from ...store import FeatureStore
+from ...store.base.postgresql import PostgreSQL
+from ...store.base.rules import UNFINISHED
+from ...store.base.sqlite import SQLite
+from ...store.base.statement import Connection, Statement
+from ...store.base.subject import Subject
+from ...store.limits import LIMIT_COLUMNS, queue_limits
+from ...types import BlockingHead, QueueStats
+from .key_usage import key_usage_store
+
+RECENT_MS = 3_600_000
+"""Dead letters that are newer are counted apart."""
+
+
+class QueueCounts(Subject, Protocol):
+    QUEUE_STATS: Statement
+    STATS_OF_QUEUE: Statement
+    BLOCKING_HEADS: Statement
+    OLDEST_ENQUEUED_AT: Statement
+
+    def queue_stats(self, *, now: int) -> list[QueueStats]:
+        """Return the number of messages per state for every queue, sorted by queue name."""
+        rows = self.QUEUE_STATS.all(self.connection, now=now, recent=now - RECENT_MS)
+        return [_queue_stats(self.connection, row, now=now) for row in rows]
+
+    def stats_of(self, name: str, *, now: int) -> QueueStats | None:
+        """Return the number of messages per state of this queue, or None if it does not exist."""
+        row = self.STATS_OF_QUEUE.one(self.connection, name=name, now=now, recent=now - RECENT_MS)
+        return _queue_stats(self.connection, row, now=now) if row else None
+
+    def blocking_heads(self, ids: Sequence[int]) -> dict[int, BlockingHead]:
+        """Return the head that each blocked message waits for, by the id of the blocked one."""
+        rows = self.BLOCKING_HEADS.all(self.connection, ids=self.array(ids))
+        return {row[0]: blocking_head(row) for row in rows}
+
+    def oldest_enqueued_at(self, queue: str) -> int | None:
+        """Return the time at which the oldest active or locked message was enqueued, or None."""
+        return self.OLDEST_ENQUEUED_AT.integer(self.connection, queue=queue)
+
+
+def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> QueueStats:
+    """Return a row of QUEUE_STATS as statistics."""
+    name, paused, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
+    locked, deferred, dead_letters, recent_dead_letters, completed, *others = counts_and_times
+    scheduled_since, leased_since, *limit_columns = others
+    claimable, active_since = json.loads(claimable_json)
+    blocked, oldest_blocked = json.loads(blocked_json)
+    scheduled, retrying = json.loads(scheduled_json)
+    limits = queue_limits(limit_columns, now=now)
+    held_by_keys, active_since = due_behind_keys(connection, name, limits, claimable, active_since)
+    due_since = (active_since, scheduled_since, leased_since)
+    return QueueStats(
+        queue=name,
+        paused=bool(paused),
+        counts={
+            "active": claimable + blocked,
+            "locked": locked,
+            "scheduled": scheduled,
+            "deferred": deferred,
+            "dead_lettered": dead_letters,
+            "completed": completed,
+        },
+        blocked=blocked,
+        oldest_blocked=oldest_blocked,
+        retrying=retrying or 0,
+        recent_dead_letters=recent_dead_letters,
+        due_since_ms=min((at for at in due_since if at is not None), default=None),
+        limits=limits,
+        held_by_keys=held_by_keys,
+    )
+
+
+def due_behind_keys(
+    connection: Connection, queue: str, limits: QueueLimits, active: int, since: int | None
+) -> tuple[int, int | None]:
+    """Return how many of the `active` messages their keys hold back, and `since` without those."""
+    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
+        return key_usage_store(connection).backlog(queue, limits.keys, active=active, now=limits.at)
+    return 0, since
+
+
+def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
+    """Return a row of BLOCKING_HEADS as a value."""
+    blocked_id, blocked_since, id, state, visible_at, is_retry, is_waiting_run = row
+    return BlockingHead(
+        blocked_id=blocked_id,
+        blocked_since_ms=blocked_since,
+        id=id,
+        state=state,
+        visible_at_ms=visible_at,
+        is_retry=bool(is_retry),
+        is_waiting_run=bool(is_waiting_run),
+    )
+
+
+# Each subquery reads one partial index, so a large number of finished messages costs nothing. Where
+# an index answers two questions, json_array() returns both, because a second subquery would read
+# it again.
+#
+# The two columns after the counts, and the second value of the first column, are the earliest times
+# at which a message became due. For active messages it is the smallest visible_at of any priority,
+# so that a starving message of low priority is noticed. Due schedules and expired leases count too:
+# they wait for a reaper, and without one nothing else would show it.
+SQLITE_COLUMNS = f"""
+           name, paused,
+           (SELECT json_array(count(*), min(visible_at)) FROM mqlite_messages
+             WHERE queue = name AND state = 'active' AND blocked = 0),
+           (SELECT json_array(count(*), min(id)) FROM mqlite_messages
+             WHERE queue = name AND state = 'active' AND blocked = 1),
+           (SELECT json_array(count(*), sum(delivery_count > 0)) FROM mqlite_messages
+             WHERE queue = name AND state = 'scheduled'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
+           (SELECT count(*) FROM mqlite_messages
+             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
+           (SELECT visible_at FROM mqlite_messages
+             WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND blocked = 0
+             ORDER BY visible_at LIMIT 1),
+           (SELECT locked_until FROM mqlite_messages
+             WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
+             ORDER BY locked_until LIMIT 1),
+           {LIMIT_COLUMNS}"""
+
+
+class SQLiteQueueCounts(SQLite, QueueCounts):
+    QUEUE_STATS = Statement(f"""
+        SELECT {SQLITE_COLUMNS}
+          FROM mqlite_queues
+         ORDER BY name
+    """)
+
+    STATS_OF_QUEUE = Statement(f"""
+        SELECT {SQLITE_COLUMNS}
+          FROM mqlite_queues
+         WHERE name = %(name)s
+    """)
+
+    # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
+    BLOCKING_HEADS = Statement(f"""
+        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
+               h.delivery_count + h.uncounted_retries = 0
+               AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
+               AND instr(h.properties, '"{WORKFLOW_ROLE}"') > 0
+          FROM json_each(%(ids)s) AS chosen
+         CROSS JOIN mqlite_messages AS b ON b.id = chosen.value
+         CROSS JOIN mqlite_messages AS h ON h.queue = b.queue AND h.line = b.line
+         WHERE h.id <> b.id AND h.blocked = 0
+           AND h.{UNFINISHED}
+    """)
+
+    # The message with the smallest id is the oldest, because `enqueued_at` increases with the id.
+    # The plus keeps SQLite from walking all messages by their ids.
+    OLDEST_ENQUEUED_AT = Statement("""
+        SELECT enqueued_at FROM mqlite_messages NOT INDEXED
+         WHERE id = (SELECT min(id)
+                       FROM (SELECT min(+id) AS id FROM mqlite_messages
+                              WHERE queue = %(queue)s AND state = 'active'
+                              UNION ALL
+                             SELECT min(+id) FROM mqlite_messages
+                              WHERE queue = %(queue)s AND state = 'locked'))
+    """)
+
+
+# The same values as SQLITE_COLUMNS, from the same indexes.
+POSTGRESQL_COLUMNS = f"""
+           name, paused,
+           (SELECT json_build_array(count(*), min(visible_at))::text FROM mqlite_messages
+             WHERE queue = name AND state = 'active' AND NOT blocked),
+           (SELECT json_build_array(count(*), min(+id))::text FROM mqlite_messages
+             WHERE queue = name AND state = 'active' AND blocked),
+           (SELECT json_build_array(count(*), count(*) FILTER (WHERE delivery_count > 0))::text
+              FROM mqlite_messages WHERE queue = name AND state = 'scheduled'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
+           (SELECT count(*) FROM mqlite_messages
+             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
+           (SELECT visible_at FROM mqlite_messages
+             WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND NOT blocked
+             ORDER BY visible_at LIMIT 1),
+           (SELECT locked_until FROM mqlite_messages
+             WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
+             ORDER BY locked_until LIMIT 1),
+           {LIMIT_COLUMNS}"""
+
+
+class PostgreSQLQueueCounts(PostgreSQL, QueueCounts):
+    QUEUE_STATS = Statement(f"""
+        SELECT {POSTGRESQL_COLUMNS}
+          FROM mqlite_queues
+         ORDER BY name
+    """)
+
+    STATS_OF_QUEUE = Statement(f"""
+        SELECT {POSTGRESQL_COLUMNS}
+          FROM mqlite_queues
+         WHERE name = %(name)s
+    """)
+
+    # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
+    BLOCKING_HEADS = Statement(f"""
+        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
+               h.delivery_count + h.uncounted_retries = 0
+               AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
+               AND strpos(h.properties::text, '"{WORKFLOW_ROLE}"') > 0
+          FROM mqlite_messages AS b
+          JOIN mqlite_messages AS h ON h.queue = b.queue AND h.line = b.line
+         WHERE b.id = ANY(%(ids)s::bigint[]) AND h.id <> b.id AND NOT h.blocked
+           AND h.{UNFINISHED}
+    """)
+
+    # The message with the smallest id is the oldest, because `enqueued_at` increases with the id.
+    # The plus keeps PostgreSQL from walking all messages by their ids.
+    OLDEST_ENQUEUED_AT = Statement("""
+        SELECT enqueued_at FROM mqlite_messages
+         WHERE id = (SELECT min(id)
+                       FROM (SELECT min(+id) AS id FROM mqlite_messages
+                              WHERE queue = %(queue)s AND state = 'active'
+                              UNION ALL
+                             SELECT min(+id) FROM mqlite_messages
+                              WHERE queue = %(queue)s AND state = 'locked') AS oldest)
+    """)
+
+
+queue_counts_store = FeatureStore[QueueCounts](SQLiteQueueCounts, PostgreSQLQueueCounts)

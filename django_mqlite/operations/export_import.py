@@ -1,0 +1,211 @@
+"""Export dead letters as JSON objects, and import them again."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+
+from django.db.models import QuerySet
+
+from .. import timing
+from ..conf import get_settings
+from ..exceptions import PriorityRefused
+from ..message import check_body_size, encode_json
+from ..message.mail import MAIL, MAX_MAIL_BYTES
+from ..queue.support.base import get_model
+from ..queue.support.batches import BATCH, Progress
+from ..queue.support.decorator import verb
+from ..store import for_connection
+from ..store.base.rules import BATCH_BYTES
+from ..transactions import write_transaction, yield_to_other_writers
+from ..types import NewMessage, OrderingMode, State
+from ..utils.formatting import format_duration
+from .export_format import columns_of, document_of
+from .store.dead_letters import dead_letters_store
+
+if TYPE_CHECKING:
+    from ..models import Queue
+
+IMPORTED_FROM = "imported_from"
+"""The property in which an imported dead letter has the idempotency key of its original."""
+
+PAGE = 50
+"""Dead letters that are in memory together while they are read."""
+
+Columns = dict[str, Any]
+
+
+def export_dead_letters(
+    letters: "QuerySet[Any]", *, limit: int | None = None
+) -> Iterator[dict[str, Any]]:
+    """Yield the `limit` oldest of these dead letters as JSON objects. Reads only.
+
+    They are in the order of their ids, so that an import keeps the order of each group.
+    """
+    return map(document_of, _read(letters, limit))
+
+
+def _read(letters: "QuerySet[Any]", limit: int | None = None) -> Iterator[Any]:
+    """Yield the dead letters that still exist; no transaction is open while the caller works."""
+    ids = sorted(letters.order_by("finished_at", "pk").values_list("pk", flat=True)[:limit])
+    messages = get_model("Message").objects.using(letters.db).order_by("pk")
+    for start in range(0, len(ids), PAGE):
+        page = messages.filter(pk__in=ids[start : start + PAGE])
+        yield from (message for message in page if message.state == State.DEAD_LETTERED)
+
+
+@dataclass(slots=True)
+class _Destination:
+    """A queue, and the dead letters that it will have after the import."""
+
+    queue: "Queue"
+    fingerprints: set[bytes] = field(default_factory=set)
+    count: int = 0
+    size: int = 0
+
+    def add(self, body: bytes, *origins: object) -> None:
+        self.fingerprints |= {_fingerprint(self.queue.name, body, origin) for origin in origins}
+        self.count += 1
+        self.size += len(body)
+
+    def check_order(self, columns: Columns) -> None:
+        name, mode = self.queue.name, self.queue.ordering_mode
+        has_group = columns["group_id"] is not None
+        if mode == OrderingMode.GROUP_FIFO and not has_group:
+            raise ValueError(f"queue {name!r} is group_fifo, and group_id is missing")
+        if columns["priority"] and (has_group or mode == OrderingMode.STRICT_FIFO):
+            raise PriorityRefused(name)
+
+    def check_retention(self, columns: Columns) -> None:
+        """Raise ValueError if the reaper would delete dead letters right after the import."""
+        name, age = self.queue.name, timing.now_ms() - columns["finished_at"]
+        if 0 < (max_age := self._limit("dlq_max_age_ms")) <= age:
+            raise ValueError(
+                f"the message has been dead for {format_duration(age)}, and queue {name!r} deletes "
+                f"dead letters after {format_duration(max_age)}: pass --reset-age, or raise "
+                "dlq_max_age"
+            )
+        for option, total in (("dlq_max_count", self.count), ("dlq_max_bytes", self.size)):
+            if 0 < (limit := self._limit(option)) < total:
+                raise ValueError(
+                    f"queue {name!r} would exceed its {option} of {limit:,} and delete dead "
+                    "letters: raise the limit, or pass --into"
+                )
+
+    def _limit(self, option: str) -> int:
+        return int(getattr(self.queue, option) or getattr(get_settings(), option))
+
+
+class Import:
+    """An import in two passes over the same objects: check() each of them, then store() all.
+
+    Dead letters get new ids. One that its queue already has, as the original or from an earlier
+    import, is skipped, so an interrupted import can be repeated. `into` replaces their queues, and
+    `reset_age` makes them count as dead since now.
+    """
+
+    def __init__(self, using: str, *, into: str | None = None, reset_age: bool = False) -> None:
+        self.database = using
+        self._into = into
+        self._finished_at = timing.now_ms() if reset_age else None
+        self._destinations: dict[str, _Destination] = {}
+        self._pending: set[bytes] = set()
+        self.skipped = 0
+        self.stored = 0
+        if into is not None:
+            self._destination(into)
+
+    @property
+    def pending(self) -> int:
+        """The number of dead letters that are checked and not stored yet."""
+        return len(self._pending)
+
+    def check(self, document: Any) -> None:
+        """Raise TypeError, ValueError or an MqliteError if the queue would not keep the object."""
+        columns, origin, fingerprint = self._read(document)
+        destination = self._destination(columns["queue"])
+        if fingerprint in destination.fingerprints:
+            self.skipped += 1
+            return
+        limit = MAX_MAIL_BYTES if columns["content_type"] == MAIL else get_settings().max_body_bytes
+        check_body_size(columns["body"], limit)
+        destination.check_order(columns)
+        destination.add(columns["body"], origin)
+        destination.check_retention(columns)
+        self._pending.add(fingerprint)
+
+    def store(self, documents: Iterable[Any], progress: Progress) -> None:
+        """Store the checked objects in their order, in batches with a transaction each."""
+        for batch in _batches(self._take_pending(documents)):
+            with yield_to_other_writers(self.database):
+                self._store_batch(batch)
+                self.stored += len(batch)
+            progress(self.stored)
+
+    def _read(self, document: Any) -> tuple[Columns, str, bytes]:
+        columns = columns_of(document)
+        origin = f"{columns.pop('id')}-{columns['enqueued_at']}"
+        columns["queue"] = self._into or columns["queue"]
+        columns["finished_at"] = self._finished_at or columns["finished_at"]
+        return columns, origin, _fingerprint(columns["queue"], columns["body"], origin)
+
+    def _destination(self, name: str) -> _Destination:
+        if name not in self._destinations:
+            destination = _Destination(
+                get_model("Queue").objects.db_manager(self.database).named(name)
+            )
+            letters = get_model("DeadLetter").objects.db_manager(self.database).matching(name)
+            for letter in _read(letters):
+                properties = letter.properties if isinstance(letter.properties, dict) else {}
+                origins = (letter.idempotency_key, properties.get(IMPORTED_FROM))
+                destination.add(bytes(letter.body), *filter(None, origins))
+            self._destinations[name] = destination
+        return self._destinations[name]
+
+    def _take_pending(self, documents: Iterable[Any]) -> Iterator[Columns]:
+        for columns, origin, fingerprint in map(self._read, documents):
+            if fingerprint in self._pending:
+                self._pending.remove(fingerprint)
+                yield columns | {"properties": _with_origin(columns["properties"], origin)}
+
+    @verb(retries=True)
+    def _store_batch(self, batch: Sequence[Columns]) -> None:
+        with write_transaction(self.database) as (connection, _):
+            store = for_connection(connection)
+            for queue in sorted({columns["queue"] for columns in batch}):
+                # Again under the lock, because the queue may have changed since check().
+                messages = [_new_message(columns) for columns in batch if columns["queue"] == queue]
+                store.enqueue.check_rules(queue, messages)
+            for columns in batch:
+                dead_letters_store(connection).store_imported(columns)
+
+
+def _fingerprint(queue: str, body: bytes, origin: object) -> bytes:
+    """Identify a dead letter. The body counts, so that an edited one is imported."""
+    return sha256(f"{queue!a} {origin!a} ".encode() + body).digest()[:16]
+
+
+def _with_origin(stored: str | None, origin: str) -> str | None:
+    properties = {} if stored is None else json.loads(stored)
+    if not isinstance(properties, Mapping):  # only another program writes such properties
+        return stored
+    return encode_json({**properties, IMPORTED_FROM: origin}, "properties")
+
+
+def _new_message(columns: Columns) -> NewMessage:
+    names = ("queue", "body", "priority", "group_id")
+    return NewMessage(**{name: columns[name] for name in names})
+
+
+def _batches(letters: Iterable[Columns]) -> Iterator[list[Columns]]:
+    batch: list[Columns] = []
+    size = 0
+    for columns in letters:
+        batch.append(columns)
+        size += len(columns["body"]) + len(columns["errors"] or "")
+        if len(batch) == BATCH or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

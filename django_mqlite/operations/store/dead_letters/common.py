@@ -1,0 +1,153 @@
+"""Count, redrive and import dead letters."""
+
+from abc import abstractmethod
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from ....store.base.rows import Finish, MessageRow
+from ....store.base.rules import TEXT_VALUES, TEXTS
+from ....store.base.statement import Statement, Template
+from ....store.base.subject import Subject
+from ....types import ErrorCount
+
+CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
+
+COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
+           count(*)"""
+
+
+class Redelivery(NamedTuple):
+    """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
+
+    id: int
+    delay_ms: int
+
+
+class DeadLetters(Subject, Protocol):
+    SKIPPED_DUPLICATES: Statement
+    DUPLICATES_IN_QUEUE: Statement
+    UNGROUPED_DEAD_LETTER: Statement
+    NEXT_BATCH: Statement
+    COUNT_BY_ERROR: Statement
+
+    @abstractmethod
+    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
+        """Make these dead letters active again, with a delivery count of 0; return their number."""
+
+    def skipped_duplicates(self, ids: Sequence[int]) -> list[int]:
+        """Return the ids of the dead letters that redrive() skipped because of their unique key."""
+        return [id for (id,) in self.SKIPPED_DUPLICATES.all(self.connection, ids=self.array(ids))]
+
+    def duplicates_in_queue(self, ids: Sequence[int], queue: str) -> list[int]:
+        """Return the ids of the dead letters that would be duplicates in `queue`."""
+        rows = self.DUPLICATES_IN_QUEUE.all(self.connection, ids=self.array(ids), queue=queue)
+        return [id for (id,) in rows]
+
+    @abstractmethod
+    def copy_edited(
+        self, id: int, body: bytes, content_type: str | None, *, now: int
+    ) -> int | None:
+        """Store a copy of the dead letter with this body; return its id.
+
+        Returns None if there is no such dead letter or an unfinished message has its unique key.
+        """
+
+    def ungrouped_dead_letter(self, ids: Sequence[int], queue: str) -> int | None:
+        """Return a dead letter that has no group although `queue` requires one, or None."""
+        return self.UNGROUPED_DEAD_LETTER.integer(self.connection, ids=self.array(ids), queue=queue)
+
+    @abstractmethod
+    def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
+        """Move these dead letters to `queue` under new ids; return their number.
+
+        The deduplication window does not apply, because a redrive is deliberate. Do not pass dead
+        letters that duplicates_in_queue() returns.
+        """
+
+    # Stores an exported dead letter under a new id. It gets a line, which only matters after a
+    # redrive, so it needs no lock of a line or of a unique key.
+    IMPORT: Statement = Statement(f"""
+        INSERT INTO mqlite_messages (
+            queue, state, priority, line, visible_at, enqueued_at, expires_at, finished_at,
+            delivery_count, max_delivery_count, interruptions, uncounted_retries, {TEXTS},
+            content_type, properties, body, errors, progress, dead_letter_reason,
+            dead_letter_description)
+        VALUES (
+            %(queue)s, 'dead_lettered', %(priority)s,
+            (SELECT CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END
+               FROM mqlite_queues WHERE name = %(queue)s),
+            %(visible_at)s, %(enqueued_at)s, %(expires_at)s, %(finished_at)s,
+            %(delivery_count)s, %(max_delivery_count)s, %(interruptions)s, %(uncounted_retries)s,
+            {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s, %(errors)s, %(progress)s,
+            %(dead_letter_reason)s, %(dead_letter_description)s)
+    """)
+
+    def store_imported(self, columns: Mapping[str, object]) -> None:
+        """Store a dead letter that was exported, under a new id."""
+        self.IMPORT.submit(self.connection, **columns)
+
+    # Can be later than now if the clock has been set back.
+    NEWEST_FINISHED_AT: Statement = Statement("""
+        SELECT max(finished_at) FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered'
+    """)
+
+    def newest_finished_at(self, queue: str) -> int:
+        """Return the time of the newest dead letter of the queue, or 0 if it has none."""
+        return self.NEWEST_FINISHED_AT.value(self.connection, queue=queue) or 0
+
+    def next_batch(
+        self,
+        queue: str,
+        *,
+        after: Finish,
+        finished_before: int,
+        reason: str | None,
+        error_class: str | None,
+        task: str | None,
+        limit: int,
+    ) -> list[Finish]:
+        """Return the oldest `limit` dead letters after `after` that match; None matches any."""
+        rows = self.NEXT_BATCH.all(
+            self.connection,
+            queue=queue,
+            finished_before=finished_before,
+            after_finished_at=after.at,
+            after_id=after.id,
+            reason=reason,
+            error_class=error_class,
+            task=task,
+            limit=limit,
+        )
+        return list(map(Finish._make, rows))
+
+    # Served by mqlite_messages_dead.
+    COUNT_BY_ERROR_IN_QUEUE: Statement = Statement(f"""
+        {COUNTS}
+          FROM ({CLASSES}
+                 WHERE queue = %(queue)s AND state = 'dead_lettered'
+                 ORDER BY finished_at DESC, id DESC
+                 LIMIT %(newest)s) AS newest
+         GROUP BY 1, 2
+         ORDER BY 3 DESC, 1 NULLS FIRST, 2 NULLS FIRST
+         LIMIT %(limit)s
+    """)
+
+    def count_by_error(self, queue: str | None, *, newest: int, limit: int) -> list[ErrorCount]:
+        """Count the `newest` dead letters of one queue or of all by error, most frequent first."""
+        statement = self.COUNT_BY_ERROR if queue is None else self.COUNT_BY_ERROR_IN_QUEUE
+        rows = statement.all(self.connection, queue=queue, newest=newest, limit=limit)
+        return [ErrorCount(*row) for row in rows]
+
+    PEEK_DEAD_LETTERS: Statement = Template("""
+        SELECT $message_columns
+          FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'dead_lettered'
+         ORDER BY finished_at, id
+         LIMIT %(limit)s
+    """)
+
+    def peek_dead_letters(self, queue: str, *, limit: int) -> list[MessageRow]:
+        """Return the oldest dead letters of the queue."""
+        rows = self.PEEK_DEAD_LETTERS.all(self.connection, queue=queue, limit=limit)
+        return [MessageRow._make(row) for row in rows]

@@ -1,0 +1,1 @@
+"""The operations of the core. Each opens a transaction, calls the store, and sends signals."""

@@ -1,0 +1,300 @@
+"""Create, configure, pause and delete queues."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
+from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
+from ..extensions import extensions
+from ..extensions.tasks import queue_settings, required_queues
+from ..limits import Rate
+from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
+from ..store import for_connection
+from ..transactions import write_transaction
+from ..transactions.doorbell import ring_after_commit
+from ..types import OrderingMode, QueueConfig
+from ..utils.foreign_code import get_logger, safe_repr
+from ..utils.validation import checked_name, checked_text
+from .support.base import M, Verbs, require_queue
+from .support.batches import repeat_step
+from .support.decorator import async_twin, verb
+
+if TYPE_CHECKING:
+    from ..models import Queue
+
+logger = get_logger("django_mqlite")
+
+KINDS = ("queue", "subscription")
+
+
+class QueueVerbs(Verbs[M]):
+    """Create, configure, pause and delete queues."""
+
+    @verb
+    def create_queue(self, name: str, **options: Any) -> M:
+        """Create the queue `name` with `options`, as in MQLITE['QUEUES'].
+
+        If the queue exists, it gets exactly these options; options that are not passed return to
+        their defaults. Use configure() to change some of them.
+
+        Raises ValueError for an invalid name, NameConflict if a topic or a subscription has the
+        name, and ImproperlyConfigured for an invalid option, or if the queue has messages and
+        would become or stop being strict_fifo.
+        """
+        name = checked_name(name)
+        self.declare(name, queue_config(options, f"queue {name!r}"))
+        return self.get(name=name)
+
+    acreate_queue = async_twin(create_queue)
+
+    @verb
+    def configure(self, name: str, **options: Any) -> M:
+        """Change these options of a queue, or of a subscription's queue, and keep the others.
+
+        Raises QueueNotFound, and ImproperlyConfigured as create_queue() does.
+        """
+        name = checked_text(name, "name")
+        columns = queue_columns(options, f"queue {name!r}")
+        with write_transaction(self.database) as (connection, now):
+            store = for_connection(connection)
+            _lock_for_change(connection, name, columns)
+            config = store.queues.queue_config(name)
+            if config is None:
+                raise QueueNotFound(name, store.queues.queue_names())
+            _declare(connection, name, replace(config, **columns), now=now)
+        return self.get(name=name)
+
+    aconfigure = async_twin(configure)
+
+    @verb
+    def create_or_configure(self, name: str, *, kind: str = "queue", **options: Any) -> M:
+        """Create the queue `name` with `options`, or update them if it exists.
+
+        If the queue exists, the options that are not passed keep their values. With `kind`
+        "subscription" it is the queue of a subscription, which subscribe() normally creates.
+
+        Raises ValueError for an invalid name or kind, NameConflict if a topic or a queue of the
+        other kind has the name, and ImproperlyConfigured as create_queue() does.
+        """
+        name = checked_name(name)
+        if kind not in KINDS:
+            raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {safe_repr(kind)}")
+        columns = queue_columns(options, f"queue {name!r}")
+        with write_transaction(self.database) as (connection, now):
+            store = for_connection(connection)
+            _lock_for_change(connection, name, columns)
+            _check_owner(connection, name, kind)
+            config = store.queues.queue_config(name) or QueueConfig(kind=kind)
+            _declare(connection, name, replace(config, **columns), now=now)
+        return self.get(name=name)
+
+    acreate_or_configure = async_twin(create_or_configure)
+
+    @verb(retries=True, deletes=True)
+    def delete_queue(self, name: str, *, everything: bool = False) -> bool:
+        """Delete a queue and its completed messages; return False if it does not exist.
+
+        A queue with unfinished messages or dead letters is deleted only with `everything=True`. Its
+        messages are deleted in batches, each in its own transaction. An interrupted call leaves the
+        rest; call it again. A handler that is running loses its lease.
+
+        Raises QueueNotDeletable if the queue has unfinished messages or dead letters and
+        `everything` is false, belongs to a subscription, or is declared in MQLITE['QUEUES'] or
+        TASKS, and MessageReferenced if a foreign key of the project prevents the deletion.
+        """
+        self.check_deletable(name, everything=everything)
+        name = checked_text(name, "name")
+        delete_messages(self.database, name, kind="queue", keep_work=not everything)
+        with write_transaction(self.database) as (connection, _):
+            store = for_connection(connection)
+            lock_queue(connection, name)
+            _check_without_work(connection, name, everything)
+            return store.queues.delete_queue(name, kind="queue")
+
+    adelete_queue = async_twin(delete_queue)
+
+    def check_deletable(self, name: str, *, everything: bool = False) -> None:
+        """Raise QueueNotDeletable if delete_queue() would. Reads only."""
+        name = checked_text(name, "name")
+        if name in get_settings().queues:
+            raise QueueNotDeletable(
+                name,
+                "it is declared in MQLITE['QUEUES'], and `migrate` would create it again; remove "
+                "the declaration first",
+            )
+        if setting := queue_settings().get(name):
+            raise QueueNotDeletable(
+                name,
+                f"it is in {setting}, and `migrate` would create it again; remove it there first",
+            )
+        connection = self.connection
+        if self._store.queues.name_owner(name) == "a subscription":
+            raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
+        _check_without_work(connection, name, everything)
+
+    @verb
+    def sync(self) -> list[str]:
+        """Apply the queues declared in settings to the database; return the changed names.
+
+        Queues named in a tasks backend in TASKS are created with default options if they do not
+        exist. Queues that are no longer declared are kept, with their messages.
+        """
+        with write_transaction(self.database) as (connection, now):
+            for_connection(connection).schema.write_schema_token(now=now)
+        declared = get_settings().queues
+        existing = self._store.queues.queue_names()
+        missing = required_queues() - declared.keys() - set(existing)
+        configs = {**declared, **{name: declared_config(name, {}, "") for name in sorted(missing)}}
+        return [name for name, config in configs.items() if self.declare(name, config)]
+
+    async_ = async_twin(sync)
+
+    def declare(self, name: str, config: QueueConfig) -> bool:
+        """Create the queue or change its row to `config`; return whether anything was written."""
+        name = checked_name(name)
+        with write_transaction(self.database) as (connection, now):
+            store = for_connection(connection)
+            if store.queues.queue_config(name) == config:
+                return False  # without the lock, which waits for other changes
+            _lock_for_change(connection, name, asdict(config))
+            _check_owner(connection, name, config.kind)
+            return _declare(connection, name, config, now=now)
+
+    def set_paused(self, queue: "Queue", paused: bool) -> bool:
+        """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
+        name = checked_text(queue.pk, "name")
+        with write_transaction(self.database) as (connection, now):
+            changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
+            if not changed:
+                require_queue(connection, name)
+            ring_after_commit(self.connection)
+        queue.paused = paused
+        return changed
+
+    @verb
+    def named(self, name: str) -> M:
+        """Return the queue with this name. Raises QueueNotFound, which suggests a similar name."""
+        name = checked_text(name, "name")
+        require_queue(self.connection, name)
+        return self.get(name=name)
+
+    anamed = async_twin(named)
+
+
+def _check_owner(connection: BaseDatabaseWrapper, name: str, kind: str) -> None:
+    owner = for_connection(connection).queues.name_owner(name)
+    if owner not in (None, f"a {kind}"):
+        raise NameConflict(name, owner)
+
+
+def _check_without_work(connection: BaseDatabaseWrapper, name: str, everything: bool) -> None:
+    if not everything and for_connection(connection).queues.has_work(name):
+        raise QueueNotDeletable(
+            name, "it has unfinished messages or dead letters, which only `everything` deletes"
+        )
+
+
+def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False) -> None:
+    """Delete the messages of a queue of this kind in batches, unless `keep_work` finds some.
+
+    A queue that is subscribed to a topic is not touched.
+    """
+
+    def step(size: int, done: int) -> tuple[int, int]:
+        with write_transaction(using) as (connection, _):
+            store = for_connection(connection)
+            config = store.queues.queue_config(name)
+            if config is None or config.kind != kind or store.queues.topic_of(name) is not None:
+                return 0, 0
+            if keep_work:
+                lock_queue(connection, name)
+            if keep_work and store.queues.has_work(name):
+                return 0, 0
+            for extension in extensions.values():
+                extension.before_deleting_queue(using, name)
+            deleted = store.queues.empty_queue(name, limit=size)
+        return deleted, deleted
+
+    repeat_step(using, step)
+
+
+def lock_queue(connection: BaseDatabaseWrapper, name: str) -> None:
+    """Wait for open transactions that have enqueued, but delay new ones by at most 3 s.
+
+    The connection's own timeouts limit the whole wait.
+    """
+    if connection.vendor != "postgresql":  # the write lock is held
+        return
+    own = read_timeouts(connection)
+    with_brief_waits(
+        connection,
+        partial(for_connection(connection).queues.lock_queue, name),
+        waits=waits_of_queue_change(),
+        limit=min(own.lock or math.inf, own.statement or math.inf),
+        on_wait=partial(logger.warning, "queue %s is in use; waiting for open transactions", name),
+    )
+
+
+def _lock_for_change(
+    connection: BaseDatabaseWrapper, name: str, columns: Mapping[str, Any]
+) -> None:
+    """Acquire both locks together, so that other queues can be created between two attempts."""
+    queues = for_connection(connection).queues
+    current = queues.queue_config(name)
+    if current and _sender_rules(current) != _sender_rules(replace(current, **columns)):
+        lock_queue(connection, name)
+    else:
+        queues.lock_configuration()
+
+
+def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int) -> bool:
+    """Write the queue's row, unless it has messages that rely on another ordering mode."""
+    check_consistent(config, f"queue {name!r}")
+    store = for_connection(connection)
+    current = store.queues.queue_config(name)
+    if current is not None and _sender_rules(current) != _sender_rules(config):
+        store.queues.lock_queue(name)
+    ordered = store.queues.ordering(name)
+    if ordered is not None:
+        mode, has_messages = ordered
+        strict = OrderingMode.STRICT_FIFO
+        if has_messages and (mode == strict) != (config.ordering_mode == strict):
+            raise ImproperlyConfigured(
+                f"Queue {name!r} is {mode} and has messages in that order: it can become "
+                f"{config.ordering_mode} when it is empty."
+            )
+        _keep_tokens(connection, name, config, now=now)
+    is_written = store.queues.declare_queue(name, config, now=now)
+    if current is not None and _key_limits(current) != _key_limits(config):
+        store.turns.apply_options(name, now=now)
+    if is_written:
+        ring_after_commit(connection)
+    return is_written
+
+
+def _sender_rules(config: QueueConfig) -> tuple[str, bool]:
+    """Return the options that must not change under an open transaction that has enqueued."""
+    return config.ordering_mode, config.dedup_window_ms > 0
+
+
+def _key_limits(config: QueueConfig) -> tuple[int, Rate | None]:
+    return config.max_in_flight_per_key, config.rate_per_key
+
+
+def _keep_tokens(
+    connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int
+) -> None:
+    """Keep the tokens of a rate that changes, at most the new count. A first rate starts full."""
+    store = for_connection(connection)
+    limits = store.limits.limits_for_claim(name, now=now)  # waits for claims
+    bucket = limits.bucket if limits else None
+    if bucket is None or bucket.rate == config.rate:
+        return
+    rate = config.rate
+    store.limits.write_bucket(name, None if rate is None else bucket.with_rate(rate))

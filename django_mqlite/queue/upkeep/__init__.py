@@ -1,0 +1,1 @@
+"""Sweeps, retention, and the detection of copied databases."""

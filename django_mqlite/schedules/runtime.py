@@ -1,0 +1,216 @@
+"""Schedules created at run time: check their options, and read and write their rows."""
+
+import inspect
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass, replace
+from datetime import timedelta
+from enum import Enum
+from typing import Any
+
+from django.conf import settings
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..conf import get_settings
+from ..extensions.tasks import get_known_tasks
+from ..handlers.known_tasks import KnownTask
+from ..handlers.middleware import SavedContext, current_context
+from ..message import LAST_VISIBLE_AT, encode_json, new_message
+from ..message.former_names import current_path
+from ..recurrence import Schedule, ScheduleOptions, read_schedule
+from ..recurrence.cron import Cron
+from ..types import ScheduleRecord
+from ..utils.foreign_code import safe_repr
+from ..utils.formatting import printable
+from ..utils.json_walk import is_deeper_than, path_text, walk
+from ..utils.validation import check_options, suggestion_sentence
+from .records import record_of
+from .store import schedules_store
+
+MAX_OPTIONS_BYTES = 65_536
+"""The largest size of the options as JSON, because each tick rewrites them."""
+
+MAX_DEPTH = 100
+"""The deepest nesting of the options, so that every process can read and write them."""
+
+DAMAGED = "its stored row is damaged, so delete the schedule and create it again"
+
+ONLY_JSON = (
+    "A schedule is stored as JSON, even with TYPED_ARGUMENTS, so the task or handler has to "
+    "convert the value back."
+)
+
+REPLACED = {"cron": ("every", "phase"), "every": ("cron", "timezone")}
+"""The stored options that a new option replaces."""
+
+CONTEXT = "middleware_context"
+"""The stored option that holds the context. Version 0.2.0 refuses to tick with an unknown option,
+whereas it would silently drop any other part of the entry."""
+
+KnownTasks = Callable[[], Mapping[str, KnownTask]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Entry:
+    """A schedule created at run time as it is stored. `due` is the time of its due row, or 0.
+
+    `has_index_rows` is False if the transaction knows that there is none left to delete.
+    """
+
+    name: str
+    options: Mapping[str, Any]
+    record: ScheduleRecord
+    context: SavedContext | None = None
+    due: int = 0
+    has_index_rows: bool = True
+
+    def schedule(self) -> Schedule:
+        """Return the schedule; raise TypeError or ValueError if the options are not valid."""
+        return replace(_read(self.name, self.options), context=self.context)
+
+
+def _read(name: str, options: Mapping[str, Any]) -> Schedule:
+    return read_schedule(name, options, _where(name), timezone=settings.TIME_ZONE)
+
+
+def _where(name: str) -> str:
+    return f"Schedule {name!r}"
+
+
+def read_entry(name: str, text: str) -> Entry | None:
+    """Return the entry, or None if another program has damaged it."""
+    try:
+        document = json.loads(text)
+        options, record, due = document["options"], record_of(document["record"]), document["due"]
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return None
+    if record is None or not isinstance(options, dict) or type(due) is not int:
+        return None
+    match options.pop(CONTEXT, None):
+        case None:
+            context = None
+        case [dict(properties), str(key_suffix)]:
+            context = SavedContext(properties, key_suffix)
+        case _:
+            return None
+    return Entry(name=name, options=options, record=record, context=context, due=due)
+
+
+def store_entry(
+    connection: BaseDatabaseWrapper, entry: Entry, *, due: int | None, now: int
+) -> None:
+    """Store a locked entry, and replace its index rows. It is dispatched at `due`, unless paused.
+
+    The due row is replaced even if its time stays the same. That locks it, so that dispatchers skip
+    the schedule until the transaction ends.
+    """
+    store, name, record = schedules_store(connection), entry.name, entry.record
+    due = 0 if record.paused or due is None or due > LAST_VISIBLE_AT else due
+    options = {**entry.options, CONTEXT: entry.context} if entry.context else entry.options
+    text = json.dumps({"options": options, "record": asdict(record), "due": due})
+    if entry.has_index_rows:
+        store.delete_index_rows(name, due=entry.due)
+    store.write_runtime_entry(name, text, due=due, now=now)
+    if record.paused:
+        store.mark_paused(name, now=now)
+    elif record.error:
+        store.mark_failing(name, printable(record.error), now=now)
+
+
+def merged(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stored options with the changes, in which None removes an option."""
+    check_options(changes, ScheduleOptions.__annotations__, "A schedule")
+    replaced = {old for new in REPLACED if changes.get(new) is not None for old in REPLACED[new]}
+    options = {**{name: stored[name] for name in stored if name not in replaced}, **changes}
+    return {name: value for name, value in options.items() if value is not None}
+
+
+def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, dict[str, Any], str]:
+    """Check the options and the call; return the schedule, its options as JSON, and its queue."""
+    stored = {option: _as_json(name, option, value) for option, value in options.items()}
+    schedule = _read(name, stored)
+    if isinstance(schedule.ticks, Cron):  # processes with another TIME_ZONE must agree on the ticks
+        stored["timezone"] = schedule.ticks.timezone
+    if (size := len(encode_json(stored, "options").encode())) > MAX_OPTIONS_BYTES:
+        raise ValueError(
+            f"{_where(name)} has options of {size:,} bytes, over the limit of "
+            f"{MAX_OPTIONS_BYTES:,}. Store the content elsewhere and pass a reference."
+        )
+    if is_deeper_than(stored, MAX_DEPTH):
+        raise ValueError(f"{_where(name)} has options that are nested over {MAX_DEPTH} levels deep")
+    if schedule.task is None:
+        limit = get_settings().max_body_bytes
+        new_message(schedule.target, schedule.data, max_body_bytes=limit, **schedule.options)
+        return schedule, stored, schedule.target
+    tasks = get_known_tasks()
+    checked, task = prepared(schedule, lambda: tasks), tasks[current_path(schedule.task, tasks)]
+    if task.typed_arguments:
+        _refuse_enums(name, options)
+    return checked, stored, schedule.queue or task.queue
+
+
+def context_for(schedule: Schedule, queue: str) -> SavedContext | None:
+    """Return the caller's context, such as a tenant, for the ticks of a checked schedule."""
+    if not get_settings().middleware:
+        return None
+    data, options = schedule.data, schedule.options
+    if schedule.task is not None:
+        call = {"args": list(schedule.args), "kwargs": dict(schedule.kwargs)}
+        data, tasks = encode_json(call, "the call").encode(), get_known_tasks()
+        task = tasks[current_path(schedule.task, tasks)]
+        options = {"subject": task.path, "content_type": task.content_type}
+    return current_context(new_message(queue, data, max_body_bytes=MAX_OPTIONS_BYTES, **options))
+
+
+def _refuse_enums(name: str, options: Mapping[str, Any]) -> None:
+    """Refuse the enums that JSON accepts: the task expects a member, and would get its value."""
+    for path, item in walk({option: options.get(option) for option in ("args", "kwargs")}):
+        if isinstance(item, Enum):
+            raise TypeError(
+                f"{path_text(_where(name), path)} is {safe_repr(item)}; pass .value. {ONLY_JSON}"
+            )
+
+
+def _as_json(name: str, option: str, value: Any) -> Any:
+    """Return the value of an option as it is read back from JSON."""
+    where = f"{_where(name)}[{option!r}]"
+    if option == "task":
+        return _task_path(value, where)
+    if option == "timezone":
+        return str(value)
+    if option in ("every", "phase", "ttl") and isinstance(value, timedelta):
+        return value.total_seconds()
+    try:
+        return json.loads(encode_json(dict(value) if isinstance(value, Mapping) else value, where))
+    except TypeError as error:
+        if option not in ("args", "kwargs", "data"):
+            return value  # read_schedule() says what the option accepts
+        raise TypeError(f"{error}. {ONLY_JSON}") from error
+
+
+def _task_path(task: Any, where: str) -> Any:
+    """Return the path of a task; leave other values to read_schedule()."""
+    if not hasattr(task, "module_path"):
+        return task
+    if task != getattr(inspect.getmodule(task.func), task.func.__qualname__, task):
+        raise ValueError(
+            f"{where} has options from using(), which a schedule does not store: pass the task "
+            "itself, with the schedule's options 'queue', 'priority' and 'limit_key'"
+        )
+    return task.module_path
+
+
+def prepared(schedule: Schedule, known_tasks: KnownTasks) -> Schedule:
+    """Return the schedule with its checked call; raise TypeError or ValueError if invalid."""
+    if schedule.task is None:
+        return schedule
+    tasks = known_tasks()
+    if (path := current_path(schedule.task, tasks)) not in tasks:
+        raise ValueError(
+            f"There is no task {schedule.task!r} in the task modules."
+            f"{suggestion_sentence(schedule.task, tasks)} Define or import it in the tasks.py of "
+            "an installed app."
+        )
+    options = {**schedule.options, **({"queue_name": schedule.queue} if schedule.queue else {})}
+    call = tasks[path].prepare(list(schedule.args), dict(schedule.kwargs), options)
+    return replace(schedule, enqueue_call=call)

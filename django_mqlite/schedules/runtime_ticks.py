@@ -1,0 +1,137 @@
+"""Dispatch the schedules created at run time, in batches."""
+
+import time
+from collections.abc import Container
+from dataclasses import dataclass, replace
+from functools import partial
+
+from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..transactions import after_commit, can_commit, is_lock_conflict
+from ..types import ScheduleRecord
+from ..utils.foreign_code import get_logger
+from .records import impatient_transaction, parse_record
+from .runtime import DAMAGED, Entry, KnownTasks, prepared, read_entry, store_entry
+from .store import schedules_store
+from .ticks import FAILED, HELD, MISSED, RETRY_AFTER_MS, enqueue_ticks, error_text
+
+logger = get_logger("django_mqlite")
+
+BATCH = 20
+"""The most schedules of one transaction. PostgreSQL slows down beyond 64 savepoints."""
+
+BATCH_SECONDS = 0.05
+"""A batch ends early after this time, because claims and other writers wait for it."""
+
+POSTPONE_MS = 1_000
+"""Milliseconds until a tick is retried after another transaction has blocked it."""
+
+DECLARED_TOO = (
+    "the project's code declares a schedule with the same name, which runs instead; delete the one "
+    "that was created at run time, or rename the declared one"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Project:
+    """The names of the schedules that the code of this process declares, and its tasks."""
+
+    declared: Container[str]
+    known_tasks: KnownTasks
+
+
+def dispatch_batch(using: str, project: Project, *, until: int) -> int:
+    """Enqueue the ticks of some schedules that are due at `until`; return the number of schedules.
+
+    A tick's message and the new position are written together while the schedule is locked, so each
+    tick is enqueued once. A schedule that fails or is held up is tried again later, behind those
+    that are due now. Raises ScheduleHeld if even that cannot be written.
+    """
+    with impatient_transaction(using) as (connection, now):
+        store, deadline = schedules_store(connection), time.monotonic() + BATCH_SECONDS
+        due = store.take_due(until=min(until, now), limit=BATCH)
+        for number, (name, at, was_held) in enumerate(due):
+            if number and time.monotonic() > deadline:
+                store.mark_due(name, at, now=now, was_held=was_held)
+            elif not _dispatch_unless_held(connection, name, project, at=at, now=now):
+                store.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
+                if not was_held:
+                    after_commit(using, partial(logger.warning, HELD, name))
+    return len(due)
+
+
+def _dispatch_unless_held(
+    connection: BaseDatabaseWrapper, name: str, project: Project, *, at: int, now: int
+) -> bool:
+    """Dispatch one schedule or record its error; return False if another transaction holds it.
+
+    `at` is the time of the due row that has been taken.
+    """
+    schedules = schedules_store(connection)
+    try:
+        try:
+            with transaction.atomic(connection.alias):
+                text, declared = schedules.lock_entry_and_read_record(name)
+                if entry := _active_entry(connection, name, text, now=now):
+                    has_rows = entry.due != at or bool(entry.record.error)
+                    entry = replace(entry, has_index_rows=has_rows)
+                    _dispatch(connection, entry, project, parse_record(declared), now=now)
+        except Exception as error:  # the project's code may raise anything
+            if is_lock_conflict(error) or not can_commit(connection.alias):
+                raise
+            with transaction.atomic(connection.alias):
+                text = schedules.lock_runtime_entry(name)
+                if entry := _active_entry(connection, name, text, now=now):
+                    _fail(connection, entry, error_text(error), now + RETRY_AFTER_MS, now=now)
+    except Exception as error:
+        if not is_lock_conflict(error):
+            raise
+        return False
+    return True
+
+
+def _active_entry(
+    connection: BaseDatabaseWrapper, name: str, text: str | None, *, now: int
+) -> Entry | None:
+    """Return the entry; None if it is deleted, paused or damaged, and so needs no due row."""
+    if text is None:
+        return None
+    if (entry := read_entry(name, text)) is None:
+        schedules_store(connection).mark_failing(name, DAMAGED, now=now)
+        after_commit(connection.alias, partial(logger.error, "schedule %s: %s", name, DAMAGED))
+        return None
+    return None if entry.record.paused else entry
+
+
+def _dispatch(
+    connection: BaseDatabaseWrapper,
+    entry: Entry,
+    project: Project,
+    declared: ScheduleRecord | None,
+    *,
+    now: int,
+) -> None:
+    """Enqueue the due ticks. `declared` is the record of a declared schedule with the same name."""
+    schedule, record = entry.schedule(), entry.record
+    if entry.name in project.declared or (declared and not declared.paused):
+        # Drop the tick, or it would be caught up although the declared schedule has run.
+        record = replace(record, position=max(record.position, now))
+        due = schedule.ticks.after(record.position)
+        _fail(connection, replace(entry, record=record), DECLARED_TOO, due, now=now)
+        return
+    schedule = prepared(schedule, project.known_tasks)
+    record, missed = enqueue_ticks(connection, schedule, record, now=now)
+    due = schedule.ticks.after(record.position)
+    store_entry(connection, replace(entry, record=record), due=due, now=now)
+    if missed:
+        after_commit(connection.alias, partial(logger.warning, MISSED, entry.name))
+
+
+def _fail(
+    connection: BaseDatabaseWrapper, entry: Entry, error: str, retry_at: int | None, *, now: int
+) -> None:
+    failing = replace(entry, record=replace(entry.record, error=error))
+    store_entry(connection, failing, due=retry_at, now=now)
+    if error != entry.record.error:
+        after_commit(connection.alias, partial(logger.error, FAILED, entry.name, error))

@@ -1,0 +1,1 @@
+"""Topics: publish a message to every subscribed queue whose filter matches."""

@@ -1,1 +1,0 @@
-"""Find messages, explain their states, and wait for them. Reads only."""

@@ -1,1 +1,0 @@
-"""Recurring schedules and their ticks."""

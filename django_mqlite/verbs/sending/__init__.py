@@ -1,1 +1,0 @@
-"""Enqueue and publish."""

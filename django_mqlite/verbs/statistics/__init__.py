@@ -1,1 +1,0 @@
-"""The register of workers, and the counts of deliveries and tasks."""

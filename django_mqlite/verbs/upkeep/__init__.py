@@ -1,1 +1,0 @@
-"""Sweeps, retention, and maintenance of the database."""
