@@ -17,6 +17,7 @@ from django.db.backends.base.introspection import BaseDatabaseIntrospection
 from django.db.models.signals import post_migrate
 from hypothesis import settings
 
+from django_mqlite.utils.engines import Engine
 from example_project.postgresql import find_binaries
 
 TESTS_POSTGRESQL = os.environ.get("MQLITE_TEST_ENGINE") == "postgresql"
@@ -172,7 +173,7 @@ def clock(mqlite_clock):
 @pytest.fixture
 def full_batches(monkeypatch):
     """Give bulk changes batches of 1,000 on libSQL too, where their size depends on the time."""
-    monkeypatch.setattr("django_mqlite.queue.support.batches.is_libsql", lambda connection: False)
+    monkeypatch.setattr("django_mqlite.queue.support.batches.engine_of", lambda _: Engine("any"))
 
 
 @pytest.fixture

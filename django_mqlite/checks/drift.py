@@ -13,13 +13,13 @@ from ..exceptions import MigrationRequired
 from ..extensions import optional_apps
 from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
-from ..libsql import is_libsql
 from ..migrations._0002_format_1 import is_format_1
 from ..queue.workers import live_workers
 from ..schedules.control import stored_definitions
 from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
+from ..utils.engines import engine_of
 from ..utils.validation import suggestion
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
@@ -42,7 +42,7 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     connection = queried_connection(databases, *VENDORS)
     if connection is None:
         return []
-    alias, is_file = connection.alias, connection.vendor == "sqlite" and not is_libsql(connection)
+    alias, is_file = connection.alias, not engine_of(connection).is_remote
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
             steps = "Stop the workers, run" if is_format_1(connection) else "Run"

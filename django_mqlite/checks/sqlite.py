@@ -13,10 +13,10 @@ from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
-from ..libsql import is_libsql
 from ..sqlite3.driver import has_wal_reset_bug
 from ..store.database.storage import SQLiteStorage
 from ..transactions.doorbell import database_path
+from ..utils.engines import engine_of
 from ..utils.platforms import system
 from . import checked_connection, libsql, queried_connection
 from .settings import imported_handlers
@@ -63,7 +63,7 @@ def check_sqlite(**_: Any) -> list[CheckMessage]:
     connection = cast(DatabaseWrapper | None, checked_connection("sqlite"))
     if connection is None:
         return []
-    if is_libsql(connection):
+    if engine_of(connection).is_remote:
         return [*_check_transaction_mode(connection), *libsql.check_body_limit(connection)]
     return [
         *_check_version(connection),
@@ -84,7 +84,7 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
         facts = SQLiteStorage(connection).facts()
     except OperationalError:
         return []  # check_database reports the error
-    if is_libsql(connection):
+    if engine_of(connection).is_remote:
         return list(libsql.check_durability(connection, facts.synchronous))
     if facts.synchronous != SYNCHRONOUS_OFF:
         return []

@@ -13,6 +13,7 @@ from django.db.backends.base.client import BaseDatabaseClient
 from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 
+from ..utils.engines import Engine
 from .connection import Connection
 from .creation import DatabaseCreation
 from .cursor import DjangoCursor
@@ -63,7 +64,16 @@ class DatabaseWrapper(base.DatabaseWrapper):
     """A database on a Turso or libSQL server. Connecting sends no request."""
 
     display_name = "libSQL"
-    is_libsql = True
+    mqlite_engine = Engine(
+        "libsql",
+        uses_http=True,
+        has_short_transactions=True,  # five seconds
+        query_cost=10,
+        # The server refuses rows above 5,000,000 bytes, and leases and errors need room too.
+        max_message_bytes=4_000_000,
+        # Far below the server's limit for a value, because properties grow when they are escaped.
+        max_statement_bytes=1024 * 1024,
+    )
     transaction_mode = "IMMEDIATE"
     max_timeout = math.inf
 

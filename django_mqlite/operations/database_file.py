@@ -10,9 +10,9 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import NotPossible
-from ..libsql import is_libsql
 from ..queue.upkeep.storage import DatabaseFile, storage
 from ..transactions import in_callers_transaction, yield_to_other_writers
+from ..utils.engines import engine_of
 from .store import sqlite_file as store
 
 BACKUP_ADVICE = "Back it up with pg_dump, or with a base backup and the archived write-ahead log."
@@ -25,7 +25,7 @@ VACUUM_ADVICE = (
 
 def require_file(using: str, advice: str) -> DatabaseFile:
     """Return the facts about the file; raise NotPossible on a server."""
-    if is_libsql(connections[using]):
+    if engine_of(connections[using]).uses_http:
         raise NotPossible(
             f"Database {using!r} is on a libSQL server, and this command needs a file. Use the "
             "server's own tools for backups and disk space."

@@ -8,12 +8,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MoveUnfinished, NotPossible
 from ..extensions import extensions
-from ..libsql import is_libsql
 from ..queue.workers import live_workers
 from ..store import for_connection
 from ..store.base.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
 from ..transactions.schema_check import check_schema, schema_differences
+from ..utils.engines import engine_of
 from .store import move as store
 from .store.move import Row, Table
 
@@ -36,7 +36,7 @@ class Move:
                 f"Cannot move from {source!r} ({self._source.display_name}) to {target!r} "
                 f"({self._target.display_name}): the queue moves from SQLite to PostgreSQL."
             )
-        if is_libsql(self._source):
+        if engine_of(self._source).is_remote:
             raise NotPossible(
                 f"Database {source!r} is on a libSQL server, and this command needs a file, which "
                 "it can keep locked. Load a dump of the server into a file, and move from that."

@@ -13,10 +13,10 @@ from .. import timing
 from ..extensions.tasks import prepare_task
 from ..handlers.known_tasks import CallSkipped, Enqueue
 from ..handlers.middleware import without_middleware
-from ..libsql import is_libsql
 from ..queue.support.base import get_model
 from ..recurrence import Schedule, properties_of
 from ..types import ScheduleRecord
+from ..utils.engines import engine_of
 from ..utils.foreign_code import call_guarded, get_logger
 from .records import (
     AnotherProcessWasFaster,
@@ -45,8 +45,8 @@ HELD = (
     "queue or the schedule"
 )
 
-LIBSQL_TICKS = 10
-"""The most ticks that a schedule catches up on in one transaction on libSQL."""
+SHORT_BATCH = 10
+"""The most ticks that a schedule catches up on at once, if transactions must be short."""
 
 
 def dispatch_due(using: str, schedule: Schedule) -> int | None:
@@ -100,8 +100,9 @@ def enqueue_ticks(
     """Enqueue the ticks after the position; return the new record, and whether any were missed."""
     ticks, missed = schedule.to_enqueue(after=record.position, until=now)
     record = replace(record, position=max(record.position, now), error="")
-    if is_libsql(connection) and schedule.catch_up == "all" and len(ticks) > LIBSQL_TICKS:
-        ticks = ticks[:LIBSQL_TICKS]
+    is_limited = engine_of(connection).has_short_transactions
+    if is_limited and schedule.catch_up == "all" and len(ticks) > SHORT_BATCH:
+        ticks = ticks[:SHORT_BATCH]
         record = replace(record, position=ticks[-1])
     for tick in ticks:
         record = _enqueue_tick(connection, schedule, record, tick, now=now)

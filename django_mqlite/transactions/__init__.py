@@ -13,10 +13,10 @@ from typing import Any
 from django.db import DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..libsql import is_libsql
 from ..libsql.errors import TransactionTooLarge
 from ..store import VENDORS
 from ..store.base.connection_state import state_of
+from ..utils.engines import engine_of
 from ..utils.foreign_code import run_guarded
 from .conflicts import TransactionConflict
 from .django_internals import is_only_in_test_case
@@ -63,7 +63,7 @@ def vendor_module(vendor: str) -> Any:
 
 def engine_module(connection: BaseDatabaseWrapper) -> Any:
     """Import the module that begins the connection's transactions and reads their time."""
-    return vendor_module("libsql" if is_libsql(connection) else connection.vendor)
+    return vendor_module(engine_of(connection).name)
 
 
 def write_transaction(using: str) -> Transaction:

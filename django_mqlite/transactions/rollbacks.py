@@ -19,10 +19,10 @@ from uuid import uuid4
 from django.db import Error, connections, transaction
 
 from .. import timing
-from ..libsql import is_libsql
 from ..store import for_connection
 from ..store.base.connection_state import state_of
 from ..store.database.transactions import limit_wait_for_commit, sample_time
+from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
@@ -88,7 +88,7 @@ class PendingWrites:
         """The writes that have not been made, so that they have to follow even a successful
         commit."""
         self._is_in_test_case = is_in_test_case(connection)
-        is_remote = connection.vendor == "postgresql" or is_libsql(connection)
+        is_remote = engine_of(connection).is_remote
         self._receipt = f"commit:{uuid4().hex}" if is_remote and not self._is_in_test_case else None
         self._savepoints_before_receipt: int | None = None
         """None while the transaction does not contain the receipt."""

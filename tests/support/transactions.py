@@ -7,8 +7,9 @@ from typing import Any
 
 from django.db import connection
 
-from django_mqlite.libsql import ServerUnavailable, is_libsql
+from django_mqlite.libsql import ServerUnavailable
 from django_mqlite.libsql import connection as libsql
+from django_mqlite.utils.engines import engine_of
 from tests.support.engines import execute
 
 
@@ -18,7 +19,7 @@ def connect_driver(wrapper: Any, *, timeout: float = 30) -> Any:
         other = wrapper.Database.connect(**wrapper.get_connection_params(), autocommit=True)
         other.execute(f"SET lock_timeout = {max(1, round(timeout * 1000))}")
         return other
-    if is_libsql(wrapper):  # the wait includes the request
+    if engine_of(wrapper).uses_http:  # the wait includes the request
         params = {**wrapper.get_connection_params(), "timeout": max(timeout, 1)}
         return wrapper.get_new_connection(params)
     name = wrapper.settings_dict["NAME"]

@@ -18,12 +18,12 @@ from django.db import Error, connections
 from ... import timing
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
-from ...libsql import is_libsql
 from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
 from ...queue.support.decorator import verb
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.doorbell import ring_results_after_commit
+from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from .. import envelope
 from ..project import app_of_task, celery_app, is_broker_of, stored_name
@@ -59,7 +59,7 @@ ERRORS = {
 RETRY_MS = 10_000
 """The delay before retrying an end record that could not be passed on."""
 
-LIBSQL_BATCH = 25
+SHORT_BATCH = 25
 TOO_LARGE_RETRY_MS = 60_000
 
 BROKEN_CHORD_MS = 30 * 86_400_000
@@ -71,8 +71,8 @@ def sweep(using: str, *, limit: int) -> int:
     """Handle a batch of end records and expired rows; return their number. Only reads if idle."""
     if not is_broker_of(celery_app()):
         return 0
-    if is_libsql(connections[using]):
-        limit = min(limit, LIBSQL_BATCH)
+    if engine_of(connections[using]).has_short_transactions:
+        limit = min(limit, SHORT_BATCH)
     due = Records(connections[using], timing.now_ms()).due(limit)
     if not due:
         return 0

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import DuplicateConflict, MessageTooLarge
-from ...libsql import MAX_MESSAGE_BYTES, is_libsql
 from ...message import LAST_VISIBLE_AT, TASK
 from ...message.former_names import all_paths
 from ...message.task_properties import WORKFLOW_ROLE, split_models
@@ -14,14 +13,12 @@ from ...store import for_connection
 from ...store.base.rows import MessageRow, Stored
 from ...transactions.outages import allow_time_for
 from ...types import NewMessage, State
+from ...utils.engines import engine_of
 from ..upkeep.sweeps import end_expired
 
 CHUNK_ROWS = 1_000
-CHUNK_BYTES = 16 * 1024 * 1024
-"""The limits of one statement, because the driver copies the BLOB that it binds."""
+"""The most messages in one statement."""
 
-LIBSQL_CHUNK_BYTES = 1024 * 1024
-"""Far below the server's limit for a value, because properties grow when they are escaped."""
 
 Duplicate = int | MessageRow
 """The id of the original in the deduplication window, or the message that has the unique key."""
@@ -38,9 +35,9 @@ def size_of(message: NewMessage) -> int:
 
 
 def check_size(connection: BaseDatabaseWrapper, message: NewMessage) -> None:
-    """Refuse a message that libSQL could store, but whose row would have no room for a lease."""
-    if is_libsql(connection) and (size := size_of(message)) > MAX_MESSAGE_BYTES:
-        raise MessageTooLarge(size, MAX_MESSAGE_BYTES, is_fixed=True)
+    """Refuse a message that exceeds the limit of the engine, whatever MAX_BODY_BYTES allows."""
+    if (limit := engine_of(connection).max_message_bytes) and (size := size_of(message)) > limit:
+        raise MessageTooLarge(size, limit, is_fixed=True)
 
 
 def store_in_one_statement(
@@ -162,7 +159,7 @@ def store_many(
     store = for_connection(connection)
     rules = store.enqueue.check_rules(queue, messages)
     stored: list[Stored | Duplicate | DuplicateConflict] = []
-    for chunk in _chunks(messages, LIBSQL_CHUNK_BYTES if is_libsql(connection) else CHUNK_BYTES):
+    for chunk in _chunks(messages, engine_of(connection).max_statement_bytes):
         check_size(connection, chunk[0])  # a message of that size is alone in its chunk
         if not (rules.has_window or any(message.debounce_max_ms for message in chunk)):
             stored += _store_chunk(connection, chunk, now=now)

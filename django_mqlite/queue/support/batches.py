@@ -6,11 +6,11 @@ from datetime import datetime
 
 from django.db import connections
 
-from ...libsql import is_libsql
 from ...store import for_connection
 from ...timing import epoch_ms
 from ...transactions import yield_to_other_writers
 from ...types import BulkCount
+from ...utils.engines import engine_of
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_integer
 
@@ -40,7 +40,7 @@ def _sizes(using: str) -> Iterator[int]:
     libSQL ends a transaction after five seconds, and some messages take several requests each.
     Its batches therefore start small, and aim at one second.
     """
-    is_timed = is_libsql(connections[using])
+    is_timed = engine_of(connections[using]).has_short_transactions
     size = min(BATCH, 10) if is_timed else BATCH
     while True:
         started = time.monotonic()

@@ -12,9 +12,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.utils.crypto import salted_hmac
 
-from ...libsql import is_libsql
 from ...store.database import copies as store
 from ...transactions.doorbell import database_path
+from ...utils.engines import engine_of
 
 FILE = "file "
 """The prefix of a file's device and inode, which identify it under every path."""
@@ -45,7 +45,7 @@ def location_of(using: str) -> Location:
         name, server = store.database_name(connection), connection.connection.info
         storage = [f"{name} in {id}"] if (id := store.server_id(connection)) else []
         return Location(f"{name} on {server.host}:{server.port}", storage)
-    if is_libsql(connection):
+    if engine_of(connection).is_remote:
         address = str(connection.settings_dict["NAME"])
         return Location(address, [address])
     if (path := database_path(using)) is None:

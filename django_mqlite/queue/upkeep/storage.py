@@ -6,10 +6,10 @@ from pathlib import Path
 
 from django.db import connections
 
-from ...libsql import is_libsql
 from ...store import for_connection
 from ...store.base.rows import FileFacts, ServerFacts
 from ...transactions.doorbell import database_path, sidecar
+from ...utils.engines import engine_of
 
 INCREMENTAL = 2
 
@@ -67,7 +67,7 @@ def file_storage(using: str, facts: FileFacts) -> DatabaseFile:
     """Return SQLite's facts with those of the file system."""
     connection = connections[using]
     return DatabaseFile(
-        address=connection.settings_dict["NAME"] if is_libsql(connection) else None,
+        address=connection.settings_dict["NAME"] if engine_of(connection).is_remote else None,
         path=database_path(using),
         size=facts.page_count * facts.page_size,
         free=facts.free_pages * facts.page_size,
@@ -93,7 +93,7 @@ def wal_bytes(using: str) -> int | None:
 
     The file is not opened, because closing it would release the locks that SQLite holds.
     """
-    if connections[using].vendor != "sqlite" or is_libsql(connections[using]):
+    if engine_of(connections[using]).is_remote:
         return None
     path = database_path(using)
     if path is None:

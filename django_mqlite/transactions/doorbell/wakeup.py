@@ -7,7 +7,7 @@ import time
 
 from django.db import connections
 
-from ...libsql import is_libsql
+from ...utils.engines import engine_of
 from .. import doorbell
 
 REOPEN_INTERVAL = 5.0
@@ -29,7 +29,7 @@ class Wakeup:
     def __init__(self, using: str, *, results: bool = False) -> None:
         self._using = using
         self._results = results
-        self._backs_off = is_libsql(connections[using])
+        self._backs_off = engine_of(connections[using]).uses_http
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(False)
         self._writer.setblocking(False)

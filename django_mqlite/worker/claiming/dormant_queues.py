@@ -11,8 +11,8 @@ from collections.abc import Callable, Container
 from django.db import connections
 
 from ...extensions.tasks import created_queues, task_content_types
-from ...libsql import query_cost
 from ...models import Message
+from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
 
@@ -49,7 +49,9 @@ class DormantQueues:
         selection, now = self._options.selection, time.monotonic()
         if selection is None or not (at_once or now >= self._discover_at):
             return False
-        self._discover_at = now + DISCOVERY_INTERVAL * query_cost(connections[self._options.using])
+        self._discover_at = (
+            now + DISCOVERY_INTERVAL * engine_of(connections[self._options.using]).query_cost
+        )
         new = selection.among(created_queues(self._options.using) - {*self.served, *self.waiting})
         self._peek_at.update(dict.fromkeys(new, 0.0))
         return bool(new)

@@ -16,7 +16,6 @@ from ...extensions.tasks import (
     queues_of_tasks,
 )
 from ...handlers import Handler
-from ...libsql import is_libsql
 from ...models import Queue
 from ...queue.upkeep.copies import refuse_copy
 from ...store import for_connection
@@ -28,6 +27,7 @@ from ...transactions.schema_check import (
     missing_app_table,
     schema_differences,
 )
+from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..database_errors import advice
 from ..options import QueueSelection
@@ -54,7 +54,7 @@ def check_writable(using: str) -> None:
             # On a read-only file BEGIN IMMEDIATE alone does not fail.
             store = for_connection(connection)
             store.storage.acquire_write_lock()
-            if is_libsql(connection):  # the comparison takes too many requests to hold the lock
+            if engine_of(connection).has_short_transactions:  # too short for the comparison
                 transaction.close()
             differences = schema_differences(connection)
             missing = missing_app_table(connection) or missing_app_routine(connection)

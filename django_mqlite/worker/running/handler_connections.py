@@ -15,12 +15,12 @@ from django.db.utils import load_backend
 from django.dispatch import receiver
 
 from ...conf import get_settings
-from ...libsql import is_libsql
 from ...logs import current_message
 from ...sqlite3.connection import Connection
 from ...store.base.connection_state import state_of
 from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
+from ...utils.engines import engine_of
 from .cancellation import cancel_query, current_activity
 from .sqlite_calls import calls_of, track_calls
 
@@ -70,14 +70,14 @@ def _uses_psycopg3(alias: str) -> bool:
 
 @receiver(connection_created)
 def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
-    if is_libsql(connection):
+    if engine_of(connection).uses_http:
         connection.connection.before_statement = _raise_interruption
     if connection.vendor == "postgresql" and (_threads or current_message.get() is not None):
         install_pool_checks()  # a running handler may take its next connection from a new pool
     if get_ident() not in _threads and current_message.get() is None:
         return
     using, opened = _threads.get(get_ident(), (None, context_connections))
-    if is_file := connection.vendor == "sqlite" and not is_libsql(connection):
+    if is_file := not engine_of(connection).is_remote:
         track_calls(connection)
     opened.add(connection)
     if is_file and connection.alias == using:
@@ -140,7 +140,7 @@ def abort_transaction(connection: BaseDatabaseWrapper) -> None:
     state_of(connection).is_aborted = True
     cancel_query(driver)
     with suppress(Exception):  # the handler may have closed the connection
-        if is_libsql(connection):  # the server gives the lock to the next writer
+        if engine_of(connection).uses_http:  # the server gives the lock to the next writer
             driver.closed = True
         elif calls := calls_of(connection):
             connection.needs_rollback = connection.in_atomic_block

@@ -9,12 +9,12 @@ from threading import Thread
 from django.db import Error, connections
 
 from ... import timing
-from ...libsql import query_cost
 from ...models.messages import PROGRESS_INTERVAL_MS, Message
 from ...queue.delivery.progress import write_newest_progress
 from ...queue.workers import ended_leases
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
+from ...utils.engines import engine_of
 from ..brief_logger import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown
@@ -56,7 +56,7 @@ class LeaseRenewer:
         self._holds = HoldRenewal(using)
         self._version: int | None = None
         self._notice_at = 0.0
-        self._notice_pause = MAX_CHECK_INTERVAL * (query_cost(connections[using]) - 1)
+        self._notice_pause = MAX_CHECK_INTERVAL * (engine_of(connections[using]).query_cost - 1)
         self._failing = False
         self._progress_at = 0
         self._thread = Thread(target=self._run, name="mqlite-lease-renewer", daemon=True)

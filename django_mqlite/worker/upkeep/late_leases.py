@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection
 
 from django.db import connections
 
-from ...libsql import is_libsql
 from ...store.base.rows import LateLease
 from ...types import Lease
+from ...utils.engines import engine_of
 
 MIN_GRACE = 0.5
 """Seconds that every late worker gets, because an idle reaper does not notice a write lock."""
@@ -38,7 +38,7 @@ class LateLeases:
 
     def __init__(self, using: str) -> None:
         connection = connections[using]
-        self._start_grace = START_GRACE["libsql" if is_libsql(connection) else connection.vendor]
+        self._start_grace = START_GRACE[engine_of(connection).name]
         self.own_tokens: Callable[[], Collection[str | None]] = tuple
         """Return the tokens of this process's deliveries, which it never releases."""
         self.is_waiting = False

@@ -12,7 +12,6 @@ from django.db import Error, connections
 from ... import timing
 from ...extensions import extensions, optional_apps
 from ...extensions.base import TickDispatcher
-from ...libsql import query_cost
 from ...queue.delivery.turns import admit_dirty_keys
 from ...queue.upkeep.dead_letter_limits import Retention
 from ...queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
@@ -29,6 +28,7 @@ from ...queue.upkeep.sweeps import (
 )
 from ...store.base.rows import QueueLine
 from ...transactions import service_connection, yield_to_other_writers
+from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
@@ -45,7 +45,7 @@ Sweep = Callable[..., int]
 
 
 def batch_size(using: str) -> int:
-    return math.ceil(BATCH / query_cost(connections[using]))
+    return math.ceil(BATCH / engine_of(connections[using]).query_cost)
 
 
 def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
@@ -143,7 +143,7 @@ class Reaper:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
         self.late_leases = LateLeases(using)
-        self.query_cost = query_cost(connections[using])
+        self.query_cost = engine_of(connections[using]).query_cost
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()

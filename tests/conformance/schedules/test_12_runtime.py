@@ -11,7 +11,6 @@ from asgiref.sync import async_to_sync
 from django.db import OperationalError, connection, transaction
 
 from django_mqlite import MessageTooLarge, QueueNotFound, ScheduleExists, ScheduleNotFound
-from django_mqlite.libsql import query_cost
 from django_mqlite.models import Message, MetaEntry, Queue, Schedule
 from django_mqlite.monitoring.health import health
 from django_mqlite.schedules import runtime_ticks
@@ -19,6 +18,7 @@ from django_mqlite.schedules import ticks as schedule_ticks
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import drain
+from django_mqlite.utils.engines import engine_of
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from tests.support import schedulable
 from tests.support.pages import python_block
@@ -339,7 +339,7 @@ def test_broken_schedule_blocks_nothing_and_is_reported(
             waits = [reaper.poll() for _ in range(3)]
 
     assert ticks() == ["sound@01:00", "sound@02:00"]
-    assert waits[-1] == MAX_POLL_INTERVAL * query_cost(connection)
+    assert waits[-1] == MAX_POLL_INTERVAL * engine_of(connection).query_cost
     assert caplog.text.count("schedule broken:") == 1
     assert error in problems()["broken"]
     assert [status.explanation.code for status in schedules.statuses()] == ["failing", "waiting"]

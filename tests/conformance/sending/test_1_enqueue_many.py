@@ -14,6 +14,7 @@ from django_mqlite import (
 )
 from django_mqlite.models import Message
 from django_mqlite.queue.sending import enqueue_rows
+from django_mqlite.utils.engines import engine_of
 from tests.support.operations import claim_ids, row_of
 from tests.support.transactions import committed_messages
 
@@ -73,8 +74,8 @@ def test_bodies_are_stored_unchanged(clock, queue, items, rows, monkeypatch):
 
 
 def test_chunk_is_limited_in_bytes(clock, queue, monkeypatch, inserts):
-    monkeypatch.setattr(enqueue_rows, "CHUNK_BYTES", 10)
-    monkeypatch.setattr(enqueue_rows, "LIBSQL_CHUNK_BYTES", 10)
+    engine = engine_of(connection)._replace(max_statement_bytes=10)
+    monkeypatch.setattr(enqueue_rows, "engine_of", lambda _: engine)
     items = [b"12345", b"67890", b"a", b"", b"x" * 30, b"b"]
 
     messages = enqueue_many("jobs", items)

@@ -7,9 +7,9 @@ import pytest
 from django.db import connection
 
 from django_mqlite.exceptions import LockLost
-from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep.sweeps import interrupt
+from django_mqlite.utils.engines import engine_of
 from django_mqlite.worker.upkeep import late_leases, reaper
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 from django_mqlite.worker.upkeep.registry import release_all
@@ -141,7 +141,7 @@ def test_single_run_of_the_reaper_waits_and_then_releases(queue, time):
 
     assert run_all("default")["leases released"] == 1
     assert time.monotonic() - started == pytest.approx(
-        late_leases.START_GRACE["libsql" if is_libsql(connection) else connection.vendor], abs=0.11
+        late_leases.START_GRACE[engine_of(connection).name], abs=0.11
     )
 
 

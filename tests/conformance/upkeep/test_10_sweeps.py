@@ -8,12 +8,12 @@ import pytest
 from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
-from django_mqlite.libsql import query_cost
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep import retention, sweeps
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
 from django_mqlite.store.base.rules import BATCH_BYTES
 from django_mqlite.types import Completion
+from django_mqlite.utils.engines import engine_of
 from django_mqlite.worker.upkeep import reaper
 from django_mqlite.worker.upkeep.reaper import MAX_POLL_INTERVAL, Reaper
 from django_mqlite.worker.upkeep.registry import release_all
@@ -186,7 +186,7 @@ def test_reaper_pauses_although_referenced_messages_are_due_again(clock, make_qu
         clock.advance(1)
         delays.append(poller.poll())
 
-    assert delays == [reaper.BATCH_PAUSE, MAX_POLL_INTERVAL * query_cost(connection)]
+    assert delays == [reaper.BATCH_PAUSE, MAX_POLL_INTERVAL * engine_of(connection).query_cost]
 
 
 def test_sweep_has_no_leftovers_after_the_clock_was_set_back(clock, make_queue):

@@ -13,7 +13,6 @@ from django.urls import reverse
 from django_mqlite import publish
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.fields import DocumentField, EpochMillisecondsField
-from django_mqlite.libsql import is_libsql
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.queue.workers import register
@@ -21,6 +20,7 @@ from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backe
 from django_mqlite.task_facts import NotATask
 from django_mqlite.testing import drain
 from django_mqlite.types import State, WorkerRecord
+from django_mqlite.utils.engines import engine_of
 from django_mqlite.worker.upkeep.reaper import run_all
 from django_mqlite.worker.upkeep.registry import release_dead_workers
 from tests.integration.admin.pages import confirmation
@@ -73,7 +73,7 @@ def insert(table, **values):
     sql = f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
     if connection.vendor == "postgresql":
         sql = sql.replace("VALUES", "OVERRIDING SYSTEM VALUE VALUES").replace("BLOB", "BYTEA")
-    if connection.vendor == "postgresql" or is_libsql(connection):
+    if engine_of(connection).is_remote:
         with suppress(DataError, IntegrityError), transaction.atomic():
             execute(connection, sql)
         return

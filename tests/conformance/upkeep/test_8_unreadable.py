@@ -5,7 +5,6 @@ from django.db import IntegrityError, connection, transaction
 
 from django_mqlite import enqueue, handler, handlers
 from django_mqlite.fields import EpochMillisecondsField
-from django_mqlite.libsql import is_libsql
 from django_mqlite.models import (
     AccessKey,
     DeadLetter,
@@ -19,6 +18,7 @@ from django_mqlite.models import (
 )
 from django_mqlite.testing import drain
 from django_mqlite.timing import FIRST, LAST
+from django_mqlite.utils.engines import engine_of
 from tests.support.operations import state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("8.6")]
@@ -113,7 +113,7 @@ DAMAGES = {
     "properties are a text": {"properties": '"x"'},
     "errors are an object": {"errors": '{"a": 1}'},
 }
-if connection.vendor == "sqlite" and not is_libsql(connection):  # servers refuse it
+if not engine_of(connection).is_remote:  # servers refuse it
     DAMAGES["properties are no JSON"] = {"properties": "{"}
 
 CLAIMS = {

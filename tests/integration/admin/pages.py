@@ -10,10 +10,10 @@ from django.test import Client
 from django.urls import reverse
 
 from django_mqlite.admin.messages.bulk_actions import BulkProgress
-from django_mqlite.libsql import is_libsql
 from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
 from django_mqlite.types import UNFINISHED, Completion
+from django_mqlite.utils.engines import engine_of
 from tests.support.operations import dead_letter, deferred, enqueue_and_claim
 
 
@@ -131,7 +131,7 @@ def _refuse_writes(execute, sql, *arguments):
 @contextmanager
 def read_only() -> Iterator[None]:
     """Make the database refuse writes inside the block."""
-    if is_libsql(connection):  # the server has no such setting for a connection
+    if engine_of(connection).uses_http:  # the server has no such setting for a connection
         with connection.execute_wrapper(_refuse_writes):
             yield
         return

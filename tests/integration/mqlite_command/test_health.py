@@ -5,13 +5,13 @@ import json
 import pytest
 from django.db import connection
 
-from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import health
 from django_mqlite.monitoring.health import storage as storage_rules
 from django_mqlite.monitoring.health.storage import LARGE_WAL
 from django_mqlite.monitoring.health.survey import RESTART_MS
 from django_mqlite.queue.workers import LIVE_WITHIN_MS
+from django_mqlite.utils.engines import engine_of
 from tests.support.operations import claim_one, enqueue_and_claim
 
 from .calls import answer, failed, mqlite
@@ -30,7 +30,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
 
     facts = [document.pop(key) for key in ("wal_bytes", "disk_free", "oldest_transaction_age")]
     on_a_file = [isinstance(fact, int) for fact in facts]
-    is_file = connection.vendor == "sqlite" and not is_libsql(connection)
+    is_file = not engine_of(connection).is_remote
     assert on_a_file == [is_file, is_file, connection.vendor == "postgresql"]
     assert document == {
         "healthy": True,

@@ -11,7 +11,6 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import OperationalError, connection, connections
 from django.test import override_settings
 
-from django_mqlite.libsql import is_libsql
 from django_mqlite.models import Message
 from django_mqlite.queue import waiting
 from django_mqlite.queue.waiting import wait_for_task
@@ -21,6 +20,7 @@ from django_mqlite.testing import drain
 from django_mqlite.transactions import doorbell
 from django_mqlite.transactions.doorbell import postgresql, sqlite
 from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.utils.engines import engine_of
 from tests.support.systems import has_doorbell
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
@@ -47,7 +47,7 @@ def watcher_threads():
 def production(transactional_db, make_queue, monkeypatch):
     make_queue("default")
     monkeypatch.setattr(results, "is_test_run", lambda: False)
-    if connection.vendor == "sqlite" and not is_libsql(connection):
+    if not engine_of(connection).is_remote:
         sqlite.doorbell_path(connection, sqlite.RESULTS).unlink(missing_ok=True)
 
 
