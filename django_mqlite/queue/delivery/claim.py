@@ -49,7 +49,7 @@ def _request(
     queues: Sequence[str], positions: ScanPositions, claim: Claim, shares: Shares
 ) -> ClaimRequest:
     limit = min(claim.limit, most_per_statement(claim.max_bytes))
-    secret, watched = claim.secret or secrets.token_hex(16), positions.watched.intersection(queues)
+    secret, watched = claim.secret or secrets.token_hex(16), positions.modes.watched(queues)
     return ClaimRequest(positions.lanes(queues), limit, shares, secret, claim.worker, watched)
 
 
@@ -70,7 +70,7 @@ def _claim_in_order(
     may_use_lanes = for_connection(connection).round_trip and claim.with_large
     for queue in queues:
         share = queue if queue in left else None
-        uses_lanes = may_use_lanes and queue not in positions.declined
+        uses_lanes = may_use_lanes and positions.modes.allow_round_trip([queue])
         if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
@@ -287,7 +287,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
         may_use_lanes = for_connection(connection).round_trip and claim.with_large
-        if may_use_lanes and positions.declined.isdisjoint(queues):
+        if may_use_lanes and positions.modes.allow_round_trip(queues):
             request = _request(queues, positions, claim, shares)
             rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:

@@ -57,7 +57,7 @@ def complete_and_claim(
             )
         if isinstance(result, Declined):
             _set_states(messages, states)
-            positions.declined |= result.queues
+            positions.modes.record_declined(result.queues)
             return None
         if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
             own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
@@ -98,7 +98,7 @@ def claim_from_positions(
     round_trip = for_connection(connection).round_trip
     result = round_trip and round_trip.complete_and_claim({}, request)
     if not isinstance(result, RoundTripResult):
-        positions.declined.update(lane.queue for lane in request.lanes)
+        positions.modes.record_declined(lane.queue for lane in request.lanes)
         return None
     positions.advance(result)
     return _up_to_large(connection, result.rows, result.first_large)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable
 
 from ...store.round_trip import Lane, RoundTripResult
+from .claim_modes import ClaimModes
 
 MANY_ENTRIES = 5_000
 """Index entries per claim at which a worker starts to use positions. Below, the order is exact."""
@@ -36,10 +37,7 @@ class ScanPositions:
     """The first id to read in each queue and priority. It is empty while claims are cheap."""
 
     def __init__(self) -> None:
-        self.declined: set[str] = set()
-        """The queues that are missing or have limits, and so need the general statements."""
-        self.watched: set[str] = set()
-        """The queues that were declined, but are empty: a round trip only checks that they are."""
+        self.modes = ClaimModes()
         self._lanes: dict[str, list[Lane]] = {}
         """The lanes of each queue, in claim order. Together they cover every priority."""
         self._started_at = math.inf
@@ -54,7 +52,7 @@ class ScanPositions:
 
     def covers(self, queue: str) -> bool:
         """Return whether claims from the queue use positions."""
-        return queue in self._lanes and queue not in self.declined and queue not in self.watched
+        return queue in self._lanes and self.modes.is_direct(queue)
 
     def is_at_beginning(self, queue: str) -> bool:
         """Return whether the next claim from the queue may read all of its dead entries."""
@@ -80,8 +78,7 @@ class ScanPositions:
 
     def advance(self, result: RoundTripResult) -> None:
         """Move the positions past the messages that a claim has taken or found to be gone."""
-        if self.watched:  # a queue whose limits were removed can use positions again
-            self.watched.difference_update(row.queue for row in result.rows)
+        self.modes.record_claimed(row.queue for row in result.rows)
         if not self._lanes and result.entries_read < MANY_ENTRIES:
             return
         if result.first_large is not None:  # the messages after it are given back

@@ -1,16 +1,17 @@
 """Choose the queues that a worker claims from next, with as few queries as possible.
 
-Normally a query finds the queues that have claimable messages. On PostgreSQL, a worker can *guess*
-instead: it claims from all its queues in a *round trip*, one statement that also completes the
-finished messages. A round trip *declines* a queue that has limits, which then needs a transaction.
-While such a queue is empty, it is *watched*: the round trip only checks that it still is.
+Normally a query finds the queues that have claimable messages. Two shortcuts avoid it:
+
+- On PostgreSQL, a worker can *guess*: it claims from all its queues in one round trip, which also
+  completes the finished messages. `queue/delivery/claim_modes.py` tracks which queues allow that.
+- If the first queue has filled every slot, it has a backlog, and the next claim goes there again.
 """
 
 import math
 import time
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
-from itertools import repeat
+from itertools import chain, repeat
 
 from django.db import connections
 
@@ -41,10 +42,6 @@ MAX_GUESSED_QUEUES = 16
 GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
-WATCH_INTERVAL = 1.0
-"""Seconds between two attempts to watch declined queues. A queue only seems empty if its messages
-wait for their limit keys. Each attempt to watch it wastes a round trip, which declines it again."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
@@ -65,6 +62,7 @@ class QueueChoice:
     def __init__(self, options: WorkerOptions, sweeps: SweepTimer) -> None:
         self.dormant = DormantQueues(options)
         self.positions = ScanPositions()
+        self._modes = self.positions.modes
         self._options = options
         self._sweeps = sweeps
         self._has_round_trip = for_connection(connections[options.using]).round_trip is not None
@@ -75,7 +73,7 @@ class QueueChoice:
         """The shortest period of a rate per key among the claimable queues, in seconds."""
         self._skipped: set[str] = set()
         """The queues that the last query left out, because their threads were busy."""
-        self._guess_until = self._watch_at = 0.0
+        self._guess_until = 0.0
         self._version = -1
         self._rotation = 0
         self._empty_claims = 0
@@ -100,17 +98,14 @@ class QueueChoice:
         if not self._skipped <= full:
             self.expect_messages()
         outcomes = [settlement.outcome for settlement in settlements]
-        if watched := self.positions.watched:
-            # A round trip checks that the watched queues are empty before it settles. It would miss
-            # a message that these settles make claimable, such as the next one of a group.
-            self.positions.declined.update(
-                watched.intersection(settlement.message.queue for settlement in settlements),
-                watched.intersection(new.queue for new in successors_of(outcomes)),
-            )
+        expected = {new.queue for new in successors_of(outcomes)}
+        # A round trip checks that the watched queues are empty before it settles. It would miss a
+        # message that these settles make claimable, such as the next one of a group.
+        self._modes.record_expected(chain(expected, (s.message.queue for s in settlements)))
         # Outcomes other than completions need a transaction with statements for each queue.
         is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
-        is_likely = free and (was_woken or settlements)
-        if is_likely and is_one_statement and self._can_guess and (queues := self._guess(full)):
+        expects_work = free and (was_woken or settlements)
+        if expects_work and is_one_statement and self._can_guess and (queues := self._guess(full)):
             limit = min(free, most_per_statement())
             return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
         if settlements and (has_backlog or not free):
@@ -118,14 +113,12 @@ class QueueChoice:
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
         if not knows_commits:
             self.notice_commit()
-        expected = {new.queue for new in successors_of(outcomes)}
         if not (free and (expected or self._is_due)):
             return Plan()
         return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)
 
     def record(self, plan: Plan, *, claimed: int, has_settles: bool) -> None:
-        """Decide from the result of a claim whether the next poll claims again, and when to
-        sweep."""
+        """Decide from a claim's result whether the next poll claims again, and when to sweep."""
         if not plan.is_guess:
             self._empty_claims = 0 if claimed or has_settles else self._empty_claims + 1
             self.expect_messages()  # settling the head of a group makes the next one claimable
@@ -217,7 +210,7 @@ class QueueChoice:
             self._has_round_trip
             and time.monotonic() < self._guess_until
             and len(self.dormant.served) <= MAX_GUESSED_QUEUES
-            and self.positions.declined.isdisjoint(self.dormant.served)
+            and self._modes.allow_round_trip(self.dormant.served)
         )
 
     def _guess(self, full: Container[str]) -> list[str]:
@@ -234,7 +227,7 @@ class QueueChoice:
         The `expected` queues will get a message in the transaction of the claim.
         """
         self._skipped, limits = full, self._claimable_limits()
-        self.positions.declined |= self.positions.watched.intersection(expected)
+        self._modes.record_expected(expected)
         self.dormant.add_those_with_tasks(limits)
         limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
         waits = {
@@ -267,23 +260,8 @@ class QueueChoice:
             # message.
             limits = self._messages.claimable_limits()
             positions.start_again()
-        if positions.declined:
-            self._watch(positions.declined - limits.keys())
-        positions.watched -= limits.keys()
-        positions.declined -= limits.keys()
-        positions.declined.update(queue for queue in limits if limits[queue].is_set)
+        self._modes.record_query(limits, now=time.monotonic())
         return dict.fromkeys(unread, UNLIMITED) | limits
-
-    def _watch(self, empty: set[str]) -> None:
-        """Watch these declined queues while they are empty.
-
-        One declined queue would otherwise keep the worker from guessing, and slow down all its
-        queues.
-        """
-        if empty and (now := time.monotonic()) >= self._watch_at:
-            self._watch_at = now + WATCH_INTERVAL
-            self.positions.declined -= empty
-            self.positions.watched |= empty
 
     def _wait_for_limits(self, waits_ms: list[int]) -> None:
         """Check limited queues again after the shortest wait, and each second for clock changes."""

@@ -12,9 +12,10 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import scan_positions
+from django_mqlite.queue.delivery.claim_modes import WATCH_INTERVAL
 from django_mqlite.transactions.doorbell import postgresql as doorbell
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
-from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES, WATCH_INTERVAL
+from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     SLOW_POLL,

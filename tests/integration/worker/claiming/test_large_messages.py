@@ -91,7 +91,7 @@ def test_large_message_ends_the_transaction_of_a_worker(queue, make_queue, optio
     small, large, *later = store("sLLs") + store("s", "other")
     before = [row_of(id) for id in later]
     positions = ScanPositions()
-    positions.declined |= declined
+    positions.modes.record_declined(declined)
 
     claimed = claim_as_worker("jobs", "other", positions=positions)
 
