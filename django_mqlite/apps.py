@@ -126,7 +126,7 @@ def prepare_upgrade(
 
 
 def begin_migrating(*, using: str, **_: Any) -> None:
-    """Note that verbs may be called by migrations of the project that run before the package's."""
+    """Record that the project's migrations may call operations before the package's have run."""
     start_migrating(connections[using])
     if not _has_migrations(MqliteConfig.name):  # nothing else would upgrade existing tables
         upgrade_if_migrating()

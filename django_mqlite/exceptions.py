@@ -214,10 +214,10 @@ class RedriveRefused(MqliteError, ValueError):
         )
 
 
-LeaseVerb = Literal[
+LeaseOperation = Literal[
     "complete", "abandon", "reject", "defer", "renew", "set the progress of", "record a step of"
 ]
-"""A verb that needs a lease."""
+"""An operation that needs a lease."""
 
 
 class LockLost(MqliteError):
@@ -227,7 +227,7 @@ class LockLost(MqliteError):
     """
 
     @renamed_argument("message_id", "id")
-    def __init__(self, queue: str, id: int | None, verb: LeaseVerb) -> None:
+    def __init__(self, queue: str, id: int | None, verb: LeaseOperation) -> None:
         self.queue = queue
         self.id = id
         self.verb = verb

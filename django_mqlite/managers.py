@@ -1,29 +1,28 @@
-"""The managers of the models: the public verbs of the package.
+"""The managers of the models: the public operations of the package.
 
-Each verb is a method of the class that a manager inherits from `django_mqlite.verbs`. A verb opens
-a write transaction, or a savepoint in the caller's transaction, takes the time under the write
-lock, executes the statements of the store, and sends signals after the commit.
+A manager inherits its operations. Each opens a write transaction or a savepoint, takes the time
+under the write lock, executes the store's statements, and sends signals after the commit.
 
-Verbs run on the database that the routers choose for writing. `db_manager(alias)` chooses another.
+Operations use the database that the routers choose for writing, or that of `db_manager(alias)`.
 """
 
 from django.db import models
 
-from .access_keys import KeyT, KeyVerbs
-from .monitoring.inspection.find import FindVerbs
-from .monitoring.statistics.queues import QueueStatsVerbs
-from .operations.activate import ActivateVerbs
-from .operations.dead_letters import DeadLetterVerbs
-from .operations.discard import DiscardVerbs
-from .operations.empty_and_prune import DeletionVerbs
-from .queue.delivery.claim import ClaimVerbs
-from .queue.lookup import LookupVerbs
-from .queue.queues import QueueVerbs
-from .queue.sending.enqueue import EnqueueVerbs
+from .access_keys import KeyOperations, KeyT
+from .monitoring.inspection.find import FindOperations
+from .monitoring.statistics.queues import QueueStatsOperations
+from .operations.activate import ActivateOperations
+from .operations.dead_letters import DeadLetterOperations
+from .operations.discard import DiscardOperations
+from .operations.empty_and_prune import DeletionOperations
+from .queue.delivery.claim import ClaimOperations
+from .queue.lookup import LookupOperations
+from .queue.queues import QueueOperations
+from .queue.sending.enqueue import EnqueueOperations
 from .queue.support.base import M, MessageT
-from .schedules.control import SCHEDULE_ROWS, ScheduleVerbs
-from .topics.publish import PublishVerbs
-from .topics.subscriptions import TopicVerbs
+from .schedules.control import SCHEDULE_ROWS, ScheduleOperations
+from .topics.publish import PublishOperations
+from .topics.subscriptions import TopicOperations
 from .types import State
 
 __all__ = [
@@ -37,14 +36,14 @@ __all__ = [
 
 
 class MessageManager(
-    PublishVerbs[MessageT],
-    EnqueueVerbs[MessageT],
-    ClaimVerbs[MessageT],
-    LookupVerbs[MessageT],
-    DiscardVerbs[MessageT],
-    ActivateVerbs[MessageT],
-    DeletionVerbs[MessageT],
-    FindVerbs[MessageT],
+    PublishOperations[MessageT],
+    EnqueueOperations[MessageT],
+    ClaimOperations[MessageT],
+    LookupOperations[MessageT],
+    DiscardOperations[MessageT],
+    ActivateOperations[MessageT],
+    DeletionOperations[MessageT],
+    FindOperations[MessageT],
 ):
     """Enqueue, claim, settle and inspect messages: `Message.objects`.
 
@@ -61,7 +60,7 @@ class MessageManager(
     """
 
 
-class DeadLetterManager(DeadLetterVerbs[MessageT]):
+class DeadLetterManager(DeadLetterOperations[MessageT]):
     """Inspect, redrive and purge dead letters: `DeadLetter.objects`.
 
     - Inspect: peek(), count_by_error()
@@ -74,7 +73,7 @@ class DeadLetterManager(DeadLetterVerbs[MessageT]):
         return super().get_queryset().filter(state=State.DEAD_LETTERED)
 
 
-class QueueManager(QueueVerbs[M], QueueStatsVerbs[M]):
+class QueueManager(QueueOperations[M], QueueStatsOperations[M]):
     """Create, configure and count queues: `Queue.objects`.
 
     - Configure: create_queue(), configure(), create_or_configure(), delete_queue(), and sync() for
@@ -85,7 +84,7 @@ class QueueManager(QueueVerbs[M], QueueStatsVerbs[M]):
     """
 
 
-class SubscriptionManager(TopicVerbs[M]):
+class SubscriptionManager(TopicOperations[M]):
     """Subscribe queues to topics: `Subscription.objects`.
 
     - subscribe() creates a subscription and its queue, or replaces its filter
@@ -95,7 +94,7 @@ class SubscriptionManager(TopicVerbs[M]):
     """
 
 
-class ScheduleManager(ScheduleVerbs[M]):
+class ScheduleManager(ScheduleOperations[M]):
     """Create, list and control recurring schedules: `Schedule.objects`.
 
     - Manage: create_schedule(), change_schedule(), delete_schedule()
@@ -110,7 +109,7 @@ class ScheduleManager(ScheduleVerbs[M]):
         return super().get_queryset().filter(SCHEDULE_ROWS)
 
 
-class AccessKeyManager(KeyVerbs[KeyT]):
+class AccessKeyManager(KeyOperations[KeyT]):
     """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`.
 
     - Create and end: create_key(), revoke()

@@ -1,4 +1,4 @@
-"""The most common verbs as functions: enqueue, enqueue_many, publish, and their async twins."""
+"""Common operations as functions: enqueue, enqueue_many, publish, and their async twins."""
 
 from collections.abc import Iterable
 from functools import cache

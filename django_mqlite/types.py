@@ -251,7 +251,7 @@ class Deferral:
 
 
 Outcome = Completion | Abandonment | Rejection | Deferral
-"""The outcome of a delivery, which determines the verb that settles it."""
+"""The outcome of a delivery, which determines the operation that settles it."""
 
 
 Tallies = Mapping[str, Mapping[str, Sequence[Sequence[int]]]]

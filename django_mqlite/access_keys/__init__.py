@@ -14,8 +14,8 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..queue.support.base import Verbs
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.base import Operations
+from ..queue.support.decorator import async_twin, operation
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
@@ -56,11 +56,11 @@ class NewKey(NamedTuple):
     secret: str
 
 
-class KeyVerbs(Verbs[KeyT]):
+class KeyOperations(Operations[KeyT]):
     """Create, check and revoke access keys."""
 
     @sensitive_variables()
-    @verb
+    @operation
     def create_key(  # noqa: PLR0913 - a keyword for each right
         self,
         name: str,
@@ -110,7 +110,7 @@ class KeyVerbs(Verbs[KeyT]):
     acreate_key = async_twin(create_key)
 
     @sensitive_variables()
-    @verb
+    @operation
     def authenticate(self, secret: str) -> KeyT | None:
         """Return the valid access key with this secret; None if there is none.
 
@@ -128,7 +128,7 @@ class KeyVerbs(Verbs[KeyT]):
         return await sync_to_async(sensitive_variables()(lambda: self.authenticate(secret)))()
 
     @sensitive_variables()
-    @verb
+    @operation
     def find_key(self, secret: str) -> KeyT | None:
         """Return the same key as authenticate(), without recording its use. Reads only."""
         if not isinstance(secret, str):
@@ -156,7 +156,7 @@ class KeyVerbs(Verbs[KeyT]):
             _cache[self.database, digest] = (now, key)
         return key
 
-    @verb
+    @operation
     def record_use(self, key: "AccessKey") -> None:
         """Record the use of the key, unless it was recorded in the last minute.
 
@@ -178,7 +178,7 @@ class KeyVerbs(Verbs[KeyT]):
 
     arecord_use = async_twin(record_use)
 
-    @verb
+    @operation
     def revoke(self, name: str) -> bool:
         """Revoke an access key permanently; return False if it was already revoked.
 

@@ -83,7 +83,7 @@ class ThemedActionForm(ActionForm):
 
 
 class BaseAdmin(RestrictedAdmin):
-    """Read-only pages: rows change only through the verbs of the managers."""
+    """Read-only pages: rows change only through the operations of the managers."""
 
     class Media:
         css = {"all": ["django_mqlite/admin.css", "django_mqlite/themes.css"]}

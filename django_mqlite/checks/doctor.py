@@ -1,6 +1,6 @@
 """Diagnosis of a database: its queues, the system checks, the file or the server. Reads only.
 
-This module is above the verbs, because a diagnosis includes the system checks.
+This module is above the operations, because a diagnosis includes the system checks.
 """
 
 from collections.abc import Iterator

@@ -178,9 +178,9 @@ class Received:
         self.set_deadline(answer["locked_until_ms"])
         return EPOCH + timedelta(milliseconds=answer["locked_until_ms"])
 
-    def _settle(self, verb: str, **options: Any) -> None:
+    def _settle(self, operation: str, **options: Any) -> None:
         request = {"queue": self.queue, **self.lease, **options}
-        self.transport.call(QUEUE_SERVICE + verb, request)
+        self.transport.call(QUEUE_SERVICE + operation, request)
 
 
 def renew_many(messages: Iterable[Received]) -> list[bool]:

@@ -114,7 +114,7 @@ def postponement_ms(retries: int) -> int:
 def outcome_of(
     error: BaseException | None, policy: RetryPolicy = DEFAULT_POLICY, *, attempt: int = 1
 ) -> Outcome:
-    """Return the verb that settles a message whose handler returned (None) or raised `error`.
+    """Return the operation that settles a message whose handler returned (None) or raised `error`.
 
     The attributes of an error and the functions of a policy can run foreign code: call this where
     the handler ran. Never raises.

@@ -97,7 +97,7 @@ def invalid_argument(message: str) -> Refusal:
 
 
 def refusal_of(error: Exception) -> Refusal:
-    """Return the refusal for an exception of a verb; log it if the client cannot have caused it."""
+    """Return the refusal for an operation's error; log it if the client cannot have caused it."""
     if isinstance(error, Refusal):
         return error
     if type(error) in STATUS_AND_CODE:

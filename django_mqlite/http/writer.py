@@ -1,9 +1,9 @@
 """The writer: one thread that commits the writes of many requests together.
 
 A commit waits for the disk, so requests that arrive during one commit share the next. Each is one
-verb, which leaves nothing behind if it fails, and is answered only after the commit. Consecutive
-jobs with the same `merge` also share one verb. If the project runs code when a message is read
-(from_db(), or receivers of post_init), each request has its own transaction.
+operation, which leaves nothing behind if it fails, and is answered only after the commit.
+Consecutive jobs with the same `merge` also share one operation. If the project runs code when a
+message is read (from_db(), or receivers of post_init), each request has its own transaction.
 """
 
 import time

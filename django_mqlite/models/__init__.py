@@ -1,4 +1,4 @@
-"""The models of the eight tables. Rows change through verbs, not save()."""
+"""The models of the eight tables. Rows change through operations, not save()."""
 
 # Queues come first: Django restores tables in this order, with serialized_rollback for example, and
 # the others refer to them.

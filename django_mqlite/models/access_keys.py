@@ -13,7 +13,7 @@ from ..fields import (
 from ..managers import (
     AccessKeyManager,
 )
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..timing import epoch_ms, now_ms
 from ..types import (
     RIGHTS,
@@ -68,7 +68,7 @@ class AccessKey(GuardedModel):
             return "*" in patterns
         return any(fnmatchcase(name, pattern) for pattern in patterns)
 
-    @verb
+    @operation
     def revoke(self) -> bool:
         """Revoke the key permanently; return False if it was already revoked.
 

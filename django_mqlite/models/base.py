@@ -1,4 +1,4 @@
-"""The base of the models whose rows only verbs may write."""
+"""The base of the models whose rows only operations may write."""
 
 from functools import partial
 from typing import Any
@@ -9,7 +9,7 @@ from ..queue.support.orm_guards import read_any_text, refuse_columns, refuse_cre
 
 
 class GuardedModel(models.Model):
-    """A model whose rows are written by verbs, and reread from the database that has them."""
+    """A model whose rows are written by operations, and reread from the database that has them."""
 
     class Meta:
         abstract = True
@@ -17,15 +17,16 @@ class GuardedModel(models.Model):
     def save(self, *args: Any, **options: Any) -> None:
         """Save only `update_fields` that no rule depends on; raise TypeError for anything else.
 
-        Verbs create rows, and saving all columns of a row that was read could overwrite a lease.
+        Only operations create rows, and saving all columns of a stale row could overwrite a lease.
         """
         if self._state.adding:
             refuse_create(type(self), "save()")
         fields = options.get("update_fields")
         if fields is None:
             raise TypeError(
-                f"{type(self).__name__}: save() would overwrite what verbs have changed since the "
-                "row was read. Use a verb, or list columns that no rule uses in update_fields."
+                f"{type(self).__name__}: save() would overwrite what operations have changed since "
+                "the row was read. Use an operation, or list columns that no rule uses in "
+                "update_fields."
             )
         refuse_columns(type(self), "save()", fields)
         super().save(*args, **options)

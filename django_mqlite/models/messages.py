@@ -9,7 +9,7 @@ from django.utils.functional import cached_property
 from django.utils.translation import gettext_lazy as _
 
 from .. import message
-from ..exceptions import LeaseVerb, LockLost
+from ..exceptions import LeaseOperation, LockLost
 from ..fields import (
     ComputedTextField,
     DocumentField,
@@ -22,7 +22,7 @@ from ..managers import (
 from ..queue.delivery.progress import as_number, as_progress
 from ..queue.delivery.state import Delivery
 from ..queue.delivery.under_lease import report_progress, retrying
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..timing import Duration, epoch_ms, milliseconds, now_ms
 from ..types import (
     Abandonment,
@@ -178,7 +178,7 @@ class Message(GuardedModel):
         """
         return None if self.lock_token is None else fingerprint(self.lock_token)
 
-    @verb
+    @operation
     def complete(self) -> None:
         """Complete the message: delete it, or retain it if its queue has `retain_completed`.
 
@@ -192,7 +192,7 @@ class Message(GuardedModel):
 
     acomplete = async_twin(complete)
 
-    @verb
+    @operation
     def abandon(
         self, *, delay: Duration | None = None, error: BaseException | str | None = None
     ) -> None:
@@ -208,7 +208,7 @@ class Message(GuardedModel):
 
     aabandon = async_twin(abandon)
 
-    @verb
+    @operation
     def reject(
         self, reason: str, description: str = "", *, error: BaseException | str | None = None
     ) -> None:
@@ -224,7 +224,7 @@ class Message(GuardedModel):
 
     areject = async_twin(reject)
 
-    @verb
+    @operation
     def defer(self) -> None:
         """Set the message aside until it is activated, or claimed with claim_deferred().
 
@@ -235,14 +235,14 @@ class Message(GuardedModel):
 
     adefer = async_twin(defer)
 
-    @verb
+    @operation
     def explain(self) -> Explanation:
         """Explain why the message is waiting, who is handling it, or how it ended."""
         return self._manager().explain(self.pk)
 
     aexplain = async_twin(explain)
 
-    @verb
+    @operation
     def cancel(self) -> bool:
         """Delete the message if it is scheduled and was never delivered; otherwise return False.
 
@@ -253,7 +253,7 @@ class Message(GuardedModel):
 
     acancel = async_twin(cancel)
 
-    @verb
+    @operation
     def renew(self, lock_duration: Duration | None = None) -> None:
         """Renew the lease for `lock_duration` (timedelta or seconds), by default the queue's.
 
@@ -268,7 +268,7 @@ class Message(GuardedModel):
 
     arenew = async_twin(renew)
 
-    @verb
+    @operation
     def set_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Record how much of the work is done, from 0 to 1, with a short description.
 
@@ -290,10 +290,10 @@ class Message(GuardedModel):
     aset_progress = async_twin(set_progress)
 
     def _settle(
-        self, verb: LeaseVerb, outcome: Outcome, error: BaseException | str | None = None
+        self, operation: LeaseOperation, outcome: Outcome, error: BaseException | str | None = None
     ) -> None:
         if not retrying(self, partial(self._manager().settle, self, outcome, error=error)):
-            raise LockLost(self.queue, self.pk, verb)
+            raise LockLost(self.queue, self.pk, operation)
 
     def _manager(self) -> "MessageManager[Message]":
         return Message.objects.db_manager(self._state.db)

@@ -16,7 +16,7 @@ from ..managers import (
     QueueManager,
     SubscriptionManager,
 )
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..types import (
     OrderingMode,
 )
@@ -112,7 +112,7 @@ class Queue(GuardedModel):
             return None
         return Rate(count=self.key_rate_count, period_ms=self.key_rate_period_ms)
 
-    @verb
+    @operation
     def pause(self) -> bool:
         """Pause delivery; enqueueing continues. Return False if already paused.
 
@@ -122,7 +122,7 @@ class Queue(GuardedModel):
 
     apause = async_twin(pause)
 
-    @verb
+    @operation
     def resume(self) -> bool:
         """Resume delivery. Return False if the queue is not paused. Raises QueueNotFound."""
         return self._set_paused(False)

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 
-from ..queue.support.base import M, Verbs
+from ..queue.support.base import M, Operations
 from ..queue.support.batches import Progress, change_ids
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
 from ..store import for_connection
 from ..transactions import write_transaction
@@ -15,10 +15,10 @@ from .discard import change_unfinished
 from .store.activate import activate_store
 
 
-class ActivateVerbs(Verbs[M]):
+class ActivateOperations(Operations[M]):
     """Run scheduled messages now, and activate deferred ones."""
 
-    @verb(retries=True)
+    @operation(retries=True)
     def run_now(self, id: int | str) -> bool:
         """Make a scheduled message due now; return False if the message is not scheduled.
 
@@ -35,7 +35,7 @@ class ActivateVerbs(Verbs[M]):
 
     arun_now = async_twin(run_now)
 
-    @verb
+    @operation
     def activate(self, id: int | str, *, queue: str | None = None) -> bool:
         """Make a deferred message active again; return False if it is not deferred.
 
@@ -49,7 +49,7 @@ class ActivateVerbs(Verbs[M]):
 
     aactivate = async_twin(activate)
 
-    @verb
+    @operation
     def activate_many(self, ids: Iterable[int | str]) -> int:
         """Activate the deferred messages with these ids; return their number.
 
@@ -60,7 +60,7 @@ class ActivateVerbs(Verbs[M]):
 
     aactivate_many = async_twin(activate_many)
 
-    @verb
+    @operation
     def activate_queue(
         self, queue: str, *, limit: int | None = None, progress: Progress | None = None
     ) -> int:
@@ -75,7 +75,7 @@ class ActivateVerbs(Verbs[M]):
 
     aactivate_queue = async_twin(activate_queue)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _activate(self, ids: Sequence[int], queue: str | None = None) -> int:
         with write_transaction(self.database) as (connection, now):
             count = activate_store(connection).activate(ids, now=now, queue=queue)

@@ -12,16 +12,16 @@ from typing import Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Max, QuerySet
 
-from ..queue.support.base import M, Verbs, get_model, require_queue
+from ..queue.support.base import M, Operations, get_model, require_queue
 from ..queue.support.batches import BATCH, Change, Progress, change_ids
 from ..queue.support.references import referenced
 from ..store import for_connection
 from ..types import UNFINISHED, BulkCount, State
 from ..utils.validation import MAX_INTEGER
-from .activate import ActivateVerbs
-from .dead_letters import DeadLetterVerbs
-from .discard import DiscardVerbs
-from .empty_and_prune import DeletionVerbs
+from .activate import ActivateOperations
+from .dead_letters import DeadLetterOperations
+from .discard import DiscardOperations
+from .empty_and_prune import DeletionOperations
 from .store.deletion import deletion_store
 from .store.discard import discard_store
 
@@ -43,7 +43,7 @@ class PendingChange:
 
 
 def prepare_discard(
-    messages: DiscardVerbs[M],
+    messages: DiscardOperations[M],
     queue: str,
     *,
     state: State | None = None,
@@ -53,7 +53,7 @@ def prepare_discard(
 ) -> PendingChange:
     """Select the messages that discard_queue() would discard now."""
     if error_class is None and task is None:
-        ids = _unfinished_ids(messages, queue, state, limit)
+        ids = _select_ids(messages, queue, state, limit)
     else:
         ids = messages.unfinished_ids_of_class(queue, error_class, state=state, task=task)[:limit]
     states = UNFINISHED if state is None else (state,)
@@ -62,14 +62,14 @@ def prepare_discard(
 
 
 def prepare_activate(
-    messages: ActivateVerbs[M], queue: str, *, limit: int = MAX_INTEGER
+    messages: ActivateOperations[M], queue: str, *, limit: int = MAX_INTEGER
 ) -> PendingChange:
     """Select the messages that activate_queue() would activate now."""
-    ids = _unfinished_ids(messages, queue, State.DEFERRED, limit)
+    ids = _select_ids(messages, queue, State.DEFERRED, limit)
     return PendingChange(messages.database, ids, messages.activate_many)
 
 
-def prepare_empty(messages: DeletionVerbs[M], queue: str) -> PendingChange:
+def prepare_empty(messages: DeletionOperations[M], queue: str) -> PendingChange:
     """Select the messages that empty_queue() would delete now."""
     ids = deletion_store(messages.connection).waiting_ids(
         queue, kept=(), newest=MAX_INTEGER, limit=MAX_INTEGER
@@ -78,7 +78,7 @@ def prepare_empty(messages: DeletionVerbs[M], queue: str) -> PendingChange:
 
 
 def prepare_redrive(
-    letters: DeadLetterVerbs[Any], queue: str, *, force: bool = False, **destination: Any
+    letters: DeadLetterOperations[Any], queue: str, *, force: bool = False, **destination: Any
 ) -> PendingChange:
     """Select all dead letters of the queue; `destination` is `into` and `rate` of redrive()."""
     redrive = letters._redrive_action(**destination, force=force)  # noqa: SLF001
@@ -87,7 +87,7 @@ def prepare_redrive(
 
 
 def prepare_purge(
-    letters: DeadLetterVerbs[Any], queue: str, *, limit: int | None, **filters: Any
+    letters: DeadLetterOperations[Any], queue: str, *, limit: int | None, **filters: Any
 ) -> PendingChange:
     """Select the dead letters that purge_queue() would delete now."""
     ids, change = _select_dead_letters(letters.matching(queue, **filters), letters.purge)
@@ -95,7 +95,7 @@ def prepare_purge(
 
 
 def prepare_prune(
-    messages: DeletionVerbs[M], queue: str | None, *, until: int, limit: int | None
+    messages: DeletionOperations[M], queue: str | None, *, until: int, limit: int | None
 ) -> PendingChange:
     """Select the messages that were completed by `until`. Raises QueueNotFound."""
     connection = messages.connection
@@ -134,7 +134,7 @@ def _prepare_deletion(
     return PendingChange(connection.alias, selected[:limit], delete, kept)
 
 
-def _unfinished_ids(messages: Verbs[M], queue: str, state: State | None, limit: int) -> list[int]:
+def _select_ids(messages: Operations[M], queue: str, state: State | None, limit: int) -> list[int]:
     return discard_store(messages.connection).unfinished_ids(
         queue, state, newest=MAX_INTEGER, limit=limit
     )

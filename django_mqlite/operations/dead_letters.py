@@ -15,7 +15,7 @@ from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
 from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
-from ..queue.support.base import MessageT, Verbs, from_rows, get_model, require_queue
+from ..queue.support.base import MessageT, Operations, from_rows, get_model, require_queue
 from ..queue.support.batches import (
     Change,
     Progress,
@@ -25,7 +25,7 @@ from ..queue.support.batches import (
     repeat_step,
     within_bytes,
 )
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
 from ..queue.support.references import referenced, require_unreferenced
 from ..queue.support.task_names import AnyTask, of_task, task_path
@@ -63,7 +63,7 @@ MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
 
 
-class DeadLetterVerbs(Verbs[MessageT]):
+class DeadLetterOperations(Operations[MessageT]):
     """Redrive and purge dead letters in batches of 1,000, each in its own transaction."""
 
     def matching(
@@ -97,7 +97,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             letters = letters.filter(of_task(path))
         return letters
 
-    @verb
+    @operation
     def count_by_error(self, queue: str | None = None, *, limit: int = 20) -> list[ErrorCount]:
         """Count the dead letters of `queue`, or of all queues, by the class of their last error.
 
@@ -114,7 +114,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     acount_by_error = async_twin(count_by_error)
 
-    @verb
+    @operation
     def redrive(
         self,
         ids: Iterable[int | str],
@@ -150,7 +150,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     aredrive = async_twin(redrive)
 
-    @verb
+    @operation
     def redrive_queue(  # noqa: PLR0913 - keywords that select and spread
         self,
         queue: str,
@@ -194,7 +194,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     aredrive_queue = async_twin(redrive_queue)
 
-    @verb
+    @operation
     def redrive_with(self, id: int | str, data: Any) -> "Message | None":
         """Redrive a dead letter with `data` as its body; return the new message.
 
@@ -218,7 +218,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     aredrive_with = async_twin(redrive_with)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _redrive_with(self, id: int, body: bytes, content_type: str | None) -> "Message | None":
         """Store the encoded body: a retry must not encode an iterator that is used up."""
         letters = self.using(self.database)
@@ -241,7 +241,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
             ring_after_commit(self.connection)
             return get_model("Message").objects.db_manager(self.database).get(pk=new_id)
 
-    @verb
+    @operation
     def purge(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete these dead letters; return their number. Other messages are ignored.
 
@@ -254,7 +254,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     apurge = async_twin(purge)
 
-    @verb
+    @operation
     def purge_queue(  # noqa: PLR0913 - keywords that select
         self,
         queue: str,
@@ -291,7 +291,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
     apurge_queue = async_twin(purge_queue)
 
-    @verb
+    @operation
     def peek(self, queue: str, *, limit: int = 10) -> list[MessageT]:
         """Return the oldest dead letters of `queue`. Raises QueueNotFound."""
         queue = checked_text(queue, "queue")
@@ -368,7 +368,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
 
         return redrive_batch
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _redrive_batch(
         self, redeliveries: Sequence[Redelivery], into: str | None, *, force: bool
     ) -> BulkCount:
@@ -405,7 +405,7 @@ class DeadLetterVerbs(Verbs[MessageT]):
         redriven = dead_letters_store(self.connection).redrive_into(redeliveries, into, now=now)
         return BulkCount(redriven, referenced_ids, duplicates)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _purge_batch(self, ids: Sequence[int]) -> BulkCount:
         for app in extensions.values():
             app.before_purge(self.database, ids)

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..queue.support.base import M, Verbs, require_queue
+from ..queue.support.base import M, Operations, require_queue
 from ..queue.support.batches import (
     Change,
     Progress,
@@ -15,7 +15,7 @@ from ..queue.support.batches import (
     repeat_step,
     within_bytes,
 )
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
 from ..queue.support.task_names import AnyTask, task_path
 from ..signals import send_dead_letter_after_commit
@@ -28,10 +28,10 @@ from ..utils.validation import checked_text, optional_error_class, optional_text
 from .store.discard import discard_store
 
 
-class DiscardVerbs(Verbs[M]):
+class DiscardOperations(Operations[M]):
     """Cancel and discard messages."""
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def cancel(self, id: int | str, *, queue: str | None = None) -> bool:
         """Delete a scheduled message that was never delivered; return False for any other.
 
@@ -45,7 +45,7 @@ class DiscardVerbs(Verbs[M]):
 
     acancel = async_twin(cancel)
 
-    @verb
+    @operation
     def discard(self, id: int | str, *, queue: str | None = None) -> bool:
         """Dead-letter an unfinished message and end any lease; return False if it has ended.
 
@@ -63,7 +63,7 @@ class DiscardVerbs(Verbs[M]):
 
     adiscard = async_twin(discard)
 
-    @verb
+    @operation
     def discard_many(self, ids: Iterable[int | str]) -> int:
         """Discard the unfinished messages with these ids; return their number.
 
@@ -75,7 +75,7 @@ class DiscardVerbs(Verbs[M]):
 
     adiscard_many = async_twin(discard_many)
 
-    @verb
+    @operation
     def discard_queue(
         self,
         queue: str,
@@ -125,7 +125,7 @@ class DiscardVerbs(Verbs[M]):
             queue, state, error_class=error_class, task=task_path(connection, task)
         )
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _discard(
         self,
         ids: Sequence[int],
@@ -137,7 +137,7 @@ class DiscardVerbs(Verbs[M]):
 
 
 def discard_rows(
-    messages: Verbs[M],
+    messages: Operations[M],
     ids: Sequence[int],
     states: Collection[str],
     *,

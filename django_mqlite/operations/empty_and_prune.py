@@ -7,7 +7,7 @@ from itertools import islice
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals, timing
-from ..queue.support.base import M, Verbs, require_queue
+from ..queue.support.base import M, Operations, require_queue
 from ..queue.support.batches import (
     BATCH,
     Progress,
@@ -16,7 +16,7 @@ from ..queue.support.batches import (
     repeat_step,
     within_bytes,
 )
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
@@ -30,10 +30,10 @@ from ..utils.validation import checked_text, optional_text
 from .store.deletion import deletion_store
 
 
-class DeletionVerbs(Verbs[M]):
+class DeletionOperations(Operations[M]):
     """Empty a queue, and prune completed messages."""
 
-    @verb
+    @operation
     def empty_queue(
         self, queue: str, *, limit: int | None = None, progress: Progress | None = None
     ) -> BulkCount:
@@ -66,7 +66,7 @@ class DeletionVerbs(Verbs[M]):
 
     aempty_queue = async_twin(empty_queue)
 
-    @verb
+    @operation
     def delete_waiting(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete the waiting messages and dead letters with these ids; return their number.
 
@@ -78,7 +78,7 @@ class DeletionVerbs(Verbs[M]):
 
     adelete_waiting = async_twin(delete_waiting)
 
-    @verb
+    @operation
     def prune(self, ids: Iterable[int | str]) -> BulkCount:
         """Delete the completed messages with these ids; return their number.
 
@@ -98,7 +98,7 @@ class DeletionVerbs(Verbs[M]):
             ring_after_commit(self.connection)
         return BulkCount(count, kept)
 
-    @verb
+    @operation
     def prune_completed(
         self,
         queue: str | None = None,

@@ -15,7 +15,7 @@ from ..message import check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..queue.support.base import get_model
 from ..queue.support.batches import BATCH, Progress
-from ..queue.support.decorator import verb
+from ..queue.support.decorator import operation
 from ..store import for_connection
 from ..store.base.rules import BATCH_BYTES
 from ..transactions import write_transaction, yield_to_other_writers
@@ -169,7 +169,7 @@ class Import:
                 self._pending.remove(fingerprint)
                 yield columns | {"properties": _with_origin(columns["properties"], origin)}
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _store_batch(self, batch: Sequence[Columns]) -> None:
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)

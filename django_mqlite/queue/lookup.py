@@ -3,11 +3,11 @@
 from ..store import for_connection
 from ..types import State
 from ..utils.validation import checked_integer, checked_text
-from .support.base import M, Verbs, from_rows, parsed, require_queue
-from .support.decorator import async_twin, verb
+from .support.base import M, Operations, from_rows, parsed, require_queue
+from .support.decorator import async_twin, operation
 
 
-class LookupVerbs(Verbs[M]):
+class LookupOperations(Operations[M]):
     def of_task(self, task_id: str, queue: str | None = None) -> M | None:
         """Return the newest message of the task with this id, or None if there is none.
 
@@ -28,7 +28,7 @@ class LookupVerbs(Verbs[M]):
         tasks = self.using(connection.alias).filter(pk__in=ids, content_type=row.content_type)
         return tasks.order_by("pk").last() or message  # the task may have been moved
 
-    @verb
+    @operation
     def peek(self, queue: str, *, limit: int = 10) -> list[M]:
         """Return the next messages of `queue` in claim order, without a lease.
 

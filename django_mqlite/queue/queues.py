@@ -21,9 +21,9 @@ from ..transactions.doorbell import ring_after_commit
 from ..types import OrderingMode, QueueConfig
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_name, checked_text
-from .support.base import M, Verbs, require_queue
+from .support.base import M, Operations, require_queue
 from .support.batches import repeat_step
-from .support.decorator import async_twin, verb
+from .support.decorator import async_twin, operation
 
 if TYPE_CHECKING:
     from ..models import Queue
@@ -33,10 +33,10 @@ logger = get_logger("django_mqlite")
 KINDS = ("queue", "subscription")
 
 
-class QueueVerbs(Verbs[M]):
+class QueueOperations(Operations[M]):
     """Create, configure, pause and delete queues."""
 
-    @verb
+    @operation
     def create_queue(self, name: str, **options: Any) -> M:
         """Create the queue `name` with `options`, as in MQLITE['QUEUES'].
 
@@ -53,7 +53,7 @@ class QueueVerbs(Verbs[M]):
 
     acreate_queue = async_twin(create_queue)
 
-    @verb
+    @operation
     def configure(self, name: str, **options: Any) -> M:
         """Change these options of a queue, or of a subscription's queue, and keep the others.
 
@@ -72,7 +72,7 @@ class QueueVerbs(Verbs[M]):
 
     aconfigure = async_twin(configure)
 
-    @verb
+    @operation
     def create_or_configure(self, name: str, *, kind: str = "queue", **options: Any) -> M:
         """Create the queue `name` with `options`, or update them if it exists.
 
@@ -96,7 +96,7 @@ class QueueVerbs(Verbs[M]):
 
     acreate_or_configure = async_twin(create_or_configure)
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def delete_queue(self, name: str, *, everything: bool = False) -> bool:
         """Delete a queue and its completed messages; return False if it does not exist.
 
@@ -138,7 +138,7 @@ class QueueVerbs(Verbs[M]):
             raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
         _check_without_work(connection, name, everything)
 
-    @verb
+    @operation
     def sync(self) -> list[str]:
         """Apply the queues declared in settings to the database; return the changed names.
 
@@ -177,7 +177,7 @@ class QueueVerbs(Verbs[M]):
         queue.paused = paused
         return changed
 
-    @verb
+    @operation
     def named(self, name: str) -> M:
         """Return the queue with this name. Raises QueueNotFound, which suggests a similar name."""
         name = checked_text(name, "name")

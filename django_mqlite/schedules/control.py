@@ -13,8 +13,8 @@ from django.db.models import Q
 from ..exceptions import ScheduleExists, ScheduleNotFound
 from ..extensions.tasks import get_known_tasks
 from ..handlers.periodic import all_schedules, import_errors
-from ..queue.support.base import M, Verbs, require_queue
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.base import M, Operations, require_queue
+from ..queue.support.decorator import async_twin, operation
 from ..recurrence import Schedule
 from ..store.base.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
@@ -69,10 +69,10 @@ def stored_definitions(using: str) -> dict[str, str]:
     }
 
 
-class ScheduleVerbs(Verbs[M]):
+class ScheduleOperations(Operations[M]):
     """Create, change, list, pause, resume and run recurring schedules."""
 
-    @verb
+    @operation
     def create_schedule(self, name: str, **options: Any) -> ScheduleStatus:
         """Store a schedule, in the caller's transaction if there is one, and return its status.
 
@@ -101,7 +101,7 @@ class ScheduleVerbs(Verbs[M]):
 
     acreate_schedule = async_twin(create_schedule)
 
-    @verb
+    @operation
     def change_schedule(self, name: str, **options: Any) -> ScheduleStatus:
         """Change options of a schedule created at run time, and return its status.
 
@@ -126,7 +126,7 @@ class ScheduleVerbs(Verbs[M]):
 
     achange_schedule = async_twin(change_schedule)
 
-    @verb
+    @operation
     def delete_schedule(self, name: str) -> bool:
         """Delete a schedule created at run time; return False if there is none with this name.
 
@@ -147,7 +147,7 @@ class ScheduleVerbs(Verbs[M]):
 
     adelete_schedule = async_twin(delete_schedule)
 
-    @verb
+    @operation
     def statuses(
         self, *, search: str = "", after: str = "", limit: int | None = None
     ) -> list[ScheduleStatus]:
@@ -164,7 +164,7 @@ class ScheduleVerbs(Verbs[M]):
 
     astatuses = async_twin(statuses)
 
-    @verb
+    @operation
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
         name = checked_text(name, "name")
@@ -174,7 +174,7 @@ class ScheduleVerbs(Verbs[M]):
 
     astatus = async_twin(status)
 
-    @verb
+    @operation
     def pause(self, name: str) -> bool:
         """Stop the schedule until resume(); return False if it is already paused.
 
@@ -184,7 +184,7 @@ class ScheduleVerbs(Verbs[M]):
 
     apause = async_twin(pause)
 
-    @verb
+    @operation
     def resume(self, name: str) -> bool:
         """Resume the schedule from its next tick; return False if the schedule is not paused."""
         return self._set_paused(name, False)
@@ -199,7 +199,7 @@ class ScheduleVerbs(Verbs[M]):
             save(replace(record, paused=paused, position=position))
         return True
 
-    @verb
+    @operation
     def run_now(self, name: str) -> "Message | None":
         """Enqueue the schedule's message now, and return it; the next tick does not change.
 

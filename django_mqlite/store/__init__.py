@@ -4,7 +4,7 @@ A subject is a file with the shared class, followed by the classes for SQLite an
 large subject is a folder with a file for each of the three. `stores.py` lists the subjects,
 `base/` has the parts that they share, and `database/` is about the database as a whole.
 
-A method performs one complete operation. The verbs choose the transaction and the time.
+A method performs one complete read or write. The operations choose the transaction and the time.
 """
 
 from collections.abc import Callable

@@ -12,7 +12,7 @@ from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
 from ..queue.sending.enqueue import instance_of
 from ..queue.sending.enqueue_rows import Enqueued, store_many
-from ..queue.support.decorator import verb
+from ..queue.support.decorator import operation
 from ..transactions import after_commit, write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..types import NewMessage
@@ -83,7 +83,7 @@ class StoredDrafts:
         return map(self._instance, self._drafts, self.rows)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage]) -> StoredDrafts:
     """Store the messages in one transaction, queue by queue; keep their order."""
     with write_transaction(manager.database) as (_, now):
@@ -104,7 +104,7 @@ def insert_drafts(
 
 @traced
 def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage], now: int) -> list[Enqueued]:
-    """Do what the verb of this name does, without instances. Raises the first DuplicateConflict."""
+    """Run the operation of this name without instances. Raises the first DuplicateConflict."""
     if trace := current_trace():
         drafts = [with_trace(draft, trace) for draft in drafts]
     connection, rows = connections[using], []

@@ -8,10 +8,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..message import MessageOptions
-from ..queue.sending.enqueue import EnqueueVerbs, checked_message, instance_of, new_messages_of
+from ..queue.sending.enqueue import EnqueueOperations, checked_message, instance_of, new_messages_of
 from ..queue.sending.enqueue_rows import size_of, store_one, store_one_or_conflict
 from ..queue.support.base import MessageT
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.decorator import async_twin, operation
 from ..transactions import write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..transactions.outages import allow_time_for
@@ -25,8 +25,8 @@ from .store import Route, topics_store
 T = TypeVar("T")
 
 
-class PublishVerbs(EnqueueVerbs[MessageT]):
-    @verb(sends=True)
+class PublishOperations(EnqueueOperations[MessageT]):
+    @operation(sends=True)
     def publish(self, topic: str, data: Any, **options: Unpack[MessageOptions]) -> list[MessageT]:
         """Copy a message atomically to each subscription of `topic` whose filter matches.
 
@@ -44,7 +44,7 @@ class PublishVerbs(EnqueueVerbs[MessageT]):
 
     apublish = async_twin(publish)
 
-    @verb(sends=True)
+    @operation(sends=True)
     def publish_many(
         self, topic: str, items: Iterable[Any], **common: Unpack[MessageOptions]
     ) -> list[list[MessageT | DuplicateConflict]]:
@@ -65,7 +65,7 @@ class PublishVerbs(EnqueueVerbs[MessageT]):
 
     apublish_many = async_twin(publish_many)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _store_copies(
         self,
         topic: str,

@@ -7,8 +7,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..conf import queue_config
 from ..exceptions import NameConflict
 from ..queue.queues import delete_messages, lock_queue
-from ..queue.support.base import M, Verbs
-from ..queue.support.decorator import async_twin, verb
+from ..queue.support.base import M, Operations
+from ..queue.support.decorator import async_twin, operation
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..utils.validation import checked_name, checked_text
@@ -16,10 +16,10 @@ from .filters import MAX_FILTER, check_filter
 from .store import topics_store
 
 
-class TopicVerbs(Verbs[M]):
+class TopicOperations(Operations[M]):
     """Subscribe to and unsubscribe from topics."""
 
-    @verb
+    @operation
     def subscribe(
         self,
         topic: str,
@@ -69,7 +69,7 @@ class TopicVerbs(Verbs[M]):
 
     asubscribe = async_twin(subscribe)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def unsubscribe(self, subscription: str) -> bool:
         """Delete the subscription and its queue with all messages; return False if neither exists.
 

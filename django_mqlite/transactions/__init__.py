@@ -82,7 +82,7 @@ def write_transaction(using: str) -> Transaction:
 
 @contextmanager
 def group_commit(using: str) -> Iterator[None]:
-    """Open a write transaction for verbs of several clients, who are answered after its commit.
+    """Open a write transaction that several clients share; they are answered after its commit.
 
     claim() is allowed in it, because no client has a lease before it is committed.
     """
@@ -114,9 +114,9 @@ def is_lost(connection: BaseDatabaseWrapper) -> bool:
 def write_lock(using: str) -> Transaction:
     """Prepare for one statement, which is atomic and needs no savepoint.
 
-    Yields the same as write_transaction(), without the cost of Django's atomic(), for the one verb
-    where that cost is measurable. The time is 0 if the statement has to read it itself. Do not use
-    on_commit() in the block.
+    Yields the same as write_transaction(), without the cost of Django's atomic(), for the one
+    operation where that cost is measurable. The time is 0 if the statement has to read it itself.
+    Do not use on_commit() in the block.
     """
     connection = connections[using]
     prepare_write(connection)

@@ -8,7 +8,7 @@ from ..exceptions import MqliteError
 class TransactionConflict(MqliteError, OperationalError):
     """PostgreSQL has cancelled the transaction because of another one, usually a deadlock.
 
-    Nothing of the transaction was written. Most verbs repeat a transaction of their own. The
+    Nothing of the transaction was written. Most operations repeat a transaction of their own. The
     caller's transaction can only be repeated by the caller.
     """
 

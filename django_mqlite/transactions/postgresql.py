@@ -137,8 +137,8 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
     """Return the server's time, or that of a test's clock; set any timeouts of the connection.
 
     Some statements read the time themselves, so a test's clock is also stored in a setting that
-    lasts until the transaction ends. In the caller's transaction, an earlier verb may have left
-    such a time, so it is cleared if the system's clock is in use.
+    lasts until the transaction ends. In the caller's transaction, an earlier operation may have
+    left such a time, so it is cleared if the system's clock is in use.
     """
     clock = timing.clock_in_use()
     if is_outermost and (lock_timeout := state_of(connection).lock_timeout) is not None:

@@ -104,20 +104,20 @@ def _no_context(error: BaseException) -> Any:
     return context.Context()
 
 
-def traced(verb: Callable[P, R]) -> Callable[P, R]:
-    """Run a verb that enqueues or publishes in a span for its queue or topic."""
+def traced(operation: Callable[P, R]) -> Callable[P, R]:
+    """Run an operation that enqueues or publishes in a span for its queue or topic."""
 
-    @wraps(verb)
+    @wraps(operation)
     def call(*args: P.args, **kwargs: P.kwargs) -> R:
         if not has_provider():
-            return verb(*args, **kwargs)
+            return operation(*args, **kwargs)
         destination = args[1] if len(args) > 1 else kwargs.get("queue", kwargs.get("topic"))
-        span = call_guarded(lambda: _start_send(verb.__name__, destination), lambda error: None)
+        span = call_guarded(lambda: _start_send(operation.__name__, destination), lambda _: None)
         if span is None:
-            return verb(*args, **kwargs)
+            return operation(*args, **kwargs)
         with _current(span) as finish:
             try:
-                result = verb(*args, **kwargs)
+                result = operation(*args, **kwargs)
             except BaseException as error:
                 finish(error)
                 raise

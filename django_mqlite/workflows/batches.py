@@ -11,7 +11,7 @@ from django.db import connections
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..queue.delivery.under_lease import retrying
-from ..queue.support.decorator import verb
+from ..queue.support.decorator import operation
 from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
 from ..task_backend.compat import R_co
@@ -125,7 +125,7 @@ async def abatch(
     return await sync_to_async(batch)(calls, then=then)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _store(using: str, draft: NewMessage, members: Children) -> Message:
     with write_transaction(using) as (connection, now):
         (message,) = store_drafts(Message.objects.db_manager(using), [draft])

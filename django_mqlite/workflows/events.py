@@ -7,7 +7,7 @@ from uuid import UUID
 from asgiref.sync import sync_to_async
 
 from ..models import Message
-from ..queue.support.decorator import verb
+from ..queue.support.decorator import operation
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
 from ..task_backend.from_messages import shared_backend
@@ -65,7 +65,7 @@ async def acancel(run: Any) -> bool:
     return await sync_to_async(cancel)(run)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def store_event(using: str, run: int, name: str, value: str, *, append: bool = False) -> bool:
     """Do what send() does, given the run's sequence number and the value as JSON."""
     with write_transaction(using) as (connection, now):

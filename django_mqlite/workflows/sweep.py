@@ -11,7 +11,7 @@ from django.db import connections
 
 from ..extensions import Extension
 from ..models import Message
-from ..queue.support.decorator import verb
+from ..queue.support.decorator import operation
 from ..transactions import one_statement, write_lock, write_transaction
 from ..transactions.doorbell import ring_after_commit
 from ..transactions.outages import limited_waits
@@ -21,7 +21,7 @@ PROMPT_BATCH = 250
 """Maximum rows that are swept right after a commit. The reaper sweeps the rest."""
 
 
-@verb(retries=True)
+@operation(retries=True)
 def sweep(using: str, *, limit: int) -> int:
     """Check a batch of unseen rows; return the number of changes."""
     steps = steps_of(connections[using])
@@ -37,7 +37,7 @@ def sweep(using: str, *, limit: int) -> int:
     return count
 
 
-@verb(retries=True)
+@operation(retries=True)
 def sweep_promptly(using: str, runs: Sequence[int]) -> None:
     """Sweep the rows of these runs, or wake the reapers if another transaction has them."""
     with limited_waits(using), write_transaction(using) as (connection, now):
@@ -47,7 +47,7 @@ def sweep_promptly(using: str, runs: Sequence[int]) -> None:
             ring_after_commit(connection)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def wake_parents(using: str, children: Sequence[int]) -> None:
     """Wake the runs that have waited for these completed children, ahead of the sweep."""
     connection = connections[using]

@@ -1,6 +1,6 @@
 """Workers that serve several queues never deadlock.
 
-The server counts the deadlocks, because a verb that repeats its transaction would hide them.
+The server counts the deadlocks, because an operation that repeats its transaction would hide them.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""No verb leaves a transaction open, and each reads the time with the write lock held."""
+"""No operation leaves a transaction open, and each reads the time with the write lock held."""
 
 import sys
 from contextlib import closing
@@ -24,7 +24,7 @@ from tests.support.transactions import another_connection, another_writer_gets_i
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-VERBS = {
+OPERATIONS = {
     "enqueue": lambda: enqueue("jobs", None),
     "claim one": lambda: Message.objects.claim("jobs"),
     "claim a batch": lambda: Message.objects.claim("jobs", limit=100),
@@ -49,7 +49,7 @@ VERBS = {
 
 @pytest.fixture
 def busy(clock, queue, make_queue):
-    """Several rows for each verb, so that a cursor which was not drained is noticed."""
+    """Several rows for each operation, so that a cursor which was not drained is noticed."""
     make_queue("empty")
     for _ in range(3):
         dead_letter("jobs")
@@ -61,16 +61,16 @@ def busy(clock, queue, make_queue):
     clock.advance(1)
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_verb_leaves_no_open_transaction(busy, verb):
-    VERBS[verb]()
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_operation_leaves_no_open_transaction(busy, operation):
+    OPERATIONS[operation]()
 
     assert not connection.connection.in_transaction
     assert another_writer_gets_in()
 
 
 @pytest.mark.sample
-def test_failed_verb_leaves_no_open_transaction(busy):
+def test_failed_operation_leaves_no_open_transaction(busy):
     for fail in (
         lambda: enqueue("nowhere", None),
         lambda: Message.objects.claim("nowhere"),
@@ -95,8 +95,8 @@ def test_claimed_batch_holds_no_write_lock(busy):
 
 def test_read_does_not_block_a_checkpoint(busy):
     """With an open read transaction, the WAL would grow."""
-    for verb in ("peek", "peek dead letters", "stats", "claimable"):
-        VERBS[verb]()
+    for operation in ("peek", "peek dead letters", "stats", "claimable"):
+        OPERATIONS[operation]()
 
         with another_connection() as other:
             other.execute("UPDATE mqlite_queues SET updated_at = updated_at + 1")
@@ -137,7 +137,7 @@ TIMED = {
 
 @pytest.fixture
 def timed(busy, make_queue):
-    """Everything that the verbs of TIMED need; a claimed message."""
+    """Everything that the operations of TIMED need; a claimed message."""
     make_queue("windowed", dedup_window=60)
     Subscription.objects.subscribe("orders", "stock", filter="")
     Message.objects.claim("jobs", limit=100)
@@ -145,12 +145,12 @@ def timed(busy, make_queue):
 
 
 @pytest.mark.rule("2.3")
-@variations(verb=TIMED, mode=["DEFERRED", "IMMEDIATE", None])
-def test_time_is_read_with_the_write_lock_held(timed, clock, monkeypatch, verb, mode):
+@variations(operation=TIMED, mode=["DEFERRED", "IMMEDIATE", None])
+def test_time_is_read_with_the_write_lock_held(timed, clock, monkeypatch, operation, mode):
     monkeypatch.setattr(connections["default"], "transaction_mode", mode)
 
     with use_clock(WatchfulClock(clock)) as watchful:
-        TIMED[verb](timed)
+        TIMED[operation](timed)
 
     assert watchful.lock_held
     assert all(watchful.lock_held)
@@ -158,12 +158,12 @@ def test_time_is_read_with_the_write_lock_held(timed, clock, monkeypatch, verb, 
 
 
 @pytest.mark.rule("3.7")
-@variations(verb=sorted(set(TIMED) - {"claim", "redrive"}), mode=["DEFERRED", "IMMEDIATE"])
-def test_time_in_atomic_is_read_with_the_lock_held(timed, clock, monkeypatch, verb, mode):
+@variations(operation=sorted(set(TIMED) - {"claim", "redrive"}), mode=["DEFERRED", "IMMEDIATE"])
+def test_time_in_atomic_is_read_with_the_lock_held(timed, clock, monkeypatch, operation, mode):
     monkeypatch.setattr(connections["default"], "transaction_mode", mode)
 
     with use_clock(WatchfulClock(clock)) as watchful, transaction.atomic():
-        TIMED[verb](timed)
+        TIMED[operation](timed)
 
     assert watchful.lock_held
     assert all(watchful.lock_held)
@@ -267,9 +267,9 @@ def refuse(execute, sql, *arguments):
     return execute(sql, *arguments)
 
 
-@pytest.mark.parametrize("verb", [enqueue, enqueue_many])
+@pytest.mark.parametrize("operation", [enqueue, enqueue_many])
 @pytest.mark.parametrize("sql", ["BEGIN", "UPDATE mqlite_messages SET subject = 'a' RETURNING id"])
-def test_enqueue_that_cannot_commit_raises(busy, monkeypatch, verb, sql):
+def test_enqueue_that_cannot_commit_raises(busy, monkeypatch, operation, sql):
     """A single statement in autocommit would join the unfinished write and report success."""
     if hasattr(connection.connection, "timeout"):  # the engine retries the commit for so long
         monkeypatch.setattr(connection.connection, "timeout", 0)
@@ -277,16 +277,16 @@ def test_enqueue_that_cannot_commit_raises(busy, monkeypatch, verb, sql):
     with closing(connection.Database.Cursor(connection.connection)) as cursor:
         cursor.execute(sql)
         with pytest.raises(OperationalError):
-            verb("empty", [1])
+            operation("empty", [1])
     connection.rollback()
 
     assert not Message.objects.filter(queue="empty").exists()
 
 
-@pytest.mark.parametrize("verb", ["enqueue", "claim one"])
-def test_exit_at_the_start_of_a_transaction_releases_the_lock(busy, verb):
+@pytest.mark.parametrize("operation", ["enqueue", "claim one"])
+def test_exit_at_the_start_of_a_transaction_releases_the_lock(busy, operation):
     with use_clock(SimpleNamespace(now_ms=sys.exit)), pytest.raises(SystemExit):
-        VERBS[verb]()
+        OPERATIONS[operation]()
 
     assert another_writer_gets_in()
     assert connection.get_autocommit()

@@ -1,4 +1,4 @@
-"""10.6 The power fails at any instant while the verbs write."""
+"""10.6 The power fails at any instant while the operations write."""
 
 import sqlite3
 from contextlib import closing
@@ -21,8 +21,8 @@ SEED = 20260
 """Of the instants and of the lost writes; any other number will do."""
 
 
-def call_every_verb(clock) -> None:
-    """Call every verb, with some bodies of several pages."""
+def call_every_operation(clock) -> None:
+    """Call every operation, with some bodies of several pages."""
     for number in range(12):
         with transaction.atomic():
             Group.objects.create(name=f"order {number}")
@@ -52,7 +52,7 @@ def call_every_verb(clock) -> None:
 
 @pytest.fixture
 def recorded(clock, queue, tmp_path):
-    """A copy of the database before the verbs, and their statements."""
+    """A copy of the database before the operations, and their statements."""
     before = tmp_path / "before.sqlite3"
     with connection.cursor() as cursor:
         cursor.execute("VACUUM INTO %s", [str(before)])
@@ -73,7 +73,7 @@ def recorded(clock, queue, tmp_path):
     connection.ensure_connection()
     connection.connection.set_trace_callback(note_end)
     with connection.execute_wrapper(note):
-        call_every_verb(clock)
+        call_every_operation(clock)
     connection.connection.set_trace_callback(None)
     return before, statements
 

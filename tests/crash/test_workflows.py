@@ -62,7 +62,7 @@ def has_held_a_lease(shop, killed) -> bool:
 
 
 def deadlocks(shop) -> int:
-    """Count the deadlocks, including those after which a verb has retried."""
+    """Count the deadlocks, including those after which an operation has retried."""
     if not workers.IS_POSTGRESQL:
         return 0
     of_database = "WHERE datname = current_database()"

@@ -38,7 +38,7 @@ MODELS_WITHOUT_PROMISE = {"Dedup", "MetaEntry", "ReceiveAttempt", "SettlementRec
 """The models that exist only so that Django knows their tables."""
 
 PACKAGES = (django_mqlite, sqlite3, task_backend, testing, workflows)
-VERBS = {
+OPERATIONS = {
     "abandon", "claim", "complete", "defer", "enqueue", "publish", "purge", "redrive", "reject",
     "renew", "schedule", "settle",
 }  # fmt: skip
@@ -171,8 +171,8 @@ def test_diagram_has_every_state_and_no_other():
     assert set(table_of("messages.md", "![")) == set(State)
 
 
-def test_verbs_and_their_objects_are_in_the_glossary():
+def test_operations_and_their_objects_are_in_the_glossary():
     text = (DOCS / "guarantees.md").read_text(encoding="utf-8").partition("## Glossary")[2]
     words = set(re.findall(r"\*\*([a-z ]+)\*\*", text.lower()))
 
-    assert words >= VERBS | {"lease", "lock token", "delivery count", "dead letter", "reaper"}
+    assert words >= OPERATIONS | {"lease", "lock token", "delivery count", "dead letter", "reaper"}

@@ -380,7 +380,7 @@ def test_message_whose_answer_was_lost_is_received_again(proxy, connect, queue):
 
 @pytest.mark.rule("23.2")
 @pytest.mark.parametrize(
-    ("verb", "method"),
+    ("operation", "method"),
     [
         ("complete", "Complete"),
         ("abandon", "AbandonBatch"),
@@ -388,13 +388,13 @@ def test_message_whose_answer_was_lost_is_received_again(proxy, connect, queue):
         ("renew", "Extend"),
     ],
 )
-def test_settle_whose_answer_was_lost_is_repeated(proxy, connect, queue, verb, method):
+def test_settle_whose_answer_was_lost_is_repeated(proxy, connect, queue, operation, method):
     client = connect(proxy.url)
     client.send(queue, 1)
     (message,) = client.receive(queue, wait=0)
     proxy.lost[method] = 2
 
-    getattr(message, verb)()
+    getattr(message, operation)()
 
     assert proxy.seen[method] == 3
 

@@ -90,13 +90,13 @@ def test_jobs_that_gather_share_a_commit(group):
 
 
 def test_failing_job_undoes_only_itself(group):
-    def failing_verb():
+    def failing_operation():
         with write_transaction("default"):
             enqueue("undone")
             raise ValueError("wrong")
 
     group.add(partial(enqueue, 1))
-    group.add(failing_verb)
+    group.add(failing_operation)
     group.add(partial(enqueue, 2, queue="no-such"))
     group.add(partial(enqueue, 3))
 

@@ -12,7 +12,7 @@ from django_mqlite.http.errors import refusal_of
 from django_mqlite.libsql import OutcomeUnknown, ServerUnavailable, TransactionLost, stream
 from django_mqlite.libsql.connection import RETRY_FOR, kind_of
 from django_mqlite.libsql.errors import TransactionTooLarge
-from django_mqlite.queue.support.decorator import verb
+from django_mqlite.queue.support.decorator import operation
 from django_mqlite.transactions import libsql as transactions
 from django_mqlite.transactions import schema_check
 from django_mqlite.transactions.rollbacks import write_despite_rollback
@@ -163,8 +163,10 @@ def test_begin_that_has_outwaited_its_stream_is_repeated(remote, stub, time):
 
 
 @pytest.mark.parametrize(("statements", "attempts"), [(2, 2), (30, 1)])
-def test_verb_is_repeated_after_a_stall_but_not_if_too_large(remote, stub, statements, attempts):
-    @verb(retries=True)
+def test_operation_is_repeated_after_a_stall_but_not_if_too_large(
+    remote, stub, statements, attempts
+):
+    @operation(retries=True)
     @transaction.atomic("remote")
     def write(using):
         for _ in range(statements):

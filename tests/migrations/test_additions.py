@@ -24,7 +24,7 @@ def add(connection):
 
 @pytest.mark.rule("11.1")
 @pytest.mark.django_db
-def test_verbs_work_on_a_schema_with_additions(clock, queue, make_queue):
+def test_operations_work_on_a_schema_with_additions(clock, queue, make_queue):
     assert len(set(add(connection)) - {"mqlite_steps", "mqlite_celery"}) == 8
     make_queue("kept", retain_completed=60, dedup_window=60)
     Subscription.objects.subscribe("orders", "stock")

@@ -37,9 +37,9 @@ def test_reversal_keeps_the_messages_and_requires_migrate_again(queue, migrate):
     enqueue("jobs", None)
 
     migrate(BEFORE)
-    for verb in (lambda: enqueue("jobs", None), round_trip):
+    for operation in (lambda: enqueue("jobs", None), round_trip):
         with pytest.raises(MigrationRequired):
-            verb()
+            operation()
     migrate()
 
     assert len(round_trip()[1]) == 1

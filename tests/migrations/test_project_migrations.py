@@ -57,7 +57,7 @@ def accounts(request, transactional_db, settings, tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("accounts", "target"),
     [("", ()), ("list(Message.objects.iterator())", ("accounts",))],
-    ids=["all apps, a verb first", "its own app, a query first"],
+    ids=["all apps, an operation first", "its own app, a query first"],
     indirect=["accounts"],
 )
 def test_early_migration_of_the_project_can_use_the_queue(accounts, target):

@@ -1,4 +1,4 @@
-"""The state of the model, and the steps of which its verbs consist."""
+"""The state of the model, and the steps of which its operations consist."""
 
 import math
 from collections import Counter

@@ -31,7 +31,7 @@ MAX_UNCOUNTED = 2
 
 
 class Reference(Turns):
-    """The effect, the result and the errors of every verb."""
+    """The effect, the result and the errors of every operation."""
 
     def require_queue(self, queue: str) -> Options:
         if queue not in self.queues:
@@ -268,7 +268,7 @@ class Reference(Turns):
         return record if record.locked_until > self.now else None
 
     def settle(self, lease: Lease, request: tuple, *, rest: int = 0) -> None:
-        """Settle a lease. `request` is the verb and the arguments that change its effect."""
+        """Settle a lease. `request` is the operation and the arguments that change its effect."""
         record = self.held(lease)
         counted = ("abandon", *request[1:]) if request[0] == "snooze" else request
         if record is not None:

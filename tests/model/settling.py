@@ -115,7 +115,7 @@ class Settling(Claiming):
     @precondition(lambda self: self.world.requests)
     @rule(place=st.integers(0, 4), request=requests)
     def settle_otherwise(self, place: int, request: tuple) -> None:
-        """Settle a lease again with another verb or other arguments."""
+        """Settle a lease again with another operation or other arguments."""
         requests = self.world.requests
         self.world.settle(requests[-1 - place % len(requests)][0], request)
 

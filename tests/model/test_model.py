@@ -1,4 +1,4 @@
-"""The queue behaves like the reference model in random sequences of verbs."""
+"""The queue behaves like the reference model in random sequences of operations."""
 
 from collections import Counter
 
@@ -34,7 +34,7 @@ SITUATIONS = {
 
 
 class QueueMachine(DeadLetters):
-    """Every verb, the passing of time, and transactions of the caller."""
+    """Every operation, the passing of time, and transactions of the caller."""
 
     @rule(queue=queues)
     def look(self, queue: str) -> None:

@@ -168,20 +168,20 @@ class World:
 
     def settle(self, message: Message, request: tuple) -> None:
         """Settle the message, and its lease in the model."""
-        verb, *arguments = request
+        operation, *arguments = request
         lease = message.lease
         assert lease is not None
         self.requests = [*self.requests, (message, request)][-REMEMBERED:]
 
         def real() -> None:
-            if verb == "abandon":
+            if operation == "abandon":
                 message.abandon(delay=seconds(arguments[0]), error="as drawn")
-            elif verb == "snooze":
+            elif operation == "snooze":
                 outcome = Abandonment(delay_ms=arguments[0], counts=False)
                 if not Message.objects.settle(message, outcome):
                     raise LockLost(message.queue, message.pk, "abandon")
             else:
-                getattr(message, verb)(*arguments)
+                getattr(message, operation)(*arguments)
 
         self.both(real, lambda: self.model.settle(lease, request, rest=self.rest_of(lease.id)))
 

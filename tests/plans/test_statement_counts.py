@@ -1,4 +1,4 @@
-"""The number of statements of each verb, so that no hot path gets another one unnoticed.
+"""The number of statements of each operation, so that no hot path gets another one unnoticed.
 
 BEGIN and COMMIT are counted; statements of triggers are not.
 """
@@ -41,7 +41,7 @@ def _known(queue):
 @pytest.mark.rule("13.10")
 @pytest.mark.rule("17.7")
 @pytest.mark.parametrize(
-    ("verb", "expected"),
+    ("operation", "expected"),
     [
         (lambda: Message.objects.enqueue("jobs", b"x"), 3),
         (lambda: Message.objects.enqueue_many("jobs", BODIES), 4),
@@ -51,9 +51,9 @@ def _known(queue):
     ],
     ids=["enqueue", "enqueue_many", "claim", "claim 64", "claimable"],
 )
-def test_verb_runs_few_statements(verb, expected):
+def test_operation_runs_few_statements(operation, expected):
     with counted(expected):
-        verb()
+        operation()
 
 
 @pytest.mark.rule("17.7")
@@ -94,7 +94,7 @@ def test_claim_of_nothing_reads_the_queue_once(make_queue):
         assert Message.objects.claim("empty") == []
 
 
-def test_verb_in_the_callers_transaction_adds_a_savepoint_at_most():
+def test_operation_in_the_callers_transaction_adds_a_savepoint_at_most():
     (claimed,) = Message.objects.claim("jobs")
 
     with counted(3), transaction.atomic():

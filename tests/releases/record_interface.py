@@ -271,7 +271,7 @@ def admin_pages() -> Iterator[str]:
     """Yield the permissions, and the URL names of Django's own pages of each model."""
     for model in apps.get_app_config(PACKAGE).get_models():
         options = model._meta
-        names = [get_permission_codename(verb, options) for verb in options.default_permissions]
+        names = [get_permission_codename(action, options) for action in options.default_permissions]
         yield from (f"permission {name}" for name in [*names, *dict(options.permissions)])
         if admin.site.is_registered(model):
             for pattern in admin.site.get_model_admin(model).urls:
@@ -339,7 +339,7 @@ def _messages_in_every_state() -> dict[str, int]:
 
 def _json_keys(ids: dict[str, int], directory: Path) -> Iterator[str]:
     known = {line.split()[2] for line in command_line() if line.startswith("command mqlite ")}
-    about = [f"{verb} {id}" for verb in ("show", "why") for id in ids.values()]
+    about = [f"{action} {id}" for action in ("show", "why") for id in ids.values()]
     for command in (*about, *JSON_COMMANDS):
         name, *arguments = (word.format(directory=directory, **ids) for word in command.split())
         if name in known:

@@ -24,30 +24,30 @@ OPTIONS = {
 KEYS = {"one key": lambda number: "0", "many keys": str}
 
 
-def work_of(verb: Callable[[], object]) -> int:
+def work_of(operation: Callable[[], object]) -> int:
     """Count the steps of SQLite's virtual machine, or the rows and index entries of PostgreSQL."""
     if connection.vendor == "postgresql":
         with reads() as statements:
-            verb()
+            operation()
         return sum(read.rows for read in statements)
     steps = []
     connection.connection.set_progress_handler(lambda: steps.append(1), 1)
     try:
-        verb()
+        operation()
     finally:
         connection.connection.set_progress_handler(None, 1)
     return len(steps)
 
 
 def work_behind(queue: str, keys: list[str]) -> dict[str, int]:
-    """Store a message with each key, and count the work of each verb after that."""
+    """Store a message with each key, and count the work of each operation after that."""
     enqueue_many(queue, [Draft(None, limit_key=key) for key in ["0"] * 4 + keys])
     while admit_dirty_keys("default", limit=1_000):
         pass
     if connection.vendor == "postgresql":  # the first reader of a dead index entry counts it
         execute(connection, "VACUUM (INDEX_CLEANUP on) mqlite_messages, mqlite_dedup")
     held: list[Message] = []
-    verbs = {
+    operations = {
         "claim": lambda: held.extend(messages.claim(queue, limit=2)),
         "idle check": messages.claimable,
         "claim at the limit": lambda: messages.claim(queue),
@@ -58,7 +58,7 @@ def work_behind(queue: str, keys: list[str]) -> dict[str, int]:
         "enqueue with a priority": lambda: enqueue(queue, None, limit_key="0", priority=1),
         "claim of the priority": lambda: messages.claim(queue),
     }
-    return {name: work_of(verb) for name, verb in verbs.items()}
+    return {name: work_of(operation) for name, operation in operations.items()}
 
 
 @pytest.mark.parametrize("size", short_and_long(1_000, 100_000))
@@ -71,5 +71,7 @@ def test_work_does_not_grow_with_the_backlog(clock, make_queue, options, keys, s
         queue.pause()
     few, many = work
 
-    assert {verb: count for verb, count in many.items() if count > few[verb] * 1.1 + 20} == {}, few
+    assert {
+        operation: count for operation, count in many.items() if count > few[operation] * 1.1 + 20
+    } == {}, few
     assert few["claim"] > 0

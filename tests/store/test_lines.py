@@ -1,6 +1,6 @@
 """The triggers and constraints that give each line one head.
 
-tests/model compares `blocked` with the model after random sequences of verbs.
+tests/model compares `blocked` with the model after random sequences of operations.
 """
 
 import pytest

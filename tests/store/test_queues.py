@@ -190,13 +190,13 @@ def test_stats_count_each_state_of_each_queue(
     enqueue("jobs", None)
     for _ in range(2):
         enqueue("jobs", None, delay=60)
-    for verb in ("keep", "keep", "keep", "complete", "reject", "reject", "retry"):
+    for operation in ("keep", "keep", "keep", "complete", "reject", "reject", "retry"):
         message = enqueue_and_claim("jobs", priority=9)
-        if verb == "complete":
+        if operation == "complete":
             message.complete()
-        elif verb == "reject":
+        elif operation == "reject":
             message.reject("R")
-        elif verb == "retry":
+        elif operation == "retry":
             message.abandon(delay=60)
 
     with django_assert_num_queries(1):

@@ -16,7 +16,7 @@ def settle_as(outcome, error=None):
     return lambda message: Message.objects.settle(message, outcome, error=error)
 
 
-VERBS = {
+OPERATIONS = {
     "complete": settle_as(Completion()),
     "abandon": settle_as(Abandonment(delay_ms=0)),
     "abandon later": settle_as(Abandonment(delay_ms=5_000), ValueError("x")),
@@ -84,35 +84,35 @@ def rows():
 
 
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.parametrize("wrong", WRONG_LEASES)
-def test_wrong_lease_changes_nothing(clock, message, verb, wrong):
+def test_wrong_lease_changes_nothing(clock, message, operation, wrong):
     other = WRONG_LEASES[wrong](message, clock)
     before = rows()
 
-    assert not VERBS[verb](other)
+    assert not OPERATIONS[operation](other)
 
     assert rows() == before
 
 
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.parametrize(("after", "holds"), [(29.999, True), (30, False), (9_999_999, False)])
-def test_lease_holds_until_its_deadline(clock, message, verb, after, holds):
+def test_lease_holds_until_its_deadline(clock, message, operation, after, holds):
     before = rows()
     clock.advance(after)
 
-    assert VERBS[verb](message) is holds
+    assert OPERATIONS[operation](message) is holds
 
     assert (rows() != before) is holds
 
 
-@pytest.mark.parametrize("verb", ["complete_many", "renew_many"])
-def test_stale_lease_in_a_batch_is_lost_beside_the_live_one(clock, queue, verb):
+@pytest.mark.parametrize("operation", ["complete_many", "renew_many"])
+def test_stale_lease_in_a_batch_is_lost_beside_the_live_one(clock, queue, operation):
     stale = enqueue_and_claim("jobs")
     clock.advance(30)
     reap()
     live = claim_one("jobs")
     expired_at = stale.locked_until
 
-    assert getattr(Message.objects, verb)([stale, live]) == [False, True]
+    assert getattr(Message.objects, operation)([stale, live]) == [False, True]
     assert stale.locked_until == expired_at

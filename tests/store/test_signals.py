@@ -1,4 +1,4 @@
-"""Each verb sends its signal once, after the commit."""
+"""Each operation sends its signal once, after the commit."""
 
 import pytest
 
@@ -60,7 +60,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_verb_sends_its_signal_once_after_the_commit(
+def test_operation_sends_its_signal_once_after_the_commit(
     queue, django_capture_on_commit_callbacks, sent, case
 ):
     arrange, act, name, facts = CASES[case]

@@ -80,7 +80,7 @@ def poll_until_idle(using: str) -> None:
 
 
 def overwrite(rows: models.QuerySet[Any], **values: Any) -> int:
-    """Update columns as another program would, past the verbs."""
+    """Update columns as another program would, bypassing the operations."""
     return models.QuerySet.update(rows, **values)
 
 

@@ -56,7 +56,7 @@ FILL = """
 
 
 def fill(count: int, *, first: int = 10_000) -> None:
-    """Store schedules that tick each hour, named s10000 and so on, faster than the verb does."""
+    """Store schedules that tick each hour, named s10000 and so on, faster than the manager does."""
     due = now_ms() // 3_600_000 * 3_600_000 + 3_600_000
     record = asdict(ScheduleRecord(definition="every 3600 s", position=now_ms()))
     entry = json.dumps({"options": {"every": 3_600, "queue": "jobs"}, "record": record, "due": due})

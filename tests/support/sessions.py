@@ -76,7 +76,7 @@ class Session:
 
 
 class Caller:
-    """A thread with Django's connection of its own, on which verbs run."""
+    """A thread with Django's connection of its own, on which operations run."""
 
     def __init__(self) -> None:
         self._inside = Event()
@@ -86,17 +86,17 @@ class Caller:
         self._result: Any = None
         self._rolls_back = False
 
-    def start(self, verb: Callable[[], Any]) -> None:
-        """Call `verb` in the thread, outside of a transaction."""
-        self._run(lambda: self._keep(verb()))
+    def start(self, operation: Callable[[], Any]) -> None:
+        """Call `operation` in the thread, outside of a transaction."""
+        self._run(lambda: self._keep(operation()))
 
-    def start_in_transaction(self, *verbs: Callable[[], Any]) -> None:
-        """Call the verbs in one transaction, which stays open until commit() or roll_back()."""
+    def start_in_transaction(self, *operations: Callable[[], Any]) -> None:
+        """Call the operations in a transaction that stays open until commit() or roll_back()."""
 
         def call() -> None:
             with transaction.atomic():
-                for verb in verbs:
-                    self._keep(verb())
+                for operation in operations:
+                    self._keep(operation())
                 self._inside.set()
                 assert self._may_end.wait(PATIENCE)
                 if self._rolls_back:
@@ -104,10 +104,10 @@ class Caller:
 
         self._run(call)
 
-    def inside(self, *verbs: Callable[[], Any]) -> Any:
-        """Call the verbs in a transaction and leave it open; return the last one's result."""
-        self.start_in_transaction(*verbs)
-        wait_until(self._inside.is_set, "the verbs in the transaction")
+    def inside(self, *operations: Callable[[], Any]) -> Any:
+        """Call the operations in a transaction and leave it open; return the last one's result."""
+        self.start_in_transaction(*operations)
+        wait_until(self._inside.is_set, "the operations in the transaction")
         return self._result
 
     def _run(self, call: Callable[[], None]) -> None:

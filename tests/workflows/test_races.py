@@ -58,7 +58,7 @@ KEPT = Completion(retain_ms=60_000, result="0")
 
 @pytest.fixture(autouse=True)
 def conflicts(default_queue, monkeypatch):
-    """Fail after a deadlock, even if a verb has retried, and if the test's connection waits."""
+    """Fail after a deadlock, even one that was retried, and if the test's connection waits."""
     reasons, init = [], TransactionConflict.__init__
 
     def note(error, reason):

@@ -1,4 +1,4 @@
-"""The actions on messages, each with its verb, its texts and its permission.
+"""The actions on messages, each with its operation, its texts and its permission.
 
 Actions that could lose data need a confirmation first.
 """
@@ -64,7 +64,7 @@ class Action:
     """A further condition on a message in one of the states."""
     condition_text: LazyText = ""
     """The states and the condition in words, if there is a condition."""
-    verb: Callable[[Sequence[Message], Options], BulkCount]
+    operation: Callable[[Sequence[Message], Options], BulkCount]
     batch: int = BATCH
     """Maximum messages in one transaction."""
     label: LazyText
@@ -101,7 +101,7 @@ class Action:
 
 
 SLOW_BATCH = 100
-"""Maximum messages in one transaction of an action whose verb takes one message at a time."""
+"""Maximum messages in one transaction of an action whose operation takes one message at a time."""
 
 
 def _ids(rows: Sequence[Message]) -> list[int]:
@@ -144,7 +144,7 @@ REDRIVE = Action(
     name="redrive",
     permission="redrive_message",
     states=(State.DEAD_LETTERED,),
-    verb=_redrive,
+    operation=_redrive,
     label=_("Redrive"),
     label_for_selected=_("Redrive selected dead letters"),
     label_for_all=_("Redrive all matching"),
@@ -165,7 +165,7 @@ PURGE = Action(
     name="purge",
     permission="purge_message",
     states=(State.DEAD_LETTERED,),
-    verb=lambda rows, _options: DeadLetter.objects.purge(_ids(rows)),
+    operation=lambda rows, _options: DeadLetter.objects.purge(_ids(rows)),
     label=_("Purge"),
     label_for_selected=_("Purge selected dead letters"),
     label_for_all=_("Purge all matching"),
@@ -185,7 +185,7 @@ RUN_NOW = Action(
     name="run_now",
     permission="change_message",
     states=(State.SCHEDULED,),
-    verb=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
+    operation=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
     batch=SLOW_BATCH,
     label=_("Run now"),
     label_for_selected=_("Run selected messages now"),
@@ -208,7 +208,7 @@ CANCEL = Action(
     states=(State.SCHEDULED,),
     condition=Q(delivery_count=0, errors__isnull=True),
     condition_text=_("scheduled for a first attempt"),
-    verb=_cancel,
+    operation=_cancel,
     batch=SLOW_BATCH,
     label=_("Cancel message"),
     label_for_selected=_("Cancel selected messages"),
@@ -234,7 +234,7 @@ RELEASE = Action(
     name="release",
     permission="release_message",
     states=(State.LOCKED,),
-    verb=_release,
+    operation=_release,
     batch=SLOW_BATCH,
     label=_("Release lease"),
     label_for_selected=_("Release the leases of selected messages"),
@@ -256,7 +256,7 @@ ACTIVATE = Action(
     name="activate",
     permission="change_message",
     states=(State.DEFERRED,),
-    verb=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
+    operation=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
     label=_("Activate"),
     label_for_selected=_("Activate selected messages"),
     label_for_all=_("Activate all matching"),
@@ -275,7 +275,7 @@ DISCARD = Action(
     name="discard",
     permission="discard_message",
     states=UNFINISHED,
-    verb=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
+    operation=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
     label=_("Discard"),
     label_for_selected=_("Discard selected messages"),
     label_for_all=_("Discard all matching"),
@@ -296,7 +296,7 @@ PRUNE = Action(
     name="prune",
     permission="prune_message",
     states=(State.COMPLETED,),
-    verb=lambda rows, _options: Message.objects.prune(_ids(rows)),
+    operation=lambda rows, _options: Message.objects.prune(_ids(rows)),
     label=_("Prune"),
     label_for_selected=_("Prune selected completed messages"),
     label_for_all=_("Prune all completed"),
@@ -318,7 +318,7 @@ EMPTY = Action(
     name="empty",
     permission="empty_queue",
     states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
-    verb=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
+    operation=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
     label=_("Delete waiting messages"),
     label_for_selected=_("Delete selected waiting messages"),
     label_for_all=_("Empty queue"),

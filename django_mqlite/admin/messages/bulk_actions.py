@@ -242,7 +242,7 @@ def _run_on_many(
                 _require_permission(model_admin, request, action, batch)
                 if options.get("into") and model_admin.checks_each_row:
                     _require_target(model_admin, request, options["into"], batch)
-                count = action.verb(batch, _with_delay(options, progress))
+                count = action.operation(batch, _with_delay(options, progress))
                 following = progress.after(action, count, options.get("rate"))
                 if count:
                     rows = [row for row in batch if row.pk not in count.kept]

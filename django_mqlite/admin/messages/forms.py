@@ -27,7 +27,7 @@ from .masking import CELERY_REPRS
 EDIT_PERMISSION = "redrive_edited_message"
 
 REFUSALS = (OperationalError, MqliteError, TypeError, ValueError)
-"""The errors that a verb raises for values of the form; the user can correct them."""
+"""The errors that an operation raises for values of the form; the user can correct them."""
 
 
 class StrictDecoder(json.JSONDecoder):

@@ -73,7 +73,7 @@ def _run_on_message(
     options = {"lease": request.POST.get("lease", ""), "is_single": True}
     try:
         with write_transaction(Message.objects.database):
-            count = action.verb([message], options)
+            count = action.operation([message], options)
             if count:
                 log(request, [message], action.log_flag, action.log_text(options))
     except (OperationalError, MqliteError) as error:

@@ -37,7 +37,7 @@ def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
 
 
 class ScheduleForm(forms.Form):
-    """The task of a schedule, its arguments and its timing. The verbs validate the values."""
+    """The task of a schedule, its arguments and its timing. The operations validate the values."""
 
     name = forms.CharField(label=_("Name"))
     task = forms.ChoiceField(label=_("Task"))
@@ -95,7 +95,7 @@ class ScheduleForm(forms.Form):
         return values
 
     def options(self) -> dict[str, Any]:
-        """Return the options for the verbs, with None for empty fields."""
+        """Return the options for the operations, with None for empty fields."""
         values = {name: value for name, value in self.cleaned_data.items() if name != "name"}
         return {name: None if value == "" else value for name, value in values.items()}
 

@@ -12,7 +12,7 @@ from celery.utils.functional import maybe_list
 
 from ...models import Message
 from ...operations.discard import discard_rows
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...transactions import after_commit, write_transaction
 from ...types import UNFINISHED, State
 from ...utils.validation import checked_text
@@ -32,7 +32,7 @@ def request_revocation(arguments: dict[str, Any]) -> list[str]:
     return ids
 
 
-@verb(retries=True)
+@operation(retries=True)
 def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
     """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
     messages = Message.objects.db_manager(using)

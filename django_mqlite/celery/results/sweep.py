@@ -20,7 +20,7 @@ from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
 from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.doorbell import ring_results_after_commit
 from ...utils.engines import engine_of
@@ -66,7 +66,7 @@ BROKEN_CHORD_MS = 30 * 86_400_000
 """The time for which the dead letter of a chord's join can be redriven."""
 
 
-@verb(retries=True)
+@operation(retries=True)
 def sweep(using: str, *, limit: int) -> int:
     """Handle a batch of end records and expired rows; return their number. Only reads if idle."""
     if not is_broker_of(celery_app()):

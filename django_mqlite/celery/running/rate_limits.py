@@ -9,7 +9,7 @@ from ...exceptions import Reject, Retry
 from ...models import Message
 from ...queue.delivery.settle import Settlement, restoring_states
 from ...queue.delivery.under_lease import holds_lease, retrying
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...transactions import write_transaction
 from ...types import Abandonment, Completion
 from ..runs import TaskRun
@@ -38,7 +38,7 @@ def is_postponed(run: TaskRun) -> bool:
     return retrying(run.message, postpone, find=lambda: None if holds_lease(run.message) else True)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _postpone(using: str, run: TaskRun, interval: int) -> bool:
     message, name = run.message, run.task.name
     run.outcome = Completion()  # an earlier attempt may have been rolled back

@@ -15,7 +15,7 @@ from celery.utils.functional import _regen
 from django.db import connections
 
 from ...models import Message
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...transactions import write_transaction
 from ...transactions.rollbacks import write_despite_rollback
 from ..callers import as_broker, from_anywhere, replace_dropped_connection
@@ -60,7 +60,7 @@ class Members:
                 write_despite_rollback(using, partial(_store, using, lasting))
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _store(using: str, sends: list[Send]) -> None:
     with write_transaction(using):
         make_writes(sends)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from ...exceptions import LeaseVerb, LockLost
+from ...exceptions import LeaseOperation, LockLost
 from ...types import Abandonment, Completion, Deferral, Outcome, Rejection
 from ..errors import invalid_argument
 from ..limits import MAX_FAILED
@@ -50,11 +50,11 @@ def defer(request: SettleRequest, context: Context) -> OkResponse:
 
 
 def _settle(
-    request: SettleRequest, context: Context, verb: LeaseVerb, outcome: Outcome
+    request: SettleRequest, context: Context, operation: LeaseOperation, outcome: Outcome
 ) -> OkResponse:
     lease = lease_of(request.queue, request)
     if not context.messages.settle_each([(lease, outcome, None)])[0]:
-        raise LockLost(request.queue, request.seq_number, verb)
+        raise LockLost(request.queue, request.seq_number, operation)
     return OkResponse(ok=True)
 
 

@@ -28,16 +28,16 @@ WAITS_AGAIN = ", but this does not end the wait of its workflow"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Action:
-    """A verb for single messages.
+    """An operation for single messages.
 
-    `verb` returns the function that acts on an id. It is called before the confirmation, so that
-    it can record the state that the user confirms. `confirm` is the question, with {count}.
+    `operation` returns the function that acts on an id. It is called before the confirmation, so
+    that it can record the state that the user confirms. `confirm` is the question, with {count}.
     """
 
     name: str
     help: str
     example: str
-    verb: Callable[[MessageManager[Message], Options], Callable[[int], bool]]
+    operation: Callable[[MessageManager[Message], Options], Callable[[int], bool]]
     done: str
     refused: Callable[[Explanation], str]
     confirm: str = ""
@@ -47,10 +47,10 @@ class Action:
     in_queue: "InQueue | None" = None
     """The form of an action for the messages of a queue."""
     wakes: bool = False
-    """True if the verb wakes a waiting workflow run, which does not end its wait."""
+    """True if the operation wakes a waiting workflow run, which does not end its wait."""
 
     def subcommand(self) -> Subcommand:
-        """Return the command that runs the verb."""
+        """Return the command that runs the operation."""
         return Subcommand(self.name, self.help, self._run, self._add_arguments, self.example)
 
     def _add_arguments(self, parser: ArgumentParser) -> None:
@@ -73,7 +73,7 @@ class Action:
     def _run_on_ids(self, options: Options, output: Output) -> None:
         messages = Message.objects.db_manager(options["database"])
         ids = sequence_numbers(messages, options["ids"])
-        act = self.verb(messages, {**options, "ids": ids})
+        act = self.operation(messages, {**options, "ids": ids})
         if self.confirm:
             output.confirm(self.confirm.format(count=plural(len(ids), "message")), options)
         waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
@@ -102,7 +102,7 @@ class Action:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InQueue:
-    """A verb for the messages of a queue in some states. `confirm` is the question."""
+    """An operation for the messages of a queue in some states. `confirm` is the question."""
 
     prepare: Callable[..., PendingChange]
     """The selection. With several states, it takes `state`, `error_class` and `task`."""
@@ -174,7 +174,7 @@ ACTIONS = (
         name="cancel",
         help="Delete scheduled messages that have never run, permanently.",
         example="mqlite cancel 5 6",
-        verb=lambda messages, options: messages.cancel,
+        operation=lambda messages, options: messages.cancel,
         done="cancelled",
         refused=_not_cancelled,
         confirm="Delete {count}? This is permanent.",
@@ -183,7 +183,7 @@ ACTIONS = (
         name="release",
         help="End the leases of messages, so that they can be claimed again.",
         example="mqlite release 5 --reason 'worker hangs'",
-        verb=_release,
+        operation=_release,
         done="released",
         refused=_release_refused,
         confirm="End the lease of {count}? Running attempts do not stop, so their work may be "
@@ -194,7 +194,7 @@ ACTIONS = (
         name="run-now",
         help="Make scheduled messages due now, including those that wait for a retry.",
         example="mqlite run-now 5",
-        verb=lambda messages, options: messages.run_now,
+        operation=lambda messages, options: messages.run_now,
         done="made due",
         refused=_state,
         key="due",
@@ -204,7 +204,7 @@ ACTIONS = (
         name="discard",
         help="End unfinished messages without another attempt; they become dead letters.",
         example="mqlite discard --queue orders --state deferred",
-        verb=lambda messages, options: messages.discard,
+        operation=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,
         confirm="Discard {count}? They become dead letters, and running attempts are cancelled or "
@@ -220,7 +220,7 @@ ACTIONS = (
         name="activate",
         help="Make deferred messages ready again.",
         example="mqlite activate 5 6",
-        verb=lambda messages, options: messages.activate,
+        operation=lambda messages, options: messages.activate,
         done="activated",
         wakes=True,
         refused=_state,

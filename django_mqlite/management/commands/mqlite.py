@@ -76,7 +76,7 @@ class Command(ShellCommand):
         check_text(options)
         subcommand = SUBCOMMANDS[options["subcommand"]]
         try:
-            with as_command_error(ValueError):  # verbs check names and numbers again
+            with as_command_error(ValueError):  # operations check names and numbers again
                 if subcommand.needs_migrate:
                     check_migrated(connections[options["database"] or queue_alias()])
                 subcommand.run(options, output)

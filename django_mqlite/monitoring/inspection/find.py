@@ -12,8 +12,8 @@ from django.db.models import F, Func
 from django.utils.translation import gettext
 
 from ...message.mail import has_address, recipients_of
-from ...queue.support.base import M, Verbs, from_rows, require_queue
-from ...queue.support.decorator import async_twin, verb
+from ...queue.support.base import M, Operations, from_rows, require_queue
+from ...queue.support.decorator import async_twin, operation
 from ...queue.support.message_ids import sequence_number
 from ...queue.support.task_names import AnyTask, of_task, searched_tasks, task_path
 from ...timing import epoch_ms
@@ -92,10 +92,10 @@ class LastErrorText(Func):
         return self.as_sql(compiler, connection, template=template, **context)
 
 
-class FindVerbs(Verbs[M]):
+class FindOperations(Operations[M]):
     """Browse, find and explain messages. Reads only."""
 
-    @verb
+    @operation
     def browse(
         self,
         queue: str,
@@ -126,7 +126,7 @@ class FindVerbs(Verbs[M]):
     abrowse = async_twin(browse)
 
     # Overrides Django's explain() of a query, which every query set still has.
-    @verb
+    @operation
     def explain(self, id: int | str, *, quote_errors: bool = True) -> Explanation:  # type: ignore[override]
         """Explain why the message is waiting, who is handling it, or how it ended.
 
@@ -142,7 +142,7 @@ class FindVerbs(Verbs[M]):
 
     aexplain = async_twin(explain)  # type: ignore[arg-type]
 
-    @verb
+    @operation
     def find(  # noqa: PLR0913 - criteria, and a page
         self,
         *,

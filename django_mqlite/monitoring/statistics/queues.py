@@ -7,8 +7,8 @@ from ... import timing
 from ...exceptions import QueueNotFound
 from ...extensions import extensions
 from ...limits import QueueLimits
-from ...queue.support.base import M, Verbs
-from ...queue.support.decorator import async_twin, verb
+from ...queue.support.base import M, Operations
+from ...queue.support.decorator import async_twin, operation
 from ...queue.workers import live_workers
 from ...types import BlockingHead, KeyStats, QueueOverview, QueueStats, State, WorkerRecord
 from ...utils.foreign_code import safe_repr
@@ -19,8 +19,8 @@ from .delivery_stats import counted_deliveries, delivery_times, periods
 from .slots import BusySlots, slots_for
 
 
-class QueueStatsVerbs(Verbs[M]):
-    @verb
+class QueueStatsOperations(Operations[M]):
+    @operation
     def limits(self, name: str) -> QueueLimits:
         """Return the queue's limits and their current use. Raises QueueNotFound."""
         name = checked_text(name, "name")
@@ -31,7 +31,7 @@ class QueueStatsVerbs(Verbs[M]):
 
     alimits = async_twin(limits)
 
-    @verb
+    @operation
     def busiest_keys(self, name: str, *, limit: int = 10) -> list[KeyStats]:
         """Return the queue's limit keys with the most messages; in a fair queue, groups too.
 
@@ -49,7 +49,7 @@ class QueueStatsVerbs(Verbs[M]):
 
     abusiest_keys = async_twin(busiest_keys)
 
-    @verb
+    @operation
     def stats(self) -> list[QueueStats]:
         """Return the number of messages per state for every queue, sorted by queue name."""
         all_stats = queue_counts_store(self.connection).queue_stats(now=timing.now_ms())
@@ -57,7 +57,7 @@ class QueueStatsVerbs(Verbs[M]):
 
     astats = async_twin(stats)
 
-    @verb
+    @operation
     def stats_of(self, name: str) -> QueueStats:
         """Return the number of messages per state for one queue. Raises QueueNotFound."""
         name = checked_text(name, "name")
@@ -76,7 +76,7 @@ class QueueStatsVerbs(Verbs[M]):
         name = checked_text(name, "name")
         return queue_counts_store(self.connection).oldest_enqueued_at(name)
 
-    @verb
+    @operation
     def overview(
         self, workers: Sequence[WorkerRecord] | None = None, *, queue: str | None = None
     ) -> list[QueueOverview]:

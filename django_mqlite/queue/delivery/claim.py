@@ -20,7 +20,7 @@ from ...transactions.doorbell import ring_after_commit
 from ...types import Lease, Rejection
 from ...utils.validation import checked_integer, checked_text, optional_text
 from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
-from ..support.decorator import async_twin, verb
+from ..support.decorator import async_twin, operation
 from ..support.message_ids import sequence_numbers
 from ..upkeep.copies import refuse_copy_when_due
 from .claim_rows import (
@@ -36,7 +36,7 @@ from .claim_rows import (
 from .holds import without_followers
 from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
 from .scan_positions import ScanPositions
-from .settle import Settlement, SettleVerbs, restoring_states, settle_or_postpone
+from .settle import Settlement, SettleOperations, restoring_states, settle_or_postpone
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -110,10 +110,10 @@ def _is_unreadable(message: "Message") -> bool:
     )
 
 
-class ClaimVerbs(SettleVerbs[MessageT]):
+class ClaimOperations(SettleOperations[MessageT]):
     """Claim messages under a lease, or delete them as they are claimed."""
 
-    @verb(retries=True)
+    @operation(retries=True)
     def claim(
         self,
         queue: str,
@@ -154,7 +154,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
 
     aclaim = async_twin(claim)
 
-    @verb
+    @operation
     def claim_deferred(
         self,
         queue: str,
@@ -178,13 +178,13 @@ class ClaimVerbs(SettleVerbs[MessageT]):
 
     aclaim_deferred = async_twin(claim_deferred)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _claim_deferred(self, queue: str, ids: Sequence[int], claim: Claim) -> list[MessageT]:
         with self._claiming() as (connection, now):
             claimed = claim_deferred_rows(connection, queue, ids, claim, now=now)
         return self._readable(connection, claimed)
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def claim_and_delete(
         self,
         queue: str,
@@ -236,7 +236,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             return store.claim.claimable_queues(now=timing.now_ms())
         return store.round_trip.claimable_queues(lanes, now=timing.now_ms())
 
-    @verb(deletes=True)
+    @operation(deletes=True)
     def settle_and_claim(  # noqa: PLR0913
         self,
         settlements: Sequence[Settlement],
@@ -276,7 +276,7 @@ class ClaimVerbs(SettleVerbs[MessageT]):
             settlements, list(queues), claim, shares or {None: limit}, positions or ScanPositions()
         )
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _settle_and_claim(
         self,
         settlements: Sequence[Settlement],

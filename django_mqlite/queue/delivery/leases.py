@@ -15,8 +15,8 @@ from ...transactions import beside_callers_transaction, would_hold_rows, write_t
 from ...types import UNFINISHED, WORKER_TOKEN, Lease, fingerprint
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_integer, checked_text
-from ..support.base import MessageT, Verbs, lock_ms
-from ..support.decorator import async_twin, verb
+from ..support.base import MessageT, Operations, lock_ms
+from ..support.decorator import async_twin, operation
 from ..support.message_ids import sequence_number
 
 if TYPE_CHECKING:
@@ -49,10 +49,10 @@ def refuse_iterator(values: object, name: str) -> None:
         raise TypeError(f"{name} must be a list, not {safe_repr(values)}")
 
 
-class LeaseVerbs(Verbs[MessageT]):
+class LeaseOperations(Operations[MessageT]):
     """Renew and release leases."""
 
-    @verb
+    @operation
     def renew_many(
         self,
         messages: Sequence["Message"],
@@ -78,7 +78,7 @@ class LeaseVerbs(Verbs[MessageT]):
 
     arenew_many = async_twin(renew_many)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def renew_leases(
         self,
         leases: Sequence[Lease],
@@ -114,7 +114,7 @@ class LeaseVerbs(Verbs[MessageT]):
         others = [lease for lease in leases if lease not in until]
         return until | renew(others) if others else until
 
-    @verb(retries=True)
+    @operation(retries=True)
     def release(self, id: int | str, *, seen: str, reason: str = "released manually") -> bool:
         """End a lease, so that the message can be delivered again at once.
 

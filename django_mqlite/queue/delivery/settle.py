@@ -22,11 +22,11 @@ from ...transactions.doorbell import ring_after_commit, ring_results_after_commi
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error, is_requested
 from ..support.base import MessageT, get_model
-from ..support.decorator import async_twin, verb
+from ..support.decorator import async_twin, operation
 from .arguments import check_outcome, checked_leases
 from .failure_logs import traceback_if_new, traceback_of_dead_letter
 from .hand_overs import store_hand_overs
-from .leases import LeaseVerbs, refuse_iterator, renew_free
+from .leases import LeaseOperations, refuse_iterator, renew_free
 from .lines import end_without_waiting
 from .progress import keep_newest_progress
 from .state import Delivery
@@ -352,10 +352,10 @@ def _description(settlement: Settlement) -> str:
     return (settlement.details.short if settlement.details else "") or "no reason given"
 
 
-class SettleVerbs(LeaseVerbs[MessageT]):
+class SettleOperations(LeaseOperations[MessageT]):
     """Settle deliveries: complete, abandon, reject and defer."""
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def settle(
         self, message: "Message", outcome: Outcome, *, error: BaseException | str | None = None
     ) -> bool:
@@ -367,7 +367,7 @@ class SettleVerbs(LeaseVerbs[MessageT]):
                 end_without_waiting(connection, message, now=now)
             return settle(connection, [settlement], now=now)[0]
 
-    @verb
+    @operation
     def settle_leases(self, leases: Sequence[Lease], outcome: Outcome) -> list[bool]:
         """Settle leases without their messages; return for each whether it was still held.
 
@@ -378,7 +378,7 @@ class SettleVerbs(LeaseVerbs[MessageT]):
 
     asettle_leases = async_twin(settle_leases)
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def settle_each(self, deliveries: Sequence[tuple[Lease, Outcome, str | None]]) -> list[bool]:
         """Settle each lease by its own outcome, with an error to record; all in one transaction.
 
@@ -393,7 +393,7 @@ class SettleVerbs(LeaseVerbs[MessageT]):
             ]
             return settle(connection, settlements, now=now)
 
-    @verb(retries=True, deletes=True)
+    @operation(retries=True, deletes=True)
     def complete_many(self, messages: Sequence["Message"]) -> list[bool]:
         """Complete the messages in one commit; return for each whether its lease was still held.
 

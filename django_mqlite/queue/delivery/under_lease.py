@@ -32,7 +32,7 @@ from ...transactions.outages import (
 from ...types import Completion, Rejection, State
 from ...utils.foreign_code import get_logger
 from ..support.base import get_model
-from ..support.decorator import verb
+from ..support.decorator import operation
 from .lines import end_without_waiting
 from .progress import set_progress
 from .round_trip import complete_alone
@@ -234,7 +234,7 @@ def _commit_in_batch(using: str, settlement: Settlement) -> bool:
     return is_committed
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _commit(using: str, settlement: Settlement, write: Callable[[int], object] | None) -> bool:
     is_outermost = not _is_in_transaction(using)
     is_in_worker = settlement.message.delivery.is_in_worker  # drain() may be in a transaction

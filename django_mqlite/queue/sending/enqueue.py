@@ -15,8 +15,8 @@ from ...types import NewMessage
 from ...utils.foreign_code import safe_repr
 from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import checked_text, suggestion
-from ..support.base import MessageT, Verbs, duplicate_of, from_rows, from_stored
-from ..support.decorator import async_twin, verb
+from ..support.base import MessageT, Operations, duplicate_of, from_rows, from_stored
+from ..support.decorator import async_twin, operation
 from .enqueue_rows import (
     Duplicate,
     size_of,
@@ -28,11 +28,11 @@ from .enqueue_rows import (
 OPTIONS = frozenset(MessageOptions.__annotations__)
 
 
-class EnqueueVerbs(Verbs[MessageT]):
+class EnqueueOperations(Operations[MessageT]):
     _runs_middleware = True
     """False in the copy that without_middleware() returns."""
 
-    @verb(sends=True)
+    @operation(sends=True)
     def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> MessageT:
         """Store a message in `queue`, in the caller's transaction if there is one.
 
@@ -56,7 +56,7 @@ class EnqueueVerbs(Verbs[MessageT]):
 
     aenqueue = async_twin(enqueue)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _store_one(self, new: NewMessage) -> MessageT:
         """Store a message that is already encoded, because encoding may consume an iterator."""
         stored: Stored | Duplicate | None
@@ -74,7 +74,7 @@ class EnqueueVerbs(Verbs[MessageT]):
             ring_after_commit(connection)
         return instance_of(self.model, connection.alias, new, stored)
 
-    @verb(sends=True)
+    @operation(sends=True)
     def enqueue_many(
         self, queue: str, items: Iterable[Any], **common: Unpack[MessageOptions]
     ) -> list[MessageT | DuplicateConflict]:
@@ -96,7 +96,7 @@ class EnqueueVerbs(Verbs[MessageT]):
 
     aenqueue_many = async_twin(enqueue_many)
 
-    @verb(retries=True)
+    @operation(retries=True)
     def _store_many(
         self, queue: str, messages: Sequence[NewMessage]
     ) -> list[Stored | Duplicate | DuplicateConflict]:

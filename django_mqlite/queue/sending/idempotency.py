@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from ...store import for_connection
 from ...transactions import write_transaction
-from ..support.decorator import verb
+from ..support.decorator import operation
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -14,7 +14,7 @@ REMEMBERED_MS = 24 * 3_600_000
 """The time for which a key is kept, even after its message has been deleted."""
 
 
-@verb(retries=True)
+@operation(retries=True)
 def enqueue_once(
     using: str, queue: str, enqueue: Callable[[], "Message"], *, key: str, data_sha256: str
 ) -> "Message | int":

@@ -1,1 +1,1 @@
-"""The parts that all verbs share: their decorator, their base class and their guards."""
+"""The parts that all operations share: their decorator, their base class and their guards."""

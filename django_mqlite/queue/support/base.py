@@ -1,4 +1,4 @@
-"""The base class of the verbs, and the conversion of rows to instances."""
+"""The base class of the operations, and the conversion of rows to instances."""
 
 import json
 from collections.abc import Callable, Iterable, Sequence
@@ -36,7 +36,7 @@ def get_model(name: Literal["Queue"]) -> type["Queue"]: ...
 @overload
 def get_model(name: Literal["Subscription"]) -> type["Subscription"]: ...
 def get_model(name: str) -> type[models.Model]:
-    """Return one of the app's models. Models import the verbs, so the verbs look them up."""
+    """Return one of the app's models. Models import the operations, which cannot import them."""
     return apps.get_model("django_mqlite", name)
 
 
@@ -211,11 +211,11 @@ def duplicate_of(model: type[MessageT], using: str, original: int, new: NewMessa
     return message
 
 
-class Verbs(models.Manager[M]):
-    """A manager whose verbs and queries use the same database.
+class Operations(models.Manager[M]):
+    """A manager whose operations and queries use the same database.
 
-    The routers' database for reading may be a replica that does not yet have what a verb has just
-    written. Use `using()` to read from it.
+    The routers' database for reading may be a replica that does not yet have what an operation has
+    just written. Use `using()` to read from it.
     """
 
     def get_queryset(self) -> models.QuerySet[M]:

@@ -1,4 +1,4 @@
-"""The decorator of the verbs, and their twins for coroutines: `await message.acomplete()`."""
+"""The decorator of the operations, and their twins for coroutines: `await message.acomplete()`."""
 
 import random
 import time
@@ -28,27 +28,27 @@ MAX_PAUSE = 0.1
 
 
 @overload
-def verb(function: F, /) -> F: ...
+def operation(function: F, /) -> F: ...
 @overload
-def verb(
+def operation(
     *, retries: bool = False, deletes: bool = False, sends: bool = False
 ) -> Callable[[F], F]: ...
-def verb(
+def operation(
     function: Any = None, /, *, retries: bool = False, deletes: bool = False, sends: bool = False
 ) -> Any:
-    """Decorate a verb, whose first parameter is a manager, an instance or a database alias.
+    """Decorate an operation, whose first parameter is a manager, an instance or a database alias.
 
-    In an event loop, the error that Django raises names the verb's async twin. If the table of
-    an optional app is missing, the verb raises MigrationRequired.
+    In an event loop, the error that Django raises names the operation's async twin. If the table of
+    an optional app is missing, the operation raises MigrationRequired.
 
-    - `retries`: the verb is one transaction and can be called again. If a server cancels that
+    - `retries`: the operation is one transaction and can be called again. If a server cancels that
       transaction, and it is not the caller's, it is tried up to five times.
     - `deletes`: raise MessageReferenced if a foreign key prevents a deletion. In the caller's
       transaction, a deferred foreign key makes the caller's commit fail instead.
     - `sends`: run in a tracing span for the queue or the topic.
     """
     if function is None:
-        return partial(verb, retries=retries, deletes=deletes, sends=sends)
+        return partial(operation, retries=retries, deletes=deletes, sends=sends)
     name = function.__name__
     run = traced(function) if sends else function
     attempts = ATTEMPTS if retries else 1
@@ -110,11 +110,11 @@ def _twin_name(name: str) -> str:
 
 
 def async_twin(function: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
-    """Return the coroutine function `a<verb>()`, which runs the verb in the synchronous thread.
+    """Return the operation's async twin, which runs it in the synchronous thread.
 
-    All coroutines of a request, of a delivery or of a test share one such thread, so the verb uses
-    the connection and joins the transaction of their other synchronous code. If the coroutine is
-    cancelled during the call, the verb has been executed or is about to be.
+    All coroutines of a request, of a delivery or of a test share one such thread, so the operation
+    uses the connection and joins the transaction of their other synchronous code. If the coroutine
+    is cancelled during the call, the operation has been executed or is about to be.
     """
     name = function.__name__
 

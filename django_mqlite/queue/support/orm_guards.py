@@ -1,4 +1,4 @@
-"""Guards for the parts of the ORM that would bypass the verbs. Each error names the verb to use."""
+"""Guards against ORM calls that would bypass the operations. Each error names the one to use."""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NoReturn, TypeVar
@@ -10,7 +10,7 @@ from ...types import QueueConfig
 
 M = TypeVar("M", bound=models.Model)
 
-CREATE_VERBS: Mapping[str, str] = {
+CREATED_BY: Mapping[str, str] = {
     "AccessKey": "AccessKey.objects.create_key()",
     "Message": "Message.objects.enqueue() or enqueue_many()",
     "MetaEntry": "Schedule.objects.create_schedule(), MQLITE['SCHEDULES'] or @periodic",
@@ -22,11 +22,11 @@ SETTLE = (
     "complete(), abandon(), reject() or defer() of a claimed message, Message.objects.discard() "
     "or activate(), or DeadLetter.objects.redrive()"
 )
-CLAIM = "Message.objects.claim(), or renew() and the other verbs of a claimed message"
+CLAIM = "Message.objects.claim(), or renew() and the other operations of a claimed message"
 ENQUEUE = "Message.objects.enqueue(), which sets it once"
 SUBSCRIBE = "Subscription.objects.subscribe() or unsubscribe()"
 
-COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
+COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "AccessKey": {
         **dict.fromkeys(
             ("name", "digest", "rights", "created_at", "expires_at"),
@@ -78,11 +78,11 @@ COLUMN_VERBS: Mapping[str, Mapping[str, str]] = {
     },
     "Subscription": dict.fromkeys(("subscription", "topic", "filter", "expression"), SUBSCRIBE),
 }
-"""The verbs that change a column, by model and column. All other columns can be updated freely."""
+"""The operations that change a column, by model and column. Other columns can be updated freely."""
 
 
 class GuardedQuerySet(models.QuerySet[M]):
-    """A query set that raises TypeError on creating rows or updating columns with a verb."""
+    """A query set that raises TypeError on creating rows or updating guarded columns."""
 
     def _fetch_all(self) -> None:
         read_any_text(self.db, super()._fetch_all)
@@ -109,19 +109,19 @@ def read_any_text(using: str, read: Callable[[], None]) -> None:
 
 
 def refuse_create(model: type[models.Model], how: str) -> NoReturn:
-    """Raise a TypeError that names the verb that creates rows of the model."""
+    """Raise a TypeError that names the operation that creates rows of the model."""
     name = _table_model_name(model)
     shown = model.__name__ if name == "MetaEntry" else name
-    raise TypeError(f"{shown}: {how} would bypass the queue's rules. Use {CREATE_VERBS[name]}.")
+    raise TypeError(f"{shown}: {how} would bypass the queue's rules. Use {CREATED_BY[name]}.")
 
 
 def refuse_columns(model: type[models.Model], how: str, columns: Iterable[str]) -> None:
     name = _table_model_name(model)
     for column in columns:
-        verb = COLUMN_VERBS[name].get(model._meta.pk.name if column == "pk" else column)
-        if verb is not None:
+        operation = COLUMN_OPERATIONS[name].get(model._meta.pk.name if column == "pk" else column)
+        if operation is not None:
             raise TypeError(
-                f"{name}: {how} of {column!r} would bypass the queue's rules. Use {verb}."
+                f"{name}: {how} of {column!r} would bypass the queue's rules. Use {operation}."
             )
 
 

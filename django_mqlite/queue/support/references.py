@@ -22,10 +22,10 @@ def referenced(connection: BaseDatabaseWrapper, ids: Collection[int]) -> set[int
     return referenced_ids
 
 
-def require_unreferenced(connection: BaseDatabaseWrapper, id: int, verb: str) -> None:
+def require_unreferenced(connection: BaseDatabaseWrapper, id: int, operation: str) -> None:
     """Raise MessageReferenced if a row of another table refers to the message."""
     if referenced(connection, [id]):
-        raise MessageReferenced(verb, referring_tables(connection))
+        raise MessageReferenced(operation, referring_tables(connection))
 
 
 def referring_tables(connection: BaseDatabaseWrapper) -> list[str]:

@@ -18,7 +18,7 @@ from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
 from ..delivery.holds import end_free_holds
 from ..support.base import get_model
-from ..support.decorator import verb
+from ..support.decorator import operation
 from .dropped_ticks import Tick, record_drops, unstarted
 from .retention import delete_skipping_referenced
 from .sweep_window import SweepWindow
@@ -91,7 +91,7 @@ def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
     return ids
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _interrupt_free(
     using: str, leases: Sequence[Lease], *, reason: str
 ) -> tuple[set[int], list[Lease]]:

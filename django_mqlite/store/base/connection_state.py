@@ -58,7 +58,7 @@ class ConnectionState:
     # The open transaction
 
     is_group_commit: bool = False
-    """True if the transaction contains the verbs of several clients of the broker."""
+    """True if the transaction contains the operations of several clients of the broker."""
 
     is_aborted: bool = False
     """True once the worker has ended a handler's transaction. The wrapper is then discarded."""

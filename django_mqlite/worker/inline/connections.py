@@ -119,9 +119,9 @@ class _Nested(_Shared):
         if not self.autocommit:
             self._run("ROLLBACK TO")
 
-    def _run(self, verb: str) -> None:
+    def _run(self, command: str) -> None:
         with self.wrap_database_errors:
-            self.connection.execute(f"{verb} {SAVEPOINT}")
+            self.connection.execute(f"{command} {SAVEPOINT}")
 
 
 @own_wrapper

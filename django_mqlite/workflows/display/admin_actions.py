@@ -46,7 +46,7 @@ RESUME = replace(REDRIVE, label=_("Resume"))
 CANCEL_RUN = replace(
     DISCARD,
     name="cancel",
-    verb=_cancel,
+    operation=_cancel,
     states=(*DISCARD.states, *REDRIVE.states),
     label=_("Cancel run"),
     question=ngettext_lazy(

@@ -7,7 +7,7 @@ from django.db import connections
 
 from ...models import Message
 from ...queue.support.batches import change_ids, repeat_step
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...transactions import after_commit, write_transaction
 from ..store import steps_of
@@ -15,7 +15,7 @@ from ..sweep import PROMPT_BATCH, discard_unstarted, sweep_promptly
 from .redrives import has_ended
 
 
-@verb(retries=True)
+@operation(retries=True)
 def store_cancel(using: str, run: int) -> bool:
     """Do what cancel() does, given the run's sequence number.
 

@@ -9,7 +9,7 @@ from django.db import connections
 
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
-from ...queue.support.decorator import verb
+from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
@@ -100,7 +100,7 @@ def _encoded(run: Message, value: object) -> str:
         raise TypeError(f"The value cannot be stored: {error.description}") from error
 
 
-@verb(retries=True)
+@operation(retries=True)
 def store_outcome(
     using: str, run: int, doubts: Sequence[Doubt], outcome: Outcome, value: str
 ) -> bool:
@@ -193,7 +193,7 @@ def _go_on(using: str, run: int, *, retries_children: bool) -> None:
             _go_on(using, letter.pk, retries_children=False)
 
 
-@verb(retries=True)
+@operation(retries=True)
 def _reopen(using: str, run: int, name: str) -> bool:
     """Make a failed step the last one, and redrive the run, which then tries that step again."""
     with write_transaction(using) as (connection, _):

@@ -90,7 +90,7 @@ def test_name_of_a_key_is_used_once_even_after_its_revocation(created):
 
 
 @pytest.mark.rule("20.1")
-def test_keys_change_only_by_their_verbs(created):
+def test_keys_change_only_by_their_operations(created):
     with pytest.raises(TypeError, match=r"create_key\(\)"):
         AccessKey.objects.create(name="k", digest="0" * 64)
     with pytest.raises(TypeError, match=r"create_key\(\), which sets it once"):

@@ -98,9 +98,9 @@ def test_neither_run_now_nor_a_sweep_adds_a_token(spent, clock):
     assert ids_after(clock, 1) == [3]
 
 
-@pytest.mark.parametrize("verb", ["cancel", "discard"])
-def test_next_message_gets_the_token_of_one_that_is_removed(spent, clock, verb):
-    assert getattr(Message.objects, verb)(spent.pk)
+@pytest.mark.parametrize("operation", ["cancel", "discard"])
+def test_next_message_gets_the_token_of_one_that_is_removed(spent, clock, operation):
+    assert getattr(Message.objects, operation)(spent.pk)
 
     assert claim_ids("jobs") == []
     assert ids_after(clock, 10) == [4]
@@ -146,12 +146,12 @@ def test_claim_from_a_paused_queue_postpones_no_message(clock, make_queue):
 
 
 @pytest.mark.rule("27.6")
-@pytest.mark.parametrize("verb", ["claim", "claim_and_delete"])
-def test_claim_passes_over_many_keys_without_tokens(clock, make_queue, monkeypatch, verb):
+@pytest.mark.parametrize("operation", ["claim", "claim_and_delete"])
+def test_claim_passes_over_many_keys_without_tokens(clock, make_queue, monkeypatch, operation):
     monkeypatch.setattr(turns, "MAX_EMPTY_ROUNDS", 2)
     make_queue("jobs", rate_per_key="1/h")
     enqueue_many("jobs", [Draft(None, limit_key=key) for key in "abcdefgh" * 2])
     assert len(claim_ids("jobs", 8)) == 8
     last = enqueue("jobs", None, limit_key="new")
 
-    assert [message.pk for message in getattr(Message.objects, verb)("jobs")] == [last.pk]
+    assert [message.pk for message in getattr(Message.objects, operation)("jobs")] == [last.pk]

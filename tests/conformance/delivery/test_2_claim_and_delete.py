@@ -42,13 +42,13 @@ def test_claimed_and_deleted_message_has_the_times_of_a_lease(clock, queue):
         assert (deleted.locked_at, deleted.locked_until) == (claimed_at, claimed_at + lock_duration)
 
 
-@pytest.mark.parametrize("verb", ["complete", "abandon", "defer", "renew"])
-def test_claimed_and_deleted_message_cannot_be_settled(clock, queue, verb):
+@pytest.mark.parametrize("operation", ["complete", "abandon", "defer", "renew"])
+def test_claimed_and_deleted_message_cannot_be_settled(clock, queue, operation):
     enqueue("jobs", None)
     (message,) = claim_and_delete("jobs")
 
     with pytest.raises(LockLost):
-        getattr(message, verb)()
+        getattr(message, operation)()
 
 
 def test_claim_and_delete_takes_what_claim_would_take(clock, queue):

@@ -1,4 +1,4 @@
-"""2.5 The cost of a verb does not depend on the other messages in the table.
+"""2.5 The cost of an operation does not depend on the other messages in the table.
 
 The unit is a step of SQLite's virtual machine, which is the same on every machine.
 """
@@ -177,7 +177,7 @@ def next_event(clock):
     return lambda: next_event_in("default")
 
 
-VERBS = [
+OPERATIONS = [
     claim,
     claim_and_delete,
     claim_of_nothing,
@@ -206,13 +206,15 @@ VERBS = [
 
 def costs(clock):
     steps = {}
-    for prepare in VERBS:
+    for prepare in OPERATIONS:
         steps[prepare.__name__] = steps_of(prepare(clock))
         Message.objects.filter(body__gt=b"", state="active").delete()
     return steps
 
 
-def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_queue, monkeypatch):
+def test_operation_costs_the_same_among_twenty_times_as_many_messages(
+    clock, make_queue, monkeypatch
+):
     monkeypatch.setattr("django_mqlite.queue.upkeep.dead_letter_limits.STEP", 50)
     for name in ("jobs", "more-jobs"):
         make_queue(name)
@@ -233,16 +235,18 @@ def test_verb_costs_the_same_among_twenty_times_as_many_messages(clock, make_que
     assert min(among_few.values()) > 10  # the counter works
 
 
-@pytest.mark.parametrize("verb", ["claim", "claim_and_delete"])
+@pytest.mark.parametrize("operation", ["claim", "claim_and_delete"])
 @pytest.mark.parametrize("options", [{}, {"max_in_flight": 5}, {"rate": "5/s"}], ids=str)
-def test_claim_from_a_paused_or_limited_queue_does_not_read_its_backlog(make_queue, verb, options):
+def test_claim_from_a_paused_or_limited_queue_does_not_read_its_backlog(
+    make_queue, operation, options
+):
     steps = []
     for name, backlog in (("short", FEW), ("long", MANY)):
         queue = make_queue(name, **options)
         enqueue_many(name, [b""] * backlog)
         if not options:
             queue.pause()
-        steps.append(steps_of(partial(getattr(Message.objects, verb), name)))
+        steps.append(steps_of(partial(getattr(Message.objects, operation), name)))
 
     assert steps[1] < 2 * steps[0]
 

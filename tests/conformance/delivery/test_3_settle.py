@@ -130,12 +130,12 @@ AWKWARD = [ValueError("a\0b"), ValueError("a\ud800b"), ValueError("x" * 10_000_0
 
 @pytest.mark.rule("3.2")
 @pytest.mark.parametrize("error", AWKWARD, ids=range(len(AWKWARD)))
-@pytest.mark.parametrize("verb", ["abandon", "reject", "last abandon"])
-def test_no_error_prevents_a_settle(clock, make_queue, error, verb):
-    make_queue("jobs", max_delivery_count=1 if verb == "last abandon" else 10)
+@pytest.mark.parametrize("operation", ["abandon", "reject", "last abandon"])
+def test_no_error_prevents_a_settle(clock, make_queue, error, operation):
+    make_queue("jobs", max_delivery_count=1 if operation == "last abandon" else 10)
     message = enqueue_and_claim("jobs")
 
-    if verb == "reject":
+    if operation == "reject":
         message.reject("R", error=error)
     else:
         message.abandon(delay=0, error=error)
@@ -143,7 +143,7 @@ def test_no_error_prevents_a_settle(clock, make_queue, error, verb):
     row = Message.objects.get(pk=message.pk)
     assert len(row.errors) == 1
     assert len(str(row.errors)) < 30_000
-    assert row.state == ("active" if verb == "abandon" else "dead_lettered")
+    assert row.state == ("active" if operation == "abandon" else "dead_lettered")
 
 
 @pytest.mark.rule("3.3")
@@ -249,66 +249,70 @@ def test_batch_of_completions_has_a_result_for_each_message(clock, queue, make_q
 
 @pytest.mark.rule("3.5")
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", FENCED)
-def test_expired_lease_is_lost(clock, queue, verb):
+@pytest.mark.parametrize("operation", FENCED)
+def test_expired_lease_is_lost(clock, queue, operation):
     message = enqueue_and_claim("jobs")
     clock.advance(30)
     before = row_of(message)
 
     with pytest.raises(LockLost) as caught:
-        FENCED[verb](message)
+        FENCED[operation](message)
 
-    assert (caught.value.queue, caught.value.id, caught.value.verb) == ("jobs", message.pk, verb)
+    assert (caught.value.queue, caught.value.id, caught.value.verb) == (
+        "jobs",
+        message.pk,
+        operation,
+    )
     assert row_of(message) == before
 
 
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", FENCED)
-def test_lease_of_an_earlier_delivery_is_lost(clock, queue, verb):
+@pytest.mark.parametrize("operation", FENCED)
+def test_lease_of_an_earlier_delivery_is_lost(clock, queue, operation):
     stale = enqueue_and_claim("jobs")
     clock.advance(30)
     reap()
     live = claim_one("jobs")
 
     with pytest.raises(LockLost):
-        FENCED[verb](stale)
+        FENCED[operation](stale)
 
     live.complete()
 
 
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", FENCED)
-def test_message_that_was_never_claimed_has_no_lease(clock, queue, verb):
+@pytest.mark.parametrize("operation", FENCED)
+def test_message_that_was_never_claimed_has_no_lease(clock, queue, operation):
     message = enqueue("jobs", None)
 
     with pytest.raises(LockLost):
-        FENCED[verb](message)
+        FENCED[operation](message)
 
     assert state_of(message) == "active"
 
 
 @pytest.mark.rule("3.7")
-@pytest.mark.parametrize("verb", SETTLE)
-def test_settle_in_atomic_commits_with_the_callers_rows(clock, queue, verb):
+@pytest.mark.parametrize("operation", SETTLE)
+def test_settle_in_atomic_commits_with_the_callers_rows(clock, queue, operation):
     message = enqueue_and_claim("jobs")
 
     with transaction.atomic():
         Group.objects.create(name="effect")
-        SETTLE[verb](message)
+        SETTLE[operation](message)
 
     assert Group.objects.count() == 1
     assert state_of(message) != "locked"
 
 
 @pytest.mark.rule("3.7")
-@pytest.mark.parametrize("verb", SETTLE)
-def test_rollback_undoes_rows_and_settle_and_keeps_the_lease(clock, queue, verb):
+@pytest.mark.parametrize("operation", SETTLE)
+def test_rollback_undoes_rows_and_settle_and_keeps_the_lease(clock, queue, operation):
     message = enqueue_and_claim("jobs")
     before = row_of(message)
 
     with pytest.raises(RuntimeError), transaction.atomic():
         Group.objects.create(name="effect")
-        SETTLE[verb](message)
+        SETTLE[operation](message)
         raise RuntimeError
 
     assert not Group.objects.exists()
@@ -318,14 +322,14 @@ def test_rollback_undoes_rows_and_settle_and_keeps_the_lease(clock, queue, verb)
 
 
 @pytest.mark.rule("3.7")
-@pytest.mark.parametrize("verb", SETTLE)
-def test_lost_lease_rolls_back_the_callers_rows(clock, queue, verb):
+@pytest.mark.parametrize("operation", SETTLE)
+def test_lost_lease_rolls_back_the_callers_rows(clock, queue, operation):
     message = enqueue_and_claim("jobs")
     clock.advance(30)
 
     with pytest.raises(LockLost), transaction.atomic():
         Group.objects.create(name="effect")
-        SETTLE[verb](message)
+        SETTLE[operation](message)
 
     assert not Group.objects.exists()
     assert state_of(message) == "locked"
@@ -348,8 +352,8 @@ def test_savepoint_rollback_undoes_its_settle_only(clock, queue):
 
 @pytest.mark.rule("3.6")
 @pytest.mark.rule("3.8")
-@pytest.mark.parametrize("verb", ["renew_many", "complete_many"])
-def test_token_is_valid_for_its_own_message_only(clock, queue, make_queue, verb):
+@pytest.mark.parametrize("operation", ["renew_many", "complete_many"])
+def test_token_is_valid_for_its_own_message_only(clock, queue, make_queue, operation):
     make_queue("other")
     for _ in range(2):
         enqueue("jobs", None)
@@ -359,7 +363,7 @@ def test_token_is_valid_for_its_own_message_only(clock, queue, make_queue, verb)
     stranger.claimed_token = first.lock_token
     before = row_of(second)
 
-    held = getattr(Message.objects, verb)([stranger, moved, first, stranger, moved])
+    held = getattr(Message.objects, operation)([stranger, moved, first, stranger, moved])
 
     assert held == [False, False, True, False, False]
     assert row_of(second) == before

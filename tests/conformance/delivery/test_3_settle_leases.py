@@ -117,7 +117,7 @@ def test_many_leases_are_settled_in_one_transaction(clock, queue):
     assert not Message.objects.exists()
 
 
-@pytest.mark.parametrize("verb", ["renew_leases", "settle_each"])
-def test_iterator_of_leases_is_refused(queue, verb):
+@pytest.mark.parametrize("operation", ["renew_leases", "settle_each"])
+def test_iterator_of_leases_is_refused(queue, operation):
     with pytest.raises(TypeError, match="must be a list"):
-        getattr(Message.objects, verb)(iter([]))
+        getattr(Message.objects, operation)(iter([]))

@@ -203,7 +203,7 @@ def test_completed_messages_are_pruned_in_batches(clock, make_queue):
 @pytest.mark.rule("15.8")
 @pytest.mark.rule("15.9")
 @pytest.mark.parametrize(
-    ("verb", "arguments", "options", "error"),
+    ("operation", "arguments", "options", "error"),
     [
         ("empty_queue", (None,), {}, TypeError),
         ("empty_queue", ("job",), {}, QueueNotFound),
@@ -216,11 +216,11 @@ def test_completed_messages_are_pruned_in_batches(clock, make_queue):
         ("prune_completed", (), {"limit": 0}, ValueError),
     ],
 )
-def test_invalid_argument_deletes_nothing(clock, queue, verb, arguments, options, error):
+def test_invalid_argument_deletes_nothing(clock, queue, operation, arguments, options, error):
     messages = [completed(), enqueue("jobs", None)]
 
     with pytest.raises(error):
-        getattr(Message.objects, verb)(*arguments, **options)
+        getattr(Message.objects, operation)(*arguments, **options)
 
     assert [state_of(message) for message in messages] == ["completed", "active"]
 

@@ -299,7 +299,7 @@ def test_messages_enqueued_during_the_call_are_not_discarded(clock, queue):
 
 @pytest.mark.rule("15.5")
 @pytest.mark.parametrize(
-    ("verb", "arguments", "options", "error"),
+    ("operation", "arguments", "options", "error"),
     [
         ("discard", (b"1",), {}, TypeError),
         ("discard", (True,), {}, TypeError),
@@ -321,12 +321,12 @@ def test_messages_enqueued_during_the_call_are_not_discarded(clock, queue):
     ],
 )
 def test_invalid_argument_discards_and_activates_nothing(
-    clock, queue, verb, arguments, options, error
+    clock, queue, operation, arguments, options, error
 ):
     messages = [deferred("jobs"), enqueue("jobs", None)]
 
     with pytest.raises(error):
-        getattr(Message.objects, verb)(*arguments, **options)
+        getattr(Message.objects, operation)(*arguments, **options)
 
     assert [state_of(message) for message in messages] == ["deferred", "active"]
 
@@ -452,14 +452,14 @@ def test_many_deferred_messages_are_activated(clock, queue, make_queue):
 
 
 @pytest.mark.rule("15.7")
-@pytest.mark.parametrize("verb", ["discard", "activate"])
-def test_message_of_another_queue_is_not_changed(make_queue, verb):
+@pytest.mark.parametrize("operation", ["discard", "activate"])
+def test_message_of_another_queue_is_not_changed(make_queue, operation):
     make_queue("a")
     make_queue("b")
     Message.objects.enqueue("a", 1)
     (held,) = Message.objects.claim("a")
     held.defer()
 
-    assert not getattr(Message.objects, verb)(held.pk, queue="b")
+    assert not getattr(Message.objects, operation)(held.pk, queue="b")
     assert Message.objects.get(pk=held.pk).state == "deferred"
-    assert getattr(Message.objects, verb)(held.pk, queue="a")
+    assert getattr(Message.objects, operation)(held.pk, queue="a")

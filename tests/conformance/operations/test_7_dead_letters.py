@@ -101,7 +101,7 @@ BOUNDS = {
 @pytest.mark.rule("7.2")
 @pytest.mark.rule("7.3")
 @pytest.mark.parametrize(
-    ("verb", "name"),
+    ("operation", "name"),
     [
         ("redrive_queue", "limit"),
         ("redrive_queue", "older_than"),
@@ -111,12 +111,12 @@ BOUNDS = {
         ("purge_queue", "older_than"),
     ],
 )
-def test_invalid_bound_is_refused_by_name(clock, queue, verb, name):
+def test_invalid_bound_is_refused_by_name(clock, queue, operation, name):
     dead = dead_letter("jobs")
-    target = [dead.pk] if verb == "redrive" else "jobs"
+    target = [dead.pk] if operation == "redrive" else "jobs"
 
     for value in BOUNDS[name]:
         with pytest.raises((TypeError, ValueError), match=name):
-            getattr(DeadLetter.objects, verb)(target, **{name: value})
+            getattr(DeadLetter.objects, operation)(target, **{name: value})
 
     assert DeadLetter.objects.count() == 1

@@ -148,27 +148,27 @@ def test_only_dead_letters_are_redriven_and_only_once(clock, make_queue, retain)
 
 
 @pytest.mark.rule("7.3")
-@pytest.mark.parametrize("verb", ["redrive_queue", "purge_queue"])
-def test_largest_bounds_are_accepted(clock, queue, verb):
+@pytest.mark.parametrize("operation", ["redrive_queue", "purge_queue"])
+def test_largest_bounds_are_accepted(clock, queue, operation):
     ids = dead_letters("jobs", 2)
-    act = getattr(DeadLetter.objects, verb)
+    act = getattr(DeadLetter.objects, operation)
 
     assert act("jobs", older_than=timedelta(days=36_500)) == 0
     assert act("jobs", limit=2**63 - 1) == len(ids)
 
 
 @pytest.mark.rule("7.3")
-@pytest.mark.parametrize("verb", ["redrive", "purge"])
-def test_selection_of_5000_ids(clock, queue, verb):
+@pytest.mark.parametrize("operation", ["redrive", "purge"])
+def test_selection_of_5000_ids(clock, queue, operation):
     ids = [message.pk for message in enqueue_many("jobs", [None] * 5_000)]
     overwrite(Message.objects.all(), state="dead_lettered", finished_at=clock.now)
 
     assert DeadLetter.objects.matching("jobs", ids=ids).count() == 5_000
-    assert getattr(DeadLetter.objects, verb)(ids) == 5_000
+    assert getattr(DeadLetter.objects, operation)(ids) == 5_000
 
     assert not DeadLetter.objects.exists()
     left = Message.objects.count()
-    assert left == (5_000 if verb == "redrive" else 0)
+    assert left == (5_000 if operation == "redrive" else 0)
 
 
 @pytest.mark.rule("3.8")

@@ -282,12 +282,12 @@ def test_tick_of_a_unique_task_is_skipped_while_the_same_call_is_unfinished(decl
 
 
 @pytest.mark.rule("12.7")
-@pytest.mark.parametrize("verb", ["status", "pause", "resume", "run_now"])
-def test_unknown_schedule_is_refused_with_a_suggestion(declare, verb):
+@pytest.mark.parametrize("operation", ["status", "pause", "resume", "run_now"])
+def test_unknown_schedule_is_refused_with_a_suggestion(declare, operation):
     declare()
 
     with pytest.raises(ScheduleNotFound, match=r"There is no schedule 'ss'\. Did you mean 's'\?"):
-        getattr(Schedule.objects, verb)("ss")
+        getattr(Schedule.objects, operation)("ss")
 
 
 @pytest.mark.rule("12.7")
@@ -299,7 +299,7 @@ def test_unknown_schedule_is_refused_with_a_suggestion(declare, verb):
     ],
     ids=["create", "update"],
 )
-def test_record_of_a_schedule_changes_only_by_verbs(declare, bypass):
+def test_record_of_a_schedule_changes_only_by_operations(declare, bypass):
     declare()
 
     with pytest.raises(TypeError, match=r"would bypass the queue's rules\. Use"):

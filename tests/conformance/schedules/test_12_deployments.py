@@ -184,11 +184,11 @@ def test_removed_schedule_stays_paused_for_an_earlier_release(new, settings):
 
 
 @pytest.mark.rule("12.10")
-@pytest.mark.parametrize("verb", ["pause", "run_now"])
-def test_command_with_other_code_leaves_the_ticks_to_the_workers(new, settings, verb):
+@pytest.mark.parametrize("operation", ["pause", "run_now"])
+def test_command_with_other_code_leaves_the_ticks_to_the_workers(new, settings, operation):
     settings.MQLITE = {"SCHEDULES": options_of(OLD)}
 
-    assert getattr(Schedule.objects, verb)("changed")
+    assert getattr(Schedule.objects, operation)("changed")
 
     assert stored_definitions("default")["changed"] == "every 60 s"
 

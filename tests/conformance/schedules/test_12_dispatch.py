@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.recurrence import read_schedule
-from django_mqlite.schedules import ticks as verbs
+from django_mqlite.schedules import ticks as ticks_module
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.schedules.records import AnotherProcessWasFaster, parse_record, store_record
 from django_mqlite.worker.upkeep.reaper import Reaper
@@ -108,7 +108,7 @@ def test_message_and_position_are_one_transaction(declare, clock, monkeypatch):
         raise AnotherProcessWasFaster
 
     with monkeypatch.context() as patched:
-        patched.setattr(verbs, "store_record", fail)
+        patched.setattr(ticks_module, "store_record", fail)
         dispatcher.poll()
     assert not Message.objects.exists()
     assert MetaEntry.objects.get(key="schedule:s").value == before
@@ -129,7 +129,7 @@ def test_record_that_changed_since_it_was_read_is_not_overwritten(declare, clock
 
     with pytest.raises(AnotherProcessWasFaster), transaction.atomic():
         record = parse_record(stale)
-        record = verbs._enqueue_tick(connection, schedule, record, now, now=now)
+        record = ticks_module._enqueue_tick(connection, schedule, record, now, now=now)
         store_record(connection, "s", stale, record, now=now)
 
     assert scheduled_for() == ["01:00"]
@@ -509,7 +509,7 @@ def test_error_of_any_kind_fails_only_its_tick(declare, clock, monkeypatch, erro
         raise error
 
     with monkeypatch.context() as patched:
-        patched.setattr(verbs, "_enqueue", fail)
+        patched.setattr(ticks_module, "_enqueue", fail)
         assert dispatcher.poll() == 60.0
     facts = Schedule.objects.status("s").explanation.facts
     assert (facts["error"], facts["next_run"]) == (text, "2026-01-01T00:01:00+00:00")
@@ -528,7 +528,7 @@ def test_database_that_fails_is_left_to_the_worker(declare, clock, monkeypatch):
     def fail(*_arguments):
         raise OperationalError("database is locked")
 
-    monkeypatch.setattr(verbs, "_enqueue", fail)
+    monkeypatch.setattr(ticks_module, "_enqueue", fail)
 
     with pytest.raises(OperationalError):
         dispatcher.poll()

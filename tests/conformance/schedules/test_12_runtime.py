@@ -1,4 +1,4 @@
-"""Schedules created at run time: their verbs, their ticks, and what goes wrong with them."""
+"""Schedules created at run time: their operations, their ticks, and what goes wrong with them."""
 
 import json
 from datetime import date, time, timedelta

@@ -1,4 +1,4 @@
-"""1.3, 1.8 and 1.9 Every verb validates its arguments before it writes anything."""
+"""1.3, 1.8 and 1.9 Every operation validates its arguments before it writes anything."""
 
 import enum
 import inspect
@@ -111,9 +111,9 @@ CALLS = {
     "Queue.pause": {},
     "Queue.resume": {},
 }
-"""Valid arguments of each verb."""
+"""Valid arguments of each operation."""
 BY_KEY = {"Message.cancel", "Message.explain", "Queue.pause", "Queue.resume"}
-"""The verbs of an instance that need its primary key and no lease. The key is an argument too."""
+"""Instance operations that need the primary key and no lease. The key is an argument too."""
 OPTIONS = {
     "Message.objects.enqueue": (
         "delay", "visible_at", "ttl", "priority", "group_id", "max_delivery_count", "message_id",
@@ -141,65 +141,69 @@ ANYTHING = {
 MODELS = {model.__name__: model for model in (Message, DeadLetter, Queue, Subscription)}
 
 
-def is_of_instance(verb):
-    return ".objects." not in verb
+def is_of_instance(operation):
+    return ".objects." not in operation
 
 
-def owner_of(verb):
-    """Return the manager of a verb, or the model."""
-    model = MODELS[verb.partition(".")[0]]
-    return model if is_of_instance(verb) else model.objects
+def owner_of(operation):
+    """Return the manager of an operation, or the model."""
+    model = MODELS[operation.partition(".")[0]]
+    return model if is_of_instance(operation) else model.objects
 
 
-def function_of(verb):
-    return getattr(owner_of(verb), verb.rpartition(".")[2])
+def function_of(operation):
+    return getattr(owner_of(operation), operation.rpartition(".")[2])
 
 
-def call(verb, arguments):
-    """Call the verb; a verb of an instance on a claimed message or the queue."""
-    if not is_of_instance(verb):
-        return function_of(verb)(**arguments)
+def call(operation, arguments):
+    """Call the operation. If it needs an instance, use a claimed message or the queue."""
+    if not is_of_instance(operation):
+        return function_of(operation)(**arguments)
     instance = Queue.objects.get(name="jobs")
-    if verb.startswith("Message."):
+    if operation.startswith("Message."):
         enqueue("jobs", None)
         instance = claim_one("jobs")
     if "pk" in arguments:
         instance.pk = arguments.pop("pk")
-    return function_of(verb)(instance, **arguments)
+    return function_of(operation)(instance, **arguments)
 
 
 def cases():
-    for verb in CALLS:
+    for operation in CALLS:
         names = [
             name
-            for name, parameter in inspect.signature(function_of(verb)).parameters.items()
+            for name, parameter in inspect.signature(function_of(operation)).parameters.items()
             if name != "self" and parameter.kind is not inspect.Parameter.VAR_KEYWORD
         ]
-        for name in [*names, *OPTIONS.get(verb, ()), *(["pk"] if verb in BY_KEY else [])]:
-            if (verb, name) not in ANYTHING:
-                yield pytest.param(verb, name, id=f"{verb}({name})")
+        for name in [*names, *OPTIONS.get(operation, ()), *(["pk"] if operation in BY_KEY else [])]:
+            if (operation, name) not in ANYTHING:
+                yield pytest.param(operation, name, id=f"{operation}({name})")
 
 
-def test_every_documented_verb_is_in_the_table():
+def test_every_documented_operation_is_in_the_table():
     managers = {type(model.objects).__name__: f"{name}.objects" for name, model in MODELS.items()}
-    verbs = {
+    operations = {
         f"{managers.get(owner, owner)}.{member}"
         for path, members in NAMES.items()
         if (owner := path.rpartition(".")[2]) in MODELS.keys() | managers.keys()
         for member in members - {"refresh_from_db"}
     }
 
-    async_twins = {verb for verb in verbs if inspect.iscoroutinefunction(function_of(verb))}
-    assert {verb for verb in verbs if callable(function_of(verb))} - async_twins <= CALLS.keys()
+    async_twins = {
+        operation for operation in operations if inspect.iscoroutinefunction(function_of(operation))
+    }
+    assert {
+        operation for operation in operations if callable(function_of(operation))
+    } - async_twins <= CALLS.keys()
 
 
 @pytest.mark.rule("1.8")
-@pytest.mark.parametrize(("verb", "name"), list(cases()))
-def test_argument_of_any_value_is_accepted_or_refused_by_name(clock, queue, verb, name):
+@pytest.mark.parametrize(("operation", "name"), list(cases()))
+def test_argument_of_any_value_is_accepted_or_refused_by_name(clock, queue, operation, name):
     assert dead_letter(queue).pk == 1
 
     for label, value in VALUES.items():
-        error = error_of(verb, {**CALLS[verb], name: value})
+        error = error_of(operation, {**CALLS[operation], name: value})
         if isinstance(error, MqliteError | ImproperlyConfigured | None):
             continue
         named = {"pk": ("id must", "name must")}.get(name, (name, "queue name"))
@@ -248,13 +252,14 @@ REFUSED = {
 
 @pytest.mark.rule("1.8")
 @pytest.mark.parametrize(
-    ("verb", "name"), [(verb, name) for verb, values in REFUSED.items() for name in values]
+    ("operation", "name"),
+    [(operation, name) for operation, values in REFUSED.items() for name in values],
 )
-def test_invalid_argument_is_refused_by_name(clock, queue, verb, name):
+def test_invalid_argument_is_refused_by_name(clock, queue, operation, name):
     assert dead_letter(queue).pk == 1
 
-    for value in REFUSED[verb][name]:
-        error = error_of(verb, {**CALLS[verb], name: value})
+    for value in REFUSED[operation][name]:
+        error = error_of(operation, {**CALLS[operation], name: value})
 
         assert type(error) in (ValueError, TypeError), value
         assert name in str(error), value
@@ -262,45 +267,45 @@ def test_invalid_argument_is_refused_by_name(clock, queue, verb, name):
 
 @pytest.mark.rule("1.3")
 @pytest.mark.parametrize(
-    ("verb", "name"),
+    ("operation", "name"),
     [
-        *((verb, "queue") for verb, arguments in CALLS.items() if "queue" in arguments),
+        *((operation, "queue") for operation, arguments in CALLS.items() if "queue" in arguments),
         ("Message.objects.find", "queue"),
         ("DeadLetter.objects.redrive", "into"),
         ("DeadLetter.objects.redrive_queue", "into"),
     ],
 )
-def test_unknown_queue_is_refused_with_a_suggestion(clock, queue, verb, name):
+def test_unknown_queue_is_refused_with_a_suggestion(clock, queue, operation, name):
     assert dead_letter(queue).pk == 1
 
     with pytest.raises(QueueNotFound, match="Did you mean 'jobs'") as caught:
-        call(verb, {**CALLS[verb], name: "job"})
+        call(operation, {**CALLS[operation], name: "job"})
 
     assert caught.value.queue == "job"
     assert [message.state for message in Message.objects.all()] == ["dead_lettered"]
 
 
-@pytest.mark.parametrize("verb", ["complete_many", "renew_many"])
-def test_messages_of_another_database_are_refused_by_name(queue, verb):
+@pytest.mark.parametrize("operation", ["complete_many", "renew_many"])
+def test_messages_of_another_database_are_refused_by_name(queue, operation):
     enqueue("jobs", None)
     message = claim_one(queue)
 
     with pytest.raises(ValueError, match="database 'default'"):
-        getattr(Message.objects.db_manager("other"), verb)([message])
+        getattr(Message.objects.db_manager("other"), operation)([message])
 
 
 @pytest.mark.rule("1.8")
-@pytest.mark.parametrize("verb", [Queue.pause, Queue.resume])
-def test_queue_that_was_deleted_cannot_be_paused_or_resumed(queue, verb):
+@pytest.mark.parametrize("operation", [Queue.pause, Queue.resume])
+def test_queue_that_was_deleted_cannot_be_paused_or_resumed(queue, operation):
     Queue.objects.filter(name=queue.name).delete()
 
     with pytest.raises(QueueNotFound):
-        verb(queue)
+        operation(queue)
 
 
-def error_of(verb, arguments):
+def error_of(operation, arguments):
     try:
-        call(verb, arguments)
+        call(operation, arguments)
     except Exception as error:  # noqa: BLE001 - the test checks which
         return error
     return None

@@ -1,4 +1,4 @@
-"""Every verb has an async twin, and in an event loop the verb names it."""
+"""Every operation has an async twin, and in an event loop the operation names it."""
 
 import asyncio
 import inspect
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.rule("1.10")
 
 MANY = 200
 
-MANAGER_VERBS = [
+MANAGER_OPERATIONS = [
     ("enqueue", ("jobs", 1), {}),
     ("enqueue_many", ("jobs", [1]), {}),
     ("publish", ("prices", 1), {}),
@@ -64,7 +64,7 @@ MANAGER_VERBS = [
     ("browse", ("jobs",), {}),
     ("find", (), {}),
 ]
-MESSAGE_VERBS = [
+MESSAGE_OPERATIONS = [
     ("complete", (), {}),
     ("abandon", (), {}),
     ("reject", ("Invalid",), {}),
@@ -76,7 +76,7 @@ MESSAGE_VERBS = [
 ]
 
 
-SCHEDULE_VERBS = [
+SCHEDULE_OPERATIONS = [
     ("create_schedule", ("new",), {"every": 60, "queue": "jobs"}),
     ("change_schedule", ("new",), {"every": 30}),
     ("delete_schedule", ("new",), {}),
@@ -87,7 +87,7 @@ SCHEDULE_VERBS = [
     ("run_now", ("s",), {}),
 ]
 
-OTHER_VERBS = [
+OTHER_OPERATIONS = [
     (DeadLetter, "peek", ("jobs",)),
     (DeadLetter, "count_by_error", ()),
     (DeadLetter, "redrive", ([1],)),
@@ -130,15 +130,15 @@ def own_twins(cls):
 
 
 @pytest.mark.parametrize(
-    ("cls", "verbs"),
+    ("cls", "operations"),
     [
-        (type(Message.objects), MANAGER_VERBS),
-        (type(Schedule.objects), SCHEDULE_VERBS),
-        (Message, MESSAGE_VERBS),
+        (type(Message.objects), MANAGER_OPERATIONS),
+        (type(Schedule.objects), SCHEDULE_OPERATIONS),
+        (Message, MESSAGE_OPERATIONS),
     ],
 )
-def test_tables_of_this_module_name_every_async_twin(cls, verbs):
-    assert own_twins(cls) == {f"a{name}" for name, _, _ in verbs}
+def test_tables_of_this_module_name_every_async_twin(cls, operations):
+    assert own_twins(cls) == {f"a{name}" for name, _, _ in operations}
 
 
 def test_every_documented_operation_has_an_async_twin():
@@ -160,8 +160,8 @@ def test_every_documented_operation_has_an_async_twin():
     ] == []
 
 
-@pytest.mark.parametrize(("model", "name", "args"), OTHER_VERBS)
-def test_verb_of_another_manager_in_an_event_loop_names_its_twin(queue, model, name, args):
+@pytest.mark.parametrize(("model", "name", "args"), OTHER_OPERATIONS)
+def test_operation_of_another_manager_in_an_event_loop_names_its_twin(queue, model, name, args):
     async def call():
         getattr(model.objects, name)(*args)
 
@@ -203,8 +203,8 @@ def test_error_report_of_an_async_twin_hides_the_secret(queue, monkeypatch, name
     assert "7" * 64 not in report
 
 
-@pytest.mark.parametrize(("name", "args", "kwargs"), MANAGER_VERBS)
-def test_manager_verb_in_an_event_loop_names_its_twin(queue, name, args, kwargs):
+@pytest.mark.parametrize(("name", "args", "kwargs"), MANAGER_OPERATIONS)
+def test_manager_operation_in_an_event_loop_names_its_twin(queue, name, args, kwargs):
     async def call():
         getattr(Message.objects, name)(*args, **kwargs)
 
@@ -212,8 +212,8 @@ def test_manager_verb_in_an_event_loop_names_its_twin(queue, name, args, kwargs)
         async_to_sync(call)()
 
 
-@pytest.mark.parametrize(("name", "args", "kwargs"), MESSAGE_VERBS)
-def test_message_verb_in_an_event_loop_names_its_twin(queue, name, args, kwargs):
+@pytest.mark.parametrize(("name", "args", "kwargs"), MESSAGE_OPERATIONS)
+def test_message_operation_in_an_event_loop_names_its_twin(queue, name, args, kwargs):
     Message.objects.enqueue("jobs", 1)
     message = claim_one("jobs")
 
@@ -225,8 +225,8 @@ def test_message_verb_in_an_event_loop_names_its_twin(queue, name, args, kwargs)
     message.complete()
 
 
-@pytest.mark.parametrize(("name", "args", "kwargs"), SCHEDULE_VERBS)
-def test_schedule_verb_in_an_event_loop_names_its_twin(schedule, name, args, kwargs):
+@pytest.mark.parametrize(("name", "args", "kwargs"), SCHEDULE_OPERATIONS)
+def test_schedule_operation_in_an_event_loop_names_its_twin(schedule, name, args, kwargs):
     async def call():
         getattr(Schedule.objects, name)(*args, **kwargs)
 
@@ -259,7 +259,7 @@ def test_shortcut_in_an_event_loop_names_its_twin(queue, name, args):
         async_to_sync(call)()
 
 
-def test_async_twins_do_what_the_verbs_do(queue, clock):
+def test_async_twins_do_what_the_operations_do(queue, clock):
     Subscription.objects.subscribe("prices", "stock")
 
     async def scenario():
@@ -292,7 +292,7 @@ def test_async_twins_do_what_the_verbs_do(queue, clock):
     assert second < third
 
 
-def test_async_twin_raises_the_errors_of_the_verb(queue):
+def test_async_twin_raises_the_errors_of_the_operation(queue):
     async def scenario():
         with pytest.raises(TopicNotFound):
             await apublish("prices", 1)

@@ -1,4 +1,4 @@
-"""1.1 With autocommit off, the caller commits or rolls back the changes of a verb."""
+"""1.1 With autocommit off, the caller commits or rolls back the changes of an operation."""
 
 import pytest
 from django.db import transaction
@@ -9,7 +9,7 @@ from tests.support.operations import dead_letter
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("1.1")]
 
-VERBS = {
+OPERATIONS = {
     "enqueue": lambda dead: enqueue("jobs", None),
     "enqueue in a group": lambda dead: enqueue("jobs", None, group_id="g"),
     "enqueue_many": lambda dead: enqueue_many("jobs", [1, Draft(2)]),
@@ -27,16 +27,16 @@ def manual(db):
     transaction.set_autocommit(True)
 
 
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.parametrize("commit", [True, False])
-def test_verb_joins_a_transaction_that_the_caller_began_by_hand(
-    clock, queue, request, verb, commit
+def test_operation_joins_a_transaction_that_the_caller_began_by_hand(
+    clock, queue, request, operation, commit
 ):
     dead = dead_letter("jobs")
     before = list(Message.objects.values()), list(Queue.objects.values())
     request.getfixturevalue("manual")
 
-    VERBS[verb](dead)
+    OPERATIONS[operation](dead)
     transaction.commit() if commit else transaction.rollback()
 
     after = list(Message.objects.values()), list(Queue.objects.values())

@@ -244,14 +244,14 @@ def test_enqueue_stores_every_option(clock, queue):
 
 
 @pytest.mark.rule("1.7")
-@pytest.mark.parametrize("verb", ["enqueue", "enqueue_many", "publish"])
-def test_unknown_option_is_refused_with_a_suggestion(queue, verb):
+@pytest.mark.parametrize("operation", ["enqueue", "enqueue_many", "publish"])
+def test_unknown_option_is_refused_with_a_suggestion(queue, operation):
     wrong = {"dealy": 3}
     call = {
         "enqueue": lambda: enqueue("jobs", None, **wrong),
         "enqueue_many": lambda: Message.objects.enqueue_many("jobs", [Draft(None, **wrong)]),
         "publish": lambda: publish("news", None, **wrong),
-    }[verb]
+    }[operation]
 
     with pytest.raises(TypeError, match="no option 'dealy'; did you mean 'delay'"):
         call()

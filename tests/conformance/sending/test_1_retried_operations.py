@@ -1,4 +1,4 @@
-"""A verb that repeats its transaction has the same arguments again, also from an iterator."""
+"""An operation that repeats its transaction has the same arguments again, also from an iterator."""
 
 import json
 from functools import partial
@@ -50,8 +50,8 @@ class ListEncoder(json.JSONEncoder):
         return list(value)
 
 
-@pytest.mark.parametrize("verb", ["enqueue", "publish", "redrive_with"])
-def test_retried_verb_stores_the_data_of_an_iterator(queue, settings, verb):
+@pytest.mark.parametrize("operation", ["enqueue", "publish", "redrive_with"])
+def test_retried_operation_stores_the_data_of_an_iterator(queue, settings, operation):
     settings.MQLITE = {"ENCODER": f"{__name__}.ListEncoder"}
     Subscription.objects.subscribe("orders", "stock")
     dead = enqueue_and_claim("jobs", None)
@@ -60,7 +60,7 @@ def test_retried_verb_stores_the_data_of_an_iterator(queue, settings, verb):
         "enqueue": partial(enqueue, "jobs"),
         "publish": partial(publish, "orders"),
         "redrive_with": partial(DeadLetter.objects.redrive_with, dead.pk),
-    }[verb]
+    }[operation]
 
     with failing_once("INSERT INTO mqlite_messages"):
         store({"ids": iter([1, 2])})

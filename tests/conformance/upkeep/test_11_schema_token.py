@@ -12,7 +12,7 @@ from tests.support.operations import enqueue_and_claim
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("11.1")]
 
-VERBS = {
+OPERATIONS = {
     "enqueue": lambda: enqueue("jobs", None),
     "enqueue_many": lambda: enqueue_many("jobs", [Draft(None)]),
     "publish": lambda: publish("orders", None),
@@ -54,27 +54,27 @@ def test_migrated_file_has_the_current_version(db):
     assert MetaEntry.objects.get(key="schema").value == SCHEMA
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_newer_schema_is_refused_by_every_verb(write_version, verb):
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_newer_schema_is_refused_by_every_operation(write_version, operation):
     message = enqueue("jobs", None)
     write_version(str(int(SCHEMA) + 1))
     before = list(Message.objects.values()), list(Queue.objects.values())
 
     with pytest.raises(SchemaVersionMismatch) as caught:
-        VERBS[verb]()
+        OPERATIONS[operation]()
 
     assert (caught.value.found, caught.value.expected) == (str(int(SCHEMA) + 1), SCHEMA)
     assert (list(Message.objects.values()), list(Queue.objects.values())) == before
     assert before[0][0]["id"] == message.pk
 
 
-@pytest.mark.parametrize("verb", ["complete", "abandon", "defer", "renew"])
-def test_newer_schema_is_refused_by_every_settle(write_version, verb):
+@pytest.mark.parametrize("operation", ["complete", "abandon", "defer", "renew"])
+def test_newer_schema_is_refused_by_every_settle(write_version, operation):
     message = enqueue_and_claim("jobs")
     write_version(str(int(SCHEMA) + 1))
 
     with pytest.raises(SchemaVersionMismatch):
-        getattr(message, verb)()
+        getattr(message, operation)()
 
 
 @pytest.mark.parametrize("token", [SCHEMA, "0", None])

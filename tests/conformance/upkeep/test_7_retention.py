@@ -320,21 +320,21 @@ def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monk
 
 
 @pytest.mark.rule("7.4")
-@pytest.mark.parametrize("verb", ["purge", "redrive"])
-def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention, verb):
+@pytest.mark.parametrize("operation", ["purge", "redrive"])
+def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention, operation):
     make_queue("jobs", dlq_max_count=2)
     ids = [dead_letter("jobs", number).pk for number in range(7)]
     assert [sweep(2, retention) for _ in range(2)] == [0, 2]
 
-    getattr(DeadLetter.objects, verb)(ids[4:])
+    getattr(DeadLetter.objects, operation)(ids[4:])
     finish(retention)
 
     assert left() == [2, 3]
 
 
 @pytest.mark.rule("7.4")
-@pytest.mark.parametrize("verb", ["purge", "redrive"])
-def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_queue, verb):
+@pytest.mark.parametrize("operation", ["purge", "redrive"])
+def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_queue, operation):
     make_queue("archive", dlq_max_age=1)
     make_queue("jobs", dlq_max_count=2)
     for number in range(5):
@@ -344,7 +344,7 @@ def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_que
     retention = Retention()
     assert sweep(2, retention) == 2
 
-    getattr(DeadLetter.objects, verb)(ids[2:])
+    getattr(DeadLetter.objects, operation)(ids[2:])
     finish(retention)
 
     assert (left("archive"), left("jobs")) == ([], [0, 1])

@@ -1,4 +1,4 @@
-"""8.6 Rows that another program wrote stop no verb, command or page."""
+"""8.6 Rows that another program wrote stop no operation, command or page."""
 
 import io
 from contextlib import suppress

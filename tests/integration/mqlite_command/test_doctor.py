@@ -13,7 +13,7 @@ from django_mqlite.checks import doctor
 from django_mqlite.models import Message
 from django_mqlite.monitoring.health import storage as storage_rules
 from django_mqlite.operations import database_file
-from django_mqlite.queue.upkeep import storage as verb
+from django_mqlite.queue.upkeep import storage as storage_module
 from tests.support.sessions import Session
 from tests.support.workers import ALIAS
 
@@ -133,9 +133,9 @@ def test_message_without_a_queue_is_damage(database):
     ],
 )
 def test_file_above_a_threshold_is_a_warning_with_advice(db, monkeypatch, facts, id, advice):
-    storage = verb.storage("default")
+    storage = storage_module.storage("default")
     values = {name: getattr(storage, name) for name in storage.__slots__} | facts
-    monkeypatch.setattr(doctor, "storage", lambda using: verb.DatabaseFile(**values))
+    monkeypatch.setattr(doctor, "storage", lambda using: storage_module.DatabaseFile(**values))
     monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: values["wal_size"])
 
     findings = doctor.diagnose("default", thorough=False).findings
@@ -153,7 +153,7 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
     db, monkeypatch, tmp_path, directory, is_replicated
 ):
     (tmp_path / directory).mkdir()
-    file = replace(verb.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
+    file = replace(storage_module.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
     monkeypatch.setattr(doctor, "storage", lambda using: file)
     monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: file.wal_size)
 

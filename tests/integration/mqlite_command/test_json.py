@@ -44,7 +44,7 @@ def documents(clock, db, settings, healthy_machine, monkeypatch):
 
     monkeypatch.setattr(SLEEP, interrupt)
     ids = Message.objects.exclude(queue="newsletter").values_list("pk", flat=True)
-    about = [f"{verb} {id}" for id in [*ids, 99_999] for verb in ("show", "why")]
+    about = [f"{subcommand} {id}" for id in [*ids, 99_999] for subcommand in ("show", "why")]
     return {command: document(command) for command in (*COMMANDS, *about)}
 
 

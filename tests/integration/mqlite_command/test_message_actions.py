@@ -253,9 +253,9 @@ BY_MESSAGE_ID = [
 @pytest.mark.parametrize(("command", "options", "state"), BY_MESSAGE_ID)
 def test_action_takes_a_message_id(queue, command, options, state):
     message = Message.objects.enqueue("jobs", 1, message_id="order-7", **options)
-    verb, *rest = command
+    subcommand, *rest = command
 
-    mqlite(verb, "order-7", message.pk, *rest)
+    mqlite(subcommand, "order-7", message.pk, *rest)
 
     assert state_of(message) == state
 
@@ -278,9 +278,9 @@ def test_activate_takes_a_message_id(queue):
 def test_dead_letter_is_selected_by_message_id(queue, command):
     chosen = dead_letter("jobs", message_id="order-7")
     other = dead_letter("jobs")
-    verb, *rest = command
+    subcommand, *rest = command
 
-    mqlite(verb, "jobs", "--id", "order-7", *rest)
+    mqlite(subcommand, "jobs", "--id", "order-7", *rest)
 
     assert state_of(chosen) != "dead_lettered"
     assert state_of(other) == "dead_lettered"

@@ -68,7 +68,7 @@ def test_duration_is_accepted_as_people_write_it(queue, clock, text, seconds):
         lambda: mqlite("redrive", "jobs", "--yes", "--rate", "30/min"),
         lambda: DeadLetter.objects.redrive_queue("jobs", rate="0.5/s"),
     ],
-    ids=["command", "verb"],
+    ids=["command", "operation"],
 )
 def test_rate_of_a_redrive_is_accepted_with_a_unit(queue, clock, redrive):
     for _ in range(2):
@@ -124,10 +124,10 @@ def test_error_class_with_its_module_is_refused(queue, command):
         mqlite(*command.split(), "--error-class", "builtins.KeyError")
 
 
-def test_verbs_refuse_an_error_class_with_its_module(queue):
-    for verb in (DeadLetter.objects.redrive_queue, Message.objects.discard_queue):
+def test_operations_refuse_an_error_class_with_its_module(queue):
+    for operation in (DeadLetter.objects.redrive_queue, Message.objects.discard_queue):
         with pytest.raises(ValueError, match="without its module: 'KeyError'"):
-            verb("jobs", error_class="builtins.KeyError")
+            operation("jobs", error_class="builtins.KeyError")
 
 
 # Settings

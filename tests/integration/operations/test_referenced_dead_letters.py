@@ -49,7 +49,7 @@ def letters(transactional, queue, make_queue):
     return [dead_letter("jobs", n) for n in range(5)]
 
 
-VERBS = {
+OPERATIONS = {
     "purge": DeadLetter.objects.purge,
     "purge_queue": lambda ids: DeadLetter.objects.purge_queue("jobs", everything=True),
     "purge_queue of a reason": lambda ids: DeadLetter.objects.purge_queue("jobs", reason="Broken"),
@@ -59,18 +59,20 @@ VERBS = {
 
 
 @pytest.mark.rule("7.3")
-@cross_product(verb=VERBS, kind=KINDS, atomic=[False, True])
-def test_referenced_dead_letter_is_skipped_counted_and_named(letters, refer_to, verb, kind, atomic):
+@cross_product(operation=OPERATIONS, kind=KINDS, atomic=[False, True])
+def test_referenced_dead_letter_is_skipped_counted_and_named(
+    letters, refer_to, operation, kind, atomic
+):
     refer_to(letters[2], kind)
     ids = [letter.pk for letter in letters]
 
     with transaction.atomic() if atomic else nullcontext():
-        done = VERBS[verb](ids)
+        done = OPERATIONS[operation](ids)
 
     assert done == 4
     assert done.referenced == (letters[2].pk,)
     assert list(DeadLetter.objects.values_list("pk", flat=True)) == [letters[2].pk]
-    assert Message.objects.filter(queue="elsewhere").count() == (4 if "into" in verb else 0)
+    assert Message.objects.filter(queue="elsewhere").count() == (4 if "into" in operation else 0)
 
 
 @pytest.mark.rule("7.6")
@@ -192,11 +194,11 @@ DELETIONS = {
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("transactional", [True], indirect=True)
-@cross_product(verb=DELETIONS, kind=KINDS)
-def test_verb_names_the_table_that_refers_to_its_message(
-    transactional, queue, refer_to, verb, kind
+@cross_product(operation=DELETIONS, kind=KINDS)
+def test_operation_names_the_table_that_refers_to_its_message(
+    transactional, queue, refer_to, operation, kind
 ):
-    options, delete = DELETIONS[verb]
+    options, delete = DELETIONS[operation]
     message = enqueue("jobs", None, **options)
     enqueue("jobs", None, **options)
     refer_to(message, kind)

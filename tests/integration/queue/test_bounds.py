@@ -40,7 +40,7 @@ def test_arrivals_after_an_id_that_no_message_can_have_are_all_or_none(queue, af
 
 @pytest.mark.parametrize("limit", [2**63 - 1, 2**63, 0, -1])
 @pytest.mark.parametrize(
-    "verb",
+    "operation",
     [
         lambda queue, limit: Message.objects.peek(queue.name, limit=limit),
         lambda queue, limit: DeadLetter.objects.peek(queue.name, limit=limit),
@@ -51,13 +51,13 @@ def test_arrivals_after_an_id_that_no_message_can_have_are_all_or_none(queue, af
     ],
     ids=["peek", "peek dead", "find", "arrivals", "redrive", "purge"],
 )
-def test_limit_below_one_or_beyond_the_database_is_refused(queue, verb, limit):
+def test_limit_below_one_or_beyond_the_database_is_refused(queue, operation, limit):
     if limit == 2**63 - 1:
-        verb(queue, limit)
+        operation(queue, limit)
         return
 
     with pytest.raises(ValueError, match="limit must be between 1 and 9223372036854775807"):
-        verb(queue, limit)
+        operation(queue, limit)
 
 
 def properties_of(size):

@@ -1,4 +1,4 @@
-"""Rows are written by verbs: the ORM refuses to write them and names the verb."""
+"""Rows are written by operations: the ORM refuses to write them and names the operation."""
 
 import pytest
 from django.db import transaction
@@ -28,11 +28,11 @@ WAYS = {
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("new", NEW)
-def test_new_row_is_refused_with_the_verb_to_use(queue, new, way):
-    model, values, verb = NEW[new]
+def test_new_row_is_refused_with_the_operation_to_use(queue, new, way):
+    model, values, operation = NEW[new]
     before = model.objects.count()
 
-    with pytest.raises(TypeError, match=rf"\.{verb}\("):
+    with pytest.raises(TypeError, match=rf"\.{operation}\("):
         WAYS[way](model, values)
 
     assert model.objects.count() == before
@@ -58,10 +58,10 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_update_of_a_guarded_column_is_refused_with_the_verb_to_use(queue, change):
-    model, values, verb = CHANGES[change]
+def test_update_of_a_guarded_column_is_refused_with_the_operation_to_use(queue, change):
+    model, values, operation = CHANGES[change]
 
-    with pytest.raises(TypeError, match=rf"{verb}\("):
+    with pytest.raises(TypeError, match=rf"{operation}\("):
         model.objects.update(**values)
 
 

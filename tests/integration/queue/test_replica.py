@@ -1,4 +1,4 @@
-"""With a router that reads from a replica, verbs read where they have written."""
+"""With a router that reads from a replica, operations read where they have written."""
 
 import pytest
 
@@ -74,11 +74,11 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize(("verb", "expected"), CASES.values(), ids=CASES)
-def test_written_rows_are_read_from_the_same_database(verb, expected):
+@pytest.mark.parametrize(("operation", "expected"), CASES.values(), ids=CASES)
+def test_written_rows_are_read_from_the_same_database(operation, expected):
     Queue.objects.create_queue("jobs")
 
-    assert verb() == expected
+    assert operation() == expected
 
 
 def test_row_is_refreshed_from_its_own_database():

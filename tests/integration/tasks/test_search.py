@@ -134,44 +134,44 @@ def test_project_without_tasks_does_not_search_for_them(monkeypatch):
     assert Message.objects.find(text="order") == Page(ids=ids, next=None)
 
 
-VERBS = {
+OPERATIONS = {
     "discard": lambda **selection: Message.objects.discard_queue("default", **selection),
     "redrive": lambda **selection: DeadLetter.objects.redrive_queue("default", **selection),
     "purge": lambda **selection: DeadLetter.objects.purge_queue("default", **selection),
 }
 
 
-def states(verb):
-    """Put all messages in the state that the verb needs; return a function for those changed."""
-    if verb != "discard":
+def states(operation):
+    """Put all messages in the state the operation needs; return a function for those changed."""
+    if operation != "discard":
         Message.objects.discard_many(Message.objects.values_list("pk", flat=True))
     before = set(Message.objects.values_list("pk", "state"))
     return lambda: sorted(id for id, _ in before - set(Message.objects.values_list("pk", "state")))
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_verb_changes_only_the_messages_of_the_task(verb, make_queue, monkeypatch):
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_operation_changes_only_the_messages_of_the_task(operation, make_queue, monkeypatch):
     monkeypatch.setattr(batches, "BATCH", 2)
     store_lookalikes()
     stored(MAIL, make_queue("mail").name)
     ids = [stored(MAIL) for _ in range(4)]
     calls.bare.enqueue()
-    changed, progress = states(verb), []
+    changed, progress = states(operation), []
 
-    assert VERBS[verb](task=MAIL, limit=1) == 1
-    assert VERBS[verb](task="send_mail", progress=progress.append) == 3
+    assert OPERATIONS[operation](task=MAIL, limit=1) == 1
+    assert OPERATIONS[operation](task="send_mail", progress=progress.append) == 3
     assert (changed(), progress) == (ids, [2, 3])
-    assert VERBS[verb](task=calls.bare.using(priority=5)) == 1
-    assert VERBS[verb](task="tasks.resend_mail") == 0
+    assert OPERATIONS[operation](task=calls.bare.using(priority=5)) == 1
+    assert OPERATIONS[operation](task="tasks.resend_mail") == 0
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_unclear_task_changes_nothing(verb, known):
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_unclear_task_changes_nothing(operation, known):
     for path in (MAIL, OTHER_MAIL, "old.tasks.report"):
         stored(path)
     stored("order.placed", content_type=None)
     known.append("shop.tasks.report")
-    changed = states(verb)
+    changed = states(operation)
     cases = [
         ("send_mail", ValueError, f"Several tasks are named 'send_mail': {OTHER_MAIL}, {MAIL}"),
         ("report", ValueError, "old.tasks.report, shop.tasks.report. Pass one of these paths"),
@@ -186,7 +186,7 @@ def test_unclear_task_changes_nothing(verb, known):
 
     for task, error, text in cases:
         with pytest.raises(error, match=text):
-            VERBS[verb](task=task)
+            OPERATIONS[operation](task=task)
     assert changed() == []
 
 

@@ -30,7 +30,7 @@ PREPARE = {
     "completed": lambda: drain("default"),
 }
 
-VERBS = {
+OPERATIONS = {
     "cancel": ("scheduled", messages.cancel),
     "run_now": ("scheduled", messages.run_now),
     "discard": ("active", messages.discard),
@@ -47,18 +47,18 @@ VERBS = {
 }
 
 
-@pytest.mark.parametrize("name", VERBS)
-def test_verb_accepts_the_id_of_a_task(name, clock):
-    state, verb = VERBS[name]
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_operation_accepts_the_id_of_a_task(name, clock):
+    state, operation = OPERATIONS[name]
     delay = {"run_after": clock.now.replace(year=2090)} if state == "scheduled" else {}
     result = calls.bare.using(**delay).enqueue()
     PREPARE[state]()
     number = messages.get(state=state).pk
 
     for unknown in ("unknown", str(number), "", "a\0", "\ud800", "x" * 5_000):
-        answer, expected = verb(unknown), verb(number + 1)
+        answer, expected = operation(unknown), operation(number + 1)
         assert (answer, type(answer)) == (expected, type(expected))
-    assert verb(result.id)
+    assert operation(result.id)
 
 
 @pytest.mark.django_db(transaction=True)
@@ -89,7 +89,7 @@ def test_task_is_explained_by_its_id():
     assert (unknown.code, unknown.facts["state"]) == ("gone", None)
 
 
-def test_reused_id_means_the_only_message_that_the_verb_can_change(clock):
+def test_reused_id_means_the_only_message_that_the_operation_can_change(clock):
     calls.bare.using(message_id="invoice").enqueue()
     drain("default")
     clock.advance(601)

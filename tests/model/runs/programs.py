@@ -83,7 +83,7 @@ def random_fault(random: Random) -> Fault | None:
 
 @dataclass
 class Delivery:
-    """A delivery on one side. `act(verb, label)` reaches that side, and `trace` is what it saw."""
+    """A delivery on one side. `act(operation, label)` reaches that side; `trace` is what it saw."""
 
     number: int
     fault: Fault | None

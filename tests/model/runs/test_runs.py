@@ -38,7 +38,7 @@ from tests.support.workers import IS_POSTGRESQL
 SHORT, LONG = (4, 50) if IS_POSTGRESQL else (12, 150)
 """Examples of 50 steps each: about 3 seconds, and about half a minute."""
 
-VERBS = {
+OPERATIONS = {
     "cancel": lambda row: cancel(row.message_id),
     "discard": lambda row: Message.objects.discard(row.pk),
     "release": lambda row: Message.objects.release(row.pk, seen=row.lease_fingerprint or ""),
@@ -57,7 +57,7 @@ STATES = {
     "purge": ("dead_lettered",),
     "prune": ("completed",),
 }
-"""The states in which a verb usually has an effect, if they are not UNFINISHED."""
+"""The states in which an operation usually has an effect, if they are not UNFINISHED."""
 
 WEIGHTS = {
     "work": 12,
@@ -69,7 +69,7 @@ WEIGHTS = {
     "operate": 9,
     "overrun": 1,
 }
-OPERATIONS = [*VERBS, "cancel", "discard", "wake", *["redrive"] * 7]
+CHOICES = [*OPERATIONS, "cancel", "discard", "wake", *["redrive"] * 7]
 
 
 def label_of(message: Message) -> str:
@@ -148,18 +148,18 @@ class RunMachine(RuleBasedStateMachine):
         self.compare()
 
     def operate(self) -> None:
-        verb, rolls_back = self.random.choice(OPERATIONS), self.random.random() < 0.1
-        nodes = self.nodes(*STATES.get(verb, UNFINISHED))
+        operation, rolls_back = self.random.choice(CHOICES), self.random.random() < 0.1
+        nodes = self.nodes(*STATES.get(operation, UNFINISHED))
         if self.random.random() < 0.1:
             nodes = list(self.model.nodes.values())
         runs = [node for node in nodes if not isinstance(Stage.specs[node.label], Leaf)]
-        if nodes := runs if verb == "cancel" else nodes + runs:
+        if nodes := runs if operation == "cancel" else nodes + runs:
             node = self.random.choice(nodes)
-            note(f"{verb} {node.label}, {rolls_back=}")
+            note(f"{operation} {node.label}, {rolls_back=}")
             with transaction.atomic():
-                answer = bool(VERBS[verb](self.rows[node.label]))
+                answer = bool(OPERATIONS[operation](self.rows[node.label]))
                 transaction.set_rollback(rolls_back)
-            assert rolls_back or answer == getattr(self.model, verb)(node)
+            assert rolls_back or answer == getattr(self.model, operation)(node)
             self.compare()
 
     def send(self) -> None:
@@ -242,17 +242,17 @@ class RunMachine(RuleBasedStateMachine):
                 self.claim(most=1)
                 self.deliver(-1)
 
-    def act_on_engine(self, verb: str, label: str) -> None:
-        if verb == "write":
+    def act_on_engine(self, operation: str, label: str) -> None:
+        if operation == "write":
             enqueue("effects", label)
         else:
-            assert VERBS[verb](self.rows[label]) or verb == "cancel"
+            assert OPERATIONS[operation](self.rows[label]) or operation == "cancel"
 
-    def act_on_model(self, verb: str, label: str) -> None:
-        if verb == "write":
+    def act_on_model(self, operation: str, label: str) -> None:
+        if operation == "write":
             self.model.effects.append(label)
         else:
-            getattr(self.model, verb)(self.model.nodes[label])
+            getattr(self.model, operation)(self.model.nodes[label])
 
 
 @pytest.mark.sample

@@ -24,7 +24,7 @@ def letters(clock, queue, make_queue):
 
 
 @pytest.fixture(params=["redrive_queue", "purge_queue"])
-def verb(request):
+def operation(request):
     return getattr(DeadLetter.objects, request.param)
 
 
@@ -47,8 +47,8 @@ def left():
     ],
     ids=str,
 )
-def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, verb, selection, count):
-    assert verb("jobs", **selection) == count
+def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, operation, selection, count):
+    assert operation("jobs", **selection) == count
 
     assert left() == letters[count:]
     assert DeadLetter.objects.filter(queue="other").count() == 1
@@ -56,13 +56,13 @@ def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, verb, sel
 
 
 @pytest.mark.parametrize("limit", [None, 1, 3, 4, 5, 9])
-def test_selection_larger_than_a_batch_takes_several(letters, verb, limit, monkeypatch):
+def test_selection_larger_than_a_batch_takes_several(letters, operation, limit, monkeypatch):
     monkeypatch.setattr(batches, "BATCH", 2)
-    everything = {"everything": True} if verb.__name__ == "purge_queue" else {}
+    everything = {"everything": True} if operation.__name__ == "purge_queue" else {}
     expected = min(limit or 5, 5)
     counts = []
 
-    assert verb("jobs", limit=limit, progress=counts.append, **everything) == expected
+    assert operation("jobs", limit=limit, progress=counts.append, **everything) == expected
 
     assert left() == letters[expected:]
     assert counts == [*range(2, expected, 2), expected]
@@ -74,10 +74,10 @@ def test_ids_larger_than_a_batch_take_several(letters, monkeypatch):
     assert DeadLetter.objects.redrive(iter(letters)) == 5
 
 
-@pytest.mark.parametrize("verb", ["redrive", "purge"])
-def test_empty_selection_takes_no_message(letters, verb):
-    assert getattr(DeadLetter.objects, verb)([]) == 0
-    assert getattr(DeadLetter.objects, verb)(iter(())) == 0
+@pytest.mark.parametrize("operation", ["redrive", "purge"])
+def test_empty_selection_takes_no_message(letters, operation):
+    assert getattr(DeadLetter.objects, operation)([]) == 0
+    assert getattr(DeadLetter.objects, operation)(iter(())) == 0
 
 
 @pytest.mark.parametrize("bound", [{}, {"older_than": 0}, {"limit": None, "older_than": None}])
@@ -88,7 +88,7 @@ def test_unbounded_purge_is_refused(letters, bound):
     assert left() == letters
 
 
-def test_reason_selects_over_many_batches(clock, queue, verb, monkeypatch):
+def test_reason_selects_over_many_batches(clock, queue, operation, monkeypatch):
     monkeypatch.setattr(batches, "BATCH", 3)
     ids = {"Broken": set(), "Lost": set()}
     for number in range(20):
@@ -97,6 +97,6 @@ def test_reason_selects_over_many_batches(clock, queue, verb, monkeypatch):
         message.reject(reason)
         ids[reason].add(message.pk)
 
-    assert verb("jobs", reason="Lost") == 5
+    assert operation("jobs", reason="Lost") == 5
 
     assert set(left()) == ids["Broken"]

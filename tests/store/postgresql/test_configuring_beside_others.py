@@ -44,12 +44,12 @@ def test_options_that_senders_do_not_rely_on_change_at_once(request_in_progress,
     assert (queue.lock_duration_ms, queue.rate_count, queue.max_in_flight) == (7_000, 6, 2)
 
 
-@pytest.mark.parametrize("verb", [enqueue, enqueue_many])
-def test_new_sender_does_not_overtake_a_change_of_the_rules(request_in_progress, verb):
+@pytest.mark.parametrize("operation", [enqueue, enqueue_many])
+def test_new_sender_does_not_overtake_a_change_of_the_rules(request_in_progress, operation):
     operator, sender = Caller(), Caller()
     operator.start(lambda: Queue.objects.configure("jobs", dedup_window=60))
     operator.wait_for_lock()
-    sender.start(lambda: [verb("jobs", [None]) for _ in range(2)])
+    sender.start(lambda: [operation("jobs", [None]) for _ in range(2)])
     sender.wait_for_lock()
     assert enqueue("mails", None).pk
 
@@ -93,7 +93,7 @@ def previous_schema(monkeypatch):
 
 
 @pytest.mark.rule("11.5")
-def test_verbs_ask_for_migrate_on_the_previous_schema(previous_schema):
+def test_operations_ask_for_migrate_on_the_previous_schema(previous_schema):
     with pytest.raises(MigrationRequired):
         enqueue("jobs", None)
 

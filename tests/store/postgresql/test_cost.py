@@ -1,4 +1,4 @@
-"""The rows that the verbs read do not depend on the backlog, whatever the planner knows."""
+"""The rows that the operations read do not depend on the backlog, whatever the planner knows."""
 
 from functools import partial
 
@@ -36,10 +36,10 @@ PROBE_FOR_HEADS = """
 """
 
 
-def rows_read(verb) -> int:
+def rows_read(operation) -> int:
     with group_commit("default"):
         ((before,),) = execute(connection, ROWS_READ)
-        verb()
+        operation()
         return execute(connection, ROWS_READ)[0][0] - before
 
 

@@ -29,14 +29,14 @@ def follow():
     return enqueue("jobs", None, group_id="7").pk
 
 
-@pytest.mark.parametrize("verb", ["complete", "retain", "reject"])
-def test_handler_with_a_locked_row_does_not_deadlock_with_a_commit(head, verb):
+@pytest.mark.parametrize("operation", ["complete", "retain", "reject"])
+def test_handler_with_a_locked_row_does_not_deadlock_with_a_commit(head, operation):
     def add_item():
         with transaction.atomic():
             User.objects.create(username="ada").groups.add(order)
             return follow()
 
-    Queue.objects.configure("jobs", retain_completed=60 if verb == "retain" else 0)
+    Queue.objects.configure("jobs", retain_completed=60 if operation == "retain" else 0)
     order, request = Group.objects.create(name="7"), Caller()
 
     with transaction.atomic():
@@ -44,7 +44,7 @@ def test_handler_with_a_locked_row_does_not_deadlock_with_a_commit(head, verb):
         request.start(add_item)
         request.wait_for_lock()  # its commit checks the foreign key
         transaction.on_commit(request.end)  # however slow it is
-        head.reject("Broken") if verb == "reject" else head.complete()
+        head.reject("Broken") if operation == "reject" else head.complete()
 
     assert claim_ids("jobs") == [request.end()]
 

@@ -111,11 +111,11 @@ def test_guard_in_a_subselect_deletes_a_message_under_a_new_lease(held, first, s
 
 
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", FENCED)
-def test_lease_lost_while_waiting_changes_nothing(held, first, second, verb):
+@pytest.mark.parametrize("operation", FENCED)
+def test_lease_lost_while_waiting_changes_nothing(held, first, second, operation):
     first.begin()
     first.sql(CLAIMED_AGAIN, id=held.pk)
-    second.start(FENCED[verb], held.lease)
+    second.start(FENCED[operation], held.lease)
     second.wait_for_lock()
     first.commit()
 
@@ -165,9 +165,13 @@ def test_time_sampled_before_the_wait_settles_an_expired_lease(held, first, seco
 
 
 @pytest.mark.rule("3.6")
-@pytest.mark.parametrize("verb", [verb for verb in FENCED if verb != "release_lease"])
-def test_lease_that_ends_while_waiting_is_lost(held, first, second, verb):
-    end_lease_while_waiting(held, first, second, lambda: second.start(FENCED[verb], held.lease))
+@pytest.mark.parametrize(
+    "operation", [operation for operation in FENCED if operation != "release_lease"]
+)
+def test_lease_that_ends_while_waiting_is_lost(held, first, second, operation):
+    end_lease_while_waiting(
+        held, first, second, lambda: second.start(FENCED[operation], held.lease)
+    )
 
     assert second.end() is None
     assert columns(held.pk)["lock_token"] == held.lock_token
@@ -178,15 +182,17 @@ def test_lease_that_ends_while_waiting_is_lost(held, first, second, verb):
 # What PostgreSQL does to the message when a row with a foreign key to it is stored.
 REFER = "SELECT 1 FROM mqlite_messages WHERE id = %(id)s FOR KEY SHARE"
 
-UPDATING = [verb for verb in FENCED if verb not in ("complete", "retain")]
+UPDATING = [operation for operation in FENCED if operation not in ("complete", "retain")]
 
 
-@pytest.mark.parametrize("verb", UPDATING)
-def test_open_transaction_that_refers_to_the_message_delays_no_update(held, first, second, verb):
+@pytest.mark.parametrize("operation", UPDATING)
+def test_open_transaction_that_refers_to_the_message_delays_no_update(
+    held, first, second, operation
+):
     first.begin()
     first.sql(REFER, id=held.pk)
 
-    assert FENCED[verb](second.connection, held.lease)
+    assert FENCED[operation](second.connection, held.lease)
     first.rollback()
 
 
@@ -635,11 +641,11 @@ def test_batches_in_opposite_orders_deadlock_without_an_order(three, open_sessio
     assert errors == ["40P01"]
 
 
-@pytest.mark.parametrize("verb", BATCHES)
-def test_batches_in_opposite_orders_wait_for_each_other(three, open_session, verb):
+@pytest.mark.parametrize("operation", BATCHES)
+def test_batches_in_opposite_orders_wait_for_each_other(three, open_session, operation):
     def in_transaction(connection, batch):
         with connection.connection.transaction():
-            BATCHES[verb](connection, batch)
+            BATCHES[operation](connection, batch)
 
     both = start_in_opposite_orders(
         three, lambda s, batch: s.start(in_transaction, batch), open_session

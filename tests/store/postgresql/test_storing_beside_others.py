@@ -1,4 +1,4 @@
-"""Verbs that store and claim messages, while another transaction does the same.
+"""Operations that store and claim messages, while another transaction does the same.
 
 As in test_settling_beside_others, the tests show what simpler statements would do.
 """
@@ -258,11 +258,11 @@ def claim_ids_of_attempt(attempt_id):
     return [m.pk for m in Message.objects.claim("jobs", limit=1, attempt_id=attempt_id)]
 
 
-@pytest.mark.parametrize("verb", [enqueue, enqueue_many])
-def test_enqueue_beside_a_change_of_the_queue_follows_the_new_rules(jobs, verb):
+@pytest.mark.parametrize("operation", [enqueue, enqueue_many])
+def test_enqueue_beside_a_change_of_the_queue_follows_the_new_rules(jobs, operation):
     operator, sender = Caller(), Caller()
     operator.inside(lambda: Queue.objects.create_queue("jobs", ordering_mode="strict_fifo"))
-    sender.start(lambda: verb("jobs", [None]))
+    sender.start(lambda: operation("jobs", [None]))
     sender.wait_for_lock()
 
     operator.commit()
@@ -356,7 +356,7 @@ def test_opposite_order_of_two_groups_is_a_clear_error_in_the_callers_transactio
 
 
 @pytest.mark.rule("6.8")
-def test_verb_repeats_its_own_transaction_after_a_deadlock(groups, patient, second):
+def test_operation_repeats_its_own_transaction_after_a_deadlock(groups, patient, second):
     lower, higher = groups_in_the_order_of_their_locks()
     lock(patient, higher)
     second.begin()

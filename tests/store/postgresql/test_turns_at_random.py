@@ -45,9 +45,9 @@ class Client:
         for step in range(STEPS):
             self.chance.choice(actions)(step)
 
-    def maybe_commit(self, verb):
+    def maybe_commit(self, operation):
         with transaction.atomic():
-            verb()
+            operation()
             execute(connection, "SELECT pg_sleep(%s)", [self.chance.random() / 200])
             is_rolled_back = self.chance.random() < 0.3
             transaction.set_rollback(is_rolled_back)

@@ -69,9 +69,9 @@ def drain_ids():
     return sorted(message.pk for message in drain())
 
 
-@pytest.mark.parametrize("verb", [store, store_in_bulk])
-def test_open_enqueue_delays_no_sender_claim_or_completion_of_its_key(other, verb):
-    uncommitted = other.inside(lambda: verb(3))
+@pytest.mark.parametrize("operation", [store, store_in_bulk])
+def test_open_enqueue_delays_no_sender_claim_or_completion_of_its_key(other, operation):
+    uncommitted = other.inside(lambda: operation(3))
 
     committed = store(2) + store_in_bulk()
 

@@ -65,12 +65,12 @@ def wake(consumer):
 
 
 @each_kind_of_queue
-@pytest.mark.parametrize("verb", ["claim", "claim_and_delete"])
-def test_large_message_over_max_bytes_is_the_last_one(queue, options, verb):
+@pytest.mark.parametrize("operation", ["claim", "claim_and_delete"])
+def test_large_message_over_max_bytes_is_the_last_one(queue, options, operation):
     Queue.objects.configure("jobs", **options)
     stored = store("sLsLLsL")
 
-    claimed = getattr(Message.objects, verb)("jobs", limit=7, max_bytes=3 * LARGE_BYTES)
+    claimed = getattr(Message.objects, operation)("jobs", limit=7, max_bytes=3 * LARGE_BYTES)
 
     assert ids(claimed) == stored[:5]
     assert Message.objects.filter(state="active", delivery_count=0).count() == 2

@@ -121,7 +121,7 @@ class TextNotes(Exception):
     ],
     ids=["abandon", "description", "reason", "reject"],
 )
-def test_verb_reads_an_errors_text_outside_its_transaction(queue, settle):
+def test_operation_reads_an_errors_text_outside_its_transaction(queue, settle):
     """The text is code of the project; no writer waits for it."""
     error = TextNotes()
 

@@ -209,7 +209,7 @@ def test_lost_lease_is_logged_once_and_others_are_renewed(
     assert row_of(other)["locked_until"] == clock.now + LEASE
 
 
-def test_coroutine_of_a_lost_lease_is_cancelled_with_the_verb(renewer, message, clock):
+def test_coroutine_of_a_lost_lease_is_cancelled_with_the_operation(renewer, message, clock):
     errors = []
     message.delivery.cancel = errors.append
     clock.advance(LEASE)
