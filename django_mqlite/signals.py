@@ -18,7 +18,7 @@ from .logs import result_id_of
 from .store.base.rows import Released
 from .timing import moment
 from .transactions import after_commit
-from .transactions.doorbell import ring_after_commit
+from .transactions.notifier import notify_after_commit
 from .types import State
 
 if TYPE_CHECKING:
@@ -128,7 +128,7 @@ def send_released_after_commit(
                 error=text,
                 requested=False,
             )
-    ring_after_commit(connections[using])
+    notify_after_commit(connections[using])
 
 
 def send_dead_letter_after_commit(

@@ -24,7 +24,7 @@ from benchmarks.handlers import nothing
 from benchmarks.measure import ROUNDS, Row
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
-from django_mqlite.transactions.doorbell import open_doorbell
+from django_mqlite.transactions.notifier import open_notifier
 
 CONNECTIONS = 30
 CALLS = 300
@@ -153,8 +153,8 @@ def on_open_connection(work: Work) -> Cost:
 
 
 def beside_idle_worker(work: Work) -> Cost:
-    """Measure while a worker's doorbell is open, so that each enqueue has to ring it."""
-    with closing(open_doorbell("default")):
+    """Measure while a worker's notifier is open, so that each enqueue has to notify it."""
+    with closing(open_notifier("default")):
         return on_open_connection(work)
 
 

@@ -47,7 +47,7 @@ def run() -> list[Row]:
             "KILL of a process of --processes 2",
             [takeover_time(kill_children, processes=2) for _ in range(ROUNDS)],
         ),
-        row("commit by a program that does not ring the doorbell", foreign_commits()),
+        row("commit by a program that sends no notification", foreign_commits()),
         row("a scheduled message becomes due", schedules()),
         row("a recurring schedule ticks", ticks()),
     ]

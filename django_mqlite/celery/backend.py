@@ -19,7 +19,7 @@ from .. import timing
 from ..conf import get_settings
 from ..exceptions import MessageTooLarge, TransactionRefused
 from ..models import Message
-from ..queue.waiting import next_ring, poll_pause
+from ..queue.waiting import next_notification, poll_pause
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
 from ..transactions.outages import optional_write
@@ -37,7 +37,7 @@ from .sending.groups import collecting_group
 logger = get_logger("django_mqlite")
 
 MIN_PAUSE_SHARE = 0.02
-"""The minimum pause between reads, as a fraction of the wait so far: a busy queue always rings."""
+"""The minimum pause between reads, as a fraction of the wait so far: busy queues notify nonstop."""
 
 Meta = dict[str, Any]
 
@@ -172,7 +172,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         started = next_call = time.monotonic()
         interval = interval or 0.5
         unfinished: dict[str, str | None] = dict.fromkeys(task_ids)
-        ring: Event | None = None  # a result that is already there needs no listener
+        notification: Event | None = None  # a result that is already there needs no listener
         while True:
             read_at = time.monotonic()
             yield from self._take_finished(unfinished, on_message)
@@ -185,13 +185,13 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             if timeout is not None and waited >= timeout:
                 raise CeleryTimeoutError("The operation timed out.")
             _prepare_to_wait()
-            if ring is not None:
+            if notification is not None:
                 left = math.inf if timeout is None else timeout - waited
                 longest = min(poll_pause(waited), interval, left)
                 shortest = min(max(time.monotonic() - read_at, waited * MIN_PAUSE_SHARE), longest)
                 time.sleep(shortest)
-                ring.wait(longest - shortest)
-            ring = next_ring(Message.objects.database)
+                notification.wait(longest - shortest)
+            notification = next_notification(Message.objects.database)
 
     def _take_finished(
         self, unfinished: dict[str, str | None], on_message: Callable[[Meta], object] | None

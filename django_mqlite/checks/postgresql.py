@@ -12,7 +12,7 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..store.base.rows import ServerFacts
 from ..store.database.storage import PostgreSQLStorage
-from ..transactions.doorbell.postgresql import Listener
+from ..transactions.notifier.postgresql import Listener
 from ..transactions.schema_check import uses_psycopg2
 from . import checked_connection, queried_connection, without_opening_pool
 

@@ -15,7 +15,7 @@ from django.db.utils import OperationalError
 from ..conf import get_settings
 from ..sqlite3.driver import has_wal_reset_bug
 from ..store.database.storage import SQLiteStorage
-from ..transactions.doorbell import database_path
+from ..transactions.notifier import database_path
 from ..utils.engines import engine_of
 from ..utils.platforms import system
 from . import checked_connection, libsql, queried_connection

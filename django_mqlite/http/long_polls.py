@@ -16,7 +16,7 @@ from django.db import Error, connections
 
 from ..models import Message
 from ..transactions import close_broken_connection, service_connection
-from ..transactions.doorbell.wakeup import Wakeup
+from ..transactions.notifier.wakeup import Wakeup
 from ..worker.database_errors import FIRST_RETRY_DELAY
 
 RECHECK_INTERVAL = 1.0

@@ -8,7 +8,7 @@ from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
 from ..store import for_connection
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, State
 from ..utils.validation import optional_text
 from .discard import change_unfinished
@@ -30,7 +30,7 @@ class ActivateOperations(Operations[M]):
         with write_transaction(self.database) as (connection, now):
             activated = for_connection(connection).sweeps.run_now(number, now=now)
             if activated:
-                ring_after_commit(self.connection)
+                notify_after_commit(self.connection)
         return activated
 
     arun_now = async_twin(run_now)
@@ -80,5 +80,5 @@ class ActivateOperations(Operations[M]):
         with write_transaction(self.database) as (connection, now):
             count = activate_store(connection).activate(ids, now=now, queue=queue)
             if count:
-                ring_after_commit(self.connection)
+                notify_after_commit(self.connection)
         return count

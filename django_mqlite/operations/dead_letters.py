@@ -34,7 +34,7 @@ from ..store import for_connection
 from ..store.base.rows import Finish
 from ..timing import Duration, milliseconds, moment
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import BulkCount, ErrorCount, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_integer, checked_text, optional_error_class, optional_text
@@ -238,7 +238,7 @@ class DeadLetterOperations(Operations[MessageT]):
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
-            ring_after_commit(self.connection)
+            notify_after_commit(self.connection)
             return get_model("Message").objects.db_manager(self.database).get(pk=new_id)
 
     @operation
@@ -380,7 +380,7 @@ class DeadLetterOperations(Operations[MessageT]):
             else:
                 redriven = self._redrive_into(connection, redeliveries, into, now=now)
             send_count_after_commit(self.database, signals.messages_redriven, self.model, redriven)
-            ring_after_commit(self.connection)
+            notify_after_commit(self.connection)
         return redriven.plus(BulkCount(moved_on=sorted(moved_on)))
 
     def _redrive_into(

@@ -21,7 +21,7 @@ from ..queue.support.task_names import AnyTask, task_path
 from ..signals import send_dead_letter_after_commit
 from ..store import for_connection
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text, optional_error_class, optional_text
@@ -155,7 +155,7 @@ def discard_rows(
                 using, message, messages.model, reason="Discarded", description=description
             )
         if discarded:
-            ring_after_commit(connection)
+            notify_after_commit(connection)
     return len(discarded)
 
 

@@ -24,7 +24,7 @@ from ..store import for_connection
 from ..store.base.rows import Finish
 from ..timing import Duration, milliseconds
 from ..transactions import write_transaction, yield_to_other_writers
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, BulkCount, State
 from ..utils.validation import checked_text, optional_text
 from .store.deletion import deletion_store
@@ -95,7 +95,7 @@ class DeletionOperations(Operations[M]):
         count = deletion_store(self.connection).delete_waiting(deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
         if count:  # a message that arrived in the meantime may be the head of its line now
-            ring_after_commit(self.connection)
+            notify_after_commit(self.connection)
         return BulkCount(count, kept)
 
     @operation

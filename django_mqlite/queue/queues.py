@@ -17,7 +17,7 @@ from ..limits import Rate
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import OrderingMode, QueueConfig
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_name, checked_text
@@ -173,7 +173,7 @@ class QueueOperations(Operations[M]):
             changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
             if not changed:
                 require_queue(connection, name)
-            ring_after_commit(self.connection)
+            notify_after_commit(self.connection)
         queue.paused = paused
         return changed
 
@@ -274,7 +274,7 @@ def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *,
     if current is not None and _key_limits(current) != _key_limits(config):
         store.turns.apply_options(name, now=now)
     if is_written:
-        ring_after_commit(connection)
+        notify_after_commit(connection)
     return is_written
 
 

@@ -1,8 +1,8 @@
 """Wait for tasks to end.
 
 One thread of the process reads for all waiters, so a waiter needs no thread, connection or file
-watch of its own. The doorbell wakes that thread. It also polls, because a worker of an earlier
-release does not ring, and neither does one that has had no announcement yet.
+watch of its own. The notifier wakes that thread. It also polls, because a worker of an earlier
+release does not notify, and neither does one that has had no announcement yet.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from django.db import Error, connections
 
 from ..transactions import close_broken_connection, service_connection
-from ..transactions.doorbell import announce_waiting
-from ..transactions.doorbell.wakeup import Wakeup
+from ..transactions.notifier import announce_waiting
+from ..transactions.notifier.wakeup import Wakeup
 from ..types import UNFINISHED
 from ..utils.platforms import system
 from .support.base import get_model
@@ -28,10 +28,10 @@ if TYPE_CHECKING:
 
 FIRST_POLL = 0.01
 SLOW_POLL = 0.25
-"""Seconds between two reads without a ring: a quarter of the time waited, within these bounds."""
+"""Seconds between two polls: a quarter of the time waited, within these bounds."""
 
-RING_PAUSE = 0.002
-"""Minimum seconds between two events of next_ring()."""
+NOTIFICATION_PAUSE = 0.002
+"""Minimum seconds between two events of next_notification()."""
 
 ANNOUNCE_INTERVAL = 2.0
 """Seconds between two announcements to the workers."""
@@ -83,17 +83,17 @@ async def await_task(
         raise TimeoutError(NO_ANSWER) from None
 
 
-def next_ring(using: str) -> Event:
+def next_notification(using: str) -> Event:
     """Return an event that is set when a task may have ended, for a caller that reads for itself.
 
     Call it before each read, and wait no longer than poll_pause().
     """
     with _lock:
-        return _watcher_of(using).next_ring()
+        return _watcher_of(using).next_notification()
 
 
 def poll_pause(waited: float) -> float:
-    """Return the seconds until the next read if the doorbell does not ring."""
+    """Return the seconds until the next read if no notification arrives."""
     return min(max(waited / 4, FIRST_POLL), SLOW_POLL)
 
 
@@ -118,7 +118,7 @@ class Waiter:
                 self.future.set_result(answer)
 
     def next_read_in(self, now: float) -> float:
-        """Return the seconds until the task is read again if the doorbell does not ring."""
+        """Return the seconds until the task is read again if no notification arrives."""
         return min(poll_pause(now - self.started), self.deadline - now)
 
 
@@ -131,7 +131,7 @@ class Watcher:
         self._waiters: list[Waiter] = []
         self._wakeup: Wakeup | None = None
         self._last_needed = time.monotonic()
-        self._rung = Event()
+        self._notified = Event()
         Thread(target=self._run, name="mqlite-results", daemon=True).start()
 
     def add(self, waiter: Waiter) -> None:
@@ -140,10 +140,10 @@ class Watcher:
         if self._wakeup is not None:
             self._wakeup.notify()
 
-    def next_ring(self) -> Event:
-        """Return the event of the next ring. The caller holds the lock."""
+    def next_notification(self) -> Event:
+        """Return the event of the next notification. The caller holds the lock."""
         self._last_needed = time.monotonic()
-        return self._rung
+        return self._notified
 
     def _run(self) -> None:
         try:
@@ -168,8 +168,8 @@ class Watcher:
         with _lock:
             self._waiters = [waiter for waiter in self._waiters if not waiter.future.done()]
             waiters = self._waiters.copy()
-            self._rung.set()
-            self._rung = Event()
+            self._notified.set()
+            self._notified = Event()
             if not waiters and started >= self._last_needed + LINGER:
                 del _watchers[self._key]
                 return None
@@ -185,10 +185,10 @@ class Watcher:
                 if waiter.deadline <= started:
                     waiter.end(error)
         if not waiters:
-            time.sleep(RING_PAUSE)
+            time.sleep(NOTIFICATION_PAUSE)
             return self._last_needed + LINGER - started
         self._last_needed = now = time.monotonic()
-        time.sleep(min(now - started, FIRST_POLL))  # a busy database rings all the time
+        time.sleep(min(now - started, FIRST_POLL))  # a busy database notifies all the time
         return min(waiter.next_read_in(now) for waiter in waiters)
 
     def _answer(self, waiters: list[Waiter], *, now: float) -> None:

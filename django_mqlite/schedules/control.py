@@ -18,7 +18,7 @@ from ..queue.support.decorator import async_twin, operation
 from ..recurrence import Schedule
 from ..store.base.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import ScheduleRecord, ScheduleStatus
 from ..utils.validation import checked_integer, checked_name, checked_text
 from .records import read_record, store_record, stored_schedules
@@ -96,7 +96,7 @@ class ScheduleOperations(Operations[M]):
             record = ScheduleRecord(definition=schedule.ticks.text, position=now)
             entry = Entry(name=name, options=stored, record=record, context=context)
             store_entry(connection, entry, due=schedule.ticks.after(now), now=now)
-            ring_after_commit(connection)
+            notify_after_commit(connection)
             return statuses_of(connection, [name])[0]
 
     acreate_schedule = async_twin(create_schedule)
@@ -258,7 +258,7 @@ def _save(
 ) -> None:
     due = schedule.ticks.after(record.position)
     store_entry(connection, replace(entry, record=record), due=due, now=now)
-    ring_after_commit(connection)
+    notify_after_commit(connection)
 
 
 def _refuse_declared(name: str, action: str) -> None:

@@ -14,7 +14,7 @@ from ..queue.sending.enqueue import instance_of
 from ..queue.sending.enqueue_rows import Enqueued, store_many
 from ..queue.support.decorator import operation
 from ..transactions import after_commit, write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.tracing import current_trace, traced, with_trace
@@ -112,7 +112,7 @@ def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage], now: int)
         if isinstance(row, DuplicateConflict):
             raise row
         rows.append(row)
-    ring_after_commit(connection)
+    notify_after_commit(connection)
     return rows
 
 

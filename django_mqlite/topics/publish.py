@@ -13,7 +13,7 @@ from ..queue.sending.enqueue_rows import size_of, store_one, store_one_or_confli
 from ..queue.support.base import MessageT
 from ..queue.support.decorator import async_twin, operation
 from ..transactions import write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..transactions.outages import allow_time_for
 from ..types import NewMessage
 from ..utils.tracing import current_trace
@@ -39,7 +39,7 @@ class PublishOperations(EnqueueOperations[MessageT]):
             options["message_id"] = token_hex(16)
         message = checked_message(topic, data, options, current_trace(), self._runs_middleware)
         (copies,) = self._store_copies(topic, [message], Publication([message]), store_one)
-        ring_after_commit(self.connection)
+        notify_after_commit(self.connection)
         return [instance_of(self.model, self.database, new, result) for new, result in copies]
 
     apublish = async_twin(publish)
@@ -59,7 +59,7 @@ class PublishOperations(EnqueueOperations[MessageT]):
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
         copies = self._store_copies(topic, messages, publication, store_one_or_conflict)
-        ring_after_commit(self.connection)
+        notify_after_commit(self.connection)
         using = self.database
         return [[self._instance_or_conflict(using, *copy) for copy in batch] for batch in copies]
 

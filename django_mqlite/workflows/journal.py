@@ -22,7 +22,7 @@ from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..types import Abandonment, Lease, State
 from .exceptions import Cancelled
 from .replaying.run_state import UNKNOWN_STEP, RunState
@@ -266,7 +266,7 @@ class Journal:
         message = self.message
         frees_others = message.line is not None or message.delivery.in_flight_limited
         if state != State.DEFERRED or frees_others:
-            ring_after_commit(connections[self.using])
+            notify_after_commit(connections[self.using])
         message.state = state
         message.delivery.mark_settled(suspended=True)
         return True

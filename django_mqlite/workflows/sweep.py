@@ -13,7 +13,7 @@ from ..extensions import Extension
 from ..models import Message
 from ..queue.support.decorator import operation
 from ..transactions import one_statement, write_lock, write_transaction
-from ..transactions.doorbell import ring_after_commit
+from ..transactions.notifier import notify_after_commit
 from ..transactions.outages import limited_waits
 from .store import steps_of
 
@@ -44,7 +44,7 @@ def sweep_promptly(using: str, runs: Sequence[int]) -> None:
         if unseen := steps_of(connection).lock_unseen_of(runs, limit=PROMPT_BATCH):
             _check(using, unseen, limit=PROMPT_BATCH, now=now)
         else:
-            ring_after_commit(connection)
+            notify_after_commit(connection)
 
 
 @operation(retries=True)
@@ -56,7 +56,7 @@ def wake_parents(using: str, children: Sequence[int]) -> None:
         with one_statement(connection) if is_on_server else write_lock(using) as (_, now):
             can_go_on = steps_of(connection).wake_parents(children, now=now)
         if can_go_on:
-            ring_after_commit(connection)
+            notify_after_commit(connection)
 
 
 def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> int:
@@ -68,7 +68,7 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
         if steps.unstarted(unseen[request], limit=1):
             handled.remove(request)
     if steps.wake(handled, now=now):
-        ring_after_commit(connections[using])
+        notify_after_commit(connections[using])
     stopping = steps.stopping(unseen)
     # One row of each such run stays unseen until it has no open child.
     kept = {run: row for row, run in unseen.items() if run in stopping}

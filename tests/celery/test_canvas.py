@@ -310,7 +310,9 @@ def test_get_reads_the_parents_only_once_per_interval(app, calls, monkeypatch):
     pauses = []
     fake_time = SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses))
     monkeypatch.setattr(backend, "time", fake_time)
-    monkeypatch.setattr(backend, "next_ring", lambda using: SimpleNamespace(wait=pauses.append))
+    monkeypatch.setattr(
+        backend, "next_notification", lambda using: SimpleNamespace(wait=pauses.append)
+    )
     monkeypatch.setattr(backend, "_prepare_to_wait", lambda: None)
 
     with pytest.raises(CeleryTimeoutError):

@@ -16,13 +16,13 @@ from django_mqlite.migrations import _0005_postgresql
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue import waiting
 from django_mqlite.testing import drain
-from django_mqlite.transactions.doorbell import BY_VENDOR
+from django_mqlite.transactions.notifier import BY_VENDOR
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.startup import check_writable
 from tests.support.engines import Running, execute
 from tests.support.operations import outage
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401
-from tests.support.systems import has_doorbell
+from tests.support.systems import has_notifier
 from tests.support.transactions import another_connection
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -48,10 +48,12 @@ def note(task, ran):
 
 
 @pytest.fixture
-def rings(monkeypatch):
-    rings = []
-    monkeypatch.setattr(BY_VENDOR[connection.vendor], "ring", lambda _: rings.append("ring"))
-    return rings
+def notifications(monkeypatch):
+    notifications = []
+    monkeypatch.setattr(
+        BY_VENDOR[connection.vendor], "notify", lambda _: notifications.append("notify")
+    )
+    return notifications
 
 
 def finish(worker):
@@ -106,7 +108,7 @@ def test_statements_of_a_batch_of_members(add, total, make_worker, threads):
     assert result.result == sum(range(20))
 
 
-def test_statements_of_delay(add, rings):
+def test_statements_of_delay(add, notifications):
     add.delay(1, 1)
 
     with counted_statements(sqlite=3, postgresql=1):
@@ -149,7 +151,9 @@ def test_waiting_tasks_precede_a_link_by_priority_and_age(note, ran, make_worker
 
 @pytest.mark.rule("28.12")
 @pytest.mark.parametrize("obstacle", ["pause", "rate", "countdown", "other queue"])
-def test_link_that_cannot_be_claimed_is_stored_and_announced(note, make_worker, rings, obstacle):
+def test_link_that_cannot_be_claimed_is_stored_and_announced(
+    note, make_worker, notifications, obstacle
+):
     if obstacle == "rate":
         Queue.objects.create_queue("celery", rate="1/h")
     options = {"countdown": {"countdown": 60}, "other queue": {"queue": "side"}}.get(obstacle, {})
@@ -158,11 +162,11 @@ def test_link_that_cannot_be_claimed_is_stored_and_announced(note, make_worker, 
     if obstacle == "pause":
         Queue.objects.get(name="celery").pause()
     worker.run_handlers()
-    rings.clear()
+    notifications.clear()
 
     worker.poll()
 
-    assert (worker.claimed, rings, result.parent.state) == ([], ["ring"], "SUCCESS")
+    assert (worker.claimed, notifications, result.parent.state) == ([], ["notify"], "SUCCESS")
     assert Message.objects.get(correlation_id=result.id).delivery_count == 0
 
 
@@ -320,10 +324,10 @@ def test_failed_link_keeps_a_long_chain_for_its_redrive(task, add, ran, make_wor
 # Waiting
 
 
-@has_doorbell
+@has_notifier
 @pytest.mark.parametrize("end", ["SUCCESS", "FAILURE", "REVOKED"])
-@pytest.mark.not_on_libsql("there is no doorbell")
-def test_doorbell_ends_the_wait_of_get(add, fail, monkeypatch, end):
+@pytest.mark.not_on_libsql("there is no notifier")
+def test_notifier_ends_the_wait_of_get(add, fail, monkeypatch, end):
     monkeypatch.setattr(backend, "poll_pause", lambda waited: 10 * PATIENCE)
     monkeypatch.setattr(waiting, "LINGER", 10 * PATIENCE)
     monkeypatch.setattr(waiting, "_watchers", watchers := {})

@@ -20,8 +20,8 @@ from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import LISTENERS
 from django_mqlite.transactions import service_connection
-from django_mqlite.transactions.doorbell.postgresql import FAST_POLL, SLOW_POLL
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier.postgresql import FAST_POLL, SLOW_POLL
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.types import Completion
 from django_mqlite.worker.claiming.connection_budget import warn_about_connections
 from example_project.postgresql import Server, running_server
@@ -45,11 +45,11 @@ def end_connections(database: WorkerDatabase) -> None:
     database.rows(f"SELECT pg_terminate_backend(pid) {OTHERS}")
 
 
-# The doorbell
+# The notifier
 
 
-def wait_for_the_ring(wakeup: Wakeup) -> None:
-    assert wakeup._selector.select(PATIENCE), "the doorbell has not rung"
+def wait_for_notification(wakeup: Wakeup) -> None:
+    assert wakeup._selector.select(PATIENCE), "no notification has arrived"
     wakeup.wait(HOUR)
 
 
@@ -57,12 +57,12 @@ def test_commit_of_another_connection_ends_the_wait(database):
     with closing(Wakeup(ALIAS)) as wakeup:
         database.enqueue("jobs")
 
-        wait_for_the_ring(wakeup)
+        wait_for_notification(wakeup)
 
         assert wakeup.poll_interval == SLOW_POLL
 
 
-def test_lost_doorbell_is_opened_again(database):
+def test_lost_notifier_is_opened_again(database):
     with closing(Wakeup(ALIAS)) as wakeup:
         end_connections(database)
         wait_until(
@@ -76,7 +76,7 @@ def test_lost_doorbell_is_opened_again(database):
 
         database.enqueue("jobs")
 
-        wait_for_the_ring(wakeup)
+        wait_for_notification(wakeup)
 
 
 # The worker
@@ -260,7 +260,7 @@ def test_connection_limit_is_not_reported_behind_a_pooler(database, pooler, capl
 @pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
 def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constants):
     polls = [
-        f"transactions.doorbell.postgresql.{name}"
+        f"transactions.notifier.postgresql.{name}"
         for name in ("SLOW_POLL", "FAST_POLL", "FIRST_PAUSE")
     ]
     set_constants(dict.fromkeys((*polls, "worker.claiming.consumer.MAX_POLL_INTERVAL"), HOUR))
@@ -285,13 +285,13 @@ def test_worker_listens_past_a_transaction_pooler(database, pooler, set_constant
 )
 def test_listener_behind_a_pooler_is_never_muted(database, pooler, listens, settings, monkeypatch):
     """Its next statement may reach a session that does not hold the lock."""
-    monkeypatch.setattr("django_mqlite.transactions.doorbell.postgresql.MUTE_AFTER", 0)
+    monkeypatch.setattr("django_mqlite.transactions.notifier.postgresql.MUTE_AFTER", 0)
     settings.MQLITE = {"LISTEN": {"HOST": "127.0.0.1", "PORT": pooler}}
 
     with closing(Wakeup(ALIAS)) as wakeup:
         wakeup.wait(0, for_messages=False)
 
-        assert not wakeup._doorbell._is_muted
+        assert not wakeup._notifier._is_muted
         assert database.scalar(f"SELECT NOT mqlite_is_free({LISTENERS})") == listens
         database.enqueue("jobs")
         if listens:

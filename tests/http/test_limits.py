@@ -150,7 +150,9 @@ def test_bulk_send_does_not_run_in_the_writer(local, monkeypatch, subscriptions,
     for _ in range(subscriptions):
         local.subscription(name)
     threads = set()
-    monkeypatch.setattr(enqueue, "ring_after_commit", lambda _: threads.add(current_thread().name))
+    monkeypatch.setattr(
+        enqueue, "notify_after_commit", lambda _: threads.add(current_thread().name)
+    )
 
     local.send(name, *[b""] * messages)
 

@@ -9,7 +9,7 @@ from django.core.checks import run_checks
 from django.db import connection, connections
 
 from django_mqlite.queue.upkeep.storage import storage
-from django_mqlite.transactions.doorbell.sqlite import doorbell_path
+from django_mqlite.transactions.notifier.sqlite import notifier_path
 from tests.settings import OWN_ENGINE
 from tests.support import engines
 from tests.support.source import ROOT
@@ -70,7 +70,7 @@ def test_worker_keeps_its_file_when_a_handler_changes_the_directory(database, fo
 
 
 @each_form
-def test_file_its_wal_and_its_doorbell_have_one_path(database, monkeypatch, form):
+def test_file_its_wal_and_its_notifier_have_one_path(database, monkeypatch, form):
     database.enqueue("jobs")
     database.close()
     monkeypatch.chdir(ROOT)
@@ -81,7 +81,7 @@ def test_file_its_wal_and_its_doorbell_have_one_path(database, monkeypatch, form
 
     assert files.path.samefile(database.path)
     assert files.wal_size > 0
-    assert doorbell_path(connections[ALIAS]) == database.path.with_name("queue.sqlite3-doorbell")
+    assert notifier_path(connections[ALIAS]) == database.path.with_name("queue.sqlite3-doorbell")
 
 
 # Two aliases

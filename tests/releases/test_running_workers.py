@@ -76,7 +76,7 @@ call_command("runworker", "--no-reaper", "--queues=jobs")
 """
 
 
-@pytest.mark.postgresql_only("on SQLite, every enqueue rings")
+@pytest.mark.postgresql_only("on SQLite, every enqueue notifies")
 def test_enqueue_wakes_a_worker_that_takes_no_listener_lock(tmp_path):
     commit = "51480c5"
     with restored(commit, tmp_path) as database:

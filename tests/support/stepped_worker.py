@@ -9,7 +9,7 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.transactions.doorbell import postgresql
+from django_mqlite.transactions.notifier import postgresql
 from django_mqlite.utils.foreign_code import run_guarded
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
 from django_mqlite.worker.options import WorkerOptions
@@ -19,7 +19,7 @@ from django_mqlite.worker.shutdown import Shutdown
 
 
 class SteppedWorker:
-    """A worker without a reaper or a doorbell, so only its own actions lead to a claim."""
+    """A worker without a reaper or a notifier, so only its own actions lead to a claim."""
 
     def __init__(self, *queues, threads=8, handlers=None, entry=None, **options):
         executor = Executor(handlers=handlers or {}, using="default")

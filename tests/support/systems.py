@@ -7,6 +7,6 @@ import pytest
 IS_WINDOWS = sys.platform == "win32"
 
 posix_only = pytest.mark.skipif(IS_WINDOWS, reason="NOT TESTED: the test needs a POSIX system")
-has_doorbell = pytest.mark.skipif(
+has_notifier = pytest.mark.skipif(
     IS_WINDOWS, reason="Windows has neither inotify nor kqueue; the fast poll is all there is"
 )

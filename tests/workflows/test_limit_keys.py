@@ -85,12 +85,12 @@ def test_each_delivery_of_a_run_takes_a_token_of_its_key(finish, clock):
 
 
 def test_run_that_suspends_wakes_the_workers_for_its_slot(monkeypatch):
-    monkeypatch.setattr(journal, "ring_after_commit", ring := Mock())
+    monkeypatch.setattr(journal, "notify_after_commit", notify := Mock())
     run = approval.using(unique=False, limit_key="tenant-7").enqueue(1)
     part.enqueue(7)
 
     assert [message.state for message in drain()] == ["deferred", "completed"]
-    assert ring.call_count == 1
+    assert notify.call_count == 1
     assert send(run, "answer")
 
 

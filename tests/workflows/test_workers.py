@@ -34,11 +34,11 @@ def default_queue(database, monkeypatch):
 
 @pytest.fixture
 def without_polls(set_constants):
-    """Let a worker notice only the commits that ring its doorbell."""
+    """Let a worker notice only the commits that send a notification."""
     set_constants(
         {
-            "transactions.doorbell.sqlite.SLOW_POLL": HOUR,
-            "transactions.doorbell.postgresql.SLOW_POLL": HOUR,
+            "transactions.notifier.sqlite.SLOW_POLL": HOUR,
+            "transactions.notifier.postgresql.SLOW_POLL": HOUR,
             "worker.upkeep.reaper.MAX_POLL_INTERVAL": HOUR,
             "worker.claiming.consumer.MAX_POLL_INTERVAL": HOUR,
         }
@@ -96,7 +96,7 @@ def test_events_and_children_wake_a_run_that_holds_no_thread(
     send(run, "packed", 21)
     wait_state(run, "scheduled")
     shared_clock.advance(HOUR)
-    assert double.enqueue(1).wait(PATIENCE).return_value == 2  # a moved clock does not ring
+    assert double.enqueue(1).wait(PATIENCE).return_value == 2  # a moved clock wakes nobody
 
     assert run.wait(PATIENCE).return_value == 42
     assert f":{worker.pid}:" in run.worker_ids[-1]

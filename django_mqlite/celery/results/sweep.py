@@ -22,7 +22,7 @@ from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
 from ...queue.support.decorator import operation
 from ...transactions import can_commit, short_lock_waits, write_transaction
-from ...transactions.doorbell import ring_results_after_commit
+from ...transactions.notifier import notify_results_after_commit
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from .. import envelope
@@ -94,7 +94,7 @@ def _take(using: str, due: list[tuple[Any, ...]], writes: Mapping[str, list[Writ
     with running(None), short_lock_waits(using), write_transaction(using) as begun:
         records = Records(*begun)
         if writes:
-            ring_results_after_commit(connections[using])
+            notify_results_after_commit(connections[using])
         return sum(
             _pass_on(using, records, name, writes[name]) if value else records.take(kind, name)
             for kind, name, value, _ in due

@@ -16,7 +16,7 @@ from ...store.base.statement import NotUtf8
 from ...store.round_trip import ClaimRequest, Lane
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...types import Lease, Rejection
 from ...utils.validation import checked_integer, checked_text, optional_text
 from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_ms
@@ -324,7 +324,7 @@ class ClaimOperations(SettleOperations[MessageT]):
         for message in unreadable:
             self.settle(message, UNREADABLE)
         # The messages behind them can be claimed at once.
-        ring_after_commit(connection)
+        notify_after_commit(connection)
         return [message for message in messages if message not in unreadable]
 
     def _instances(self, using: str, claimed: Claimed) -> list[MessageT]:

@@ -8,7 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...store import for_connection
 from ...store.settle.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...types import Completion, NewMessage
 from ..sending.enqueue_rows import store_one
 
@@ -46,4 +46,4 @@ def _enqueue(connection: BaseDatabaseWrapper, successors: Sequence[NewMessage], 
     for successor in successors:
         store_one(connection, successor, now)
     if successors:
-        ring_after_commit(connection)
+        notify_after_commit(connection)

@@ -12,7 +12,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...store import for_connection
 from ...store.base.rows import Hold, MessageRow
 from ...transactions import write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...utils.error_text import stored_failures
 
 DISCARDED = "django_mqlite.exceptions.Discarded"
@@ -71,7 +71,7 @@ def _wait_for(using: str, row: MessageRow, hold: Hold) -> None:
             holds.write(locked._replace(followers=sorted({*locked.followers, row.id})))
             until = max(locked.until, now + MIN_WAIT_MS)
         holds.undo_claim(row, until=until)
-        ring_after_commit(connection)  # its slot is free again, and a reaper has to activate it
+        notify_after_commit(connection)  # its slot is free again, and a reaper has to activate it
 
 
 def renew_holds(using: str, tokens: Collection[str]) -> dict[str, int]:
@@ -110,7 +110,7 @@ def end_free_holds(
     ended = [hold for hold in store.holds.lock(holds) if hold.until == deadlines[hold.lease]]
     for hold in ended:
         store.holds.end(hold, now=now)
-        ring_after_commit(connection)
+        notify_after_commit(connection)
     return ended
 
 

@@ -9,7 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...store import for_connection
 from ...store.base.rows import QueueLine
 from ...transactions import after_commit, is_lock_timeout, short_lock_waits, write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -33,7 +33,7 @@ def _promote_first(using: str, line: QueueLine) -> None:
     try:
         with short_lock_waits(using), write_transaction(using) as (connection, _):
             if for_connection(connection).lines.promote_first(line, wait=True):
-                ring_after_commit(connection)
+                notify_after_commit(connection)
     except OperationalError as error:
         if not is_lock_timeout(error):
             raise

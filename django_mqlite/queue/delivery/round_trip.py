@@ -13,7 +13,7 @@ from ...store.base.rows import MessageRow
 from ...store.round_trip import ClaimRequest, Declined, RoundTripResult
 from ...store.settle.hand_overs import successors_of, writes_of
 from ...transactions import one_statement, service_timeouts, write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
 from .claim_rows import Claim, prefetch_rows
@@ -21,7 +21,7 @@ from .hand_overs import make_batched_writes
 from .holds import without_followers
 from .progress import has_unwritten
 from .scan_positions import ScanPositions
-from .settle import Settlement, report_completed, restoring_states, ring_for_settled
+from .settle import Settlement, notify_for_settled, report_completed, restoring_states
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -69,8 +69,8 @@ def complete_and_claim(
     if successors := successors_of(completions.values()):
         claimed = {row.body for row in rows}
         if not all(new.body in claimed for new in successors):
-            ring_after_commit(connection)
-    ring_for_settled(connection, settlements)
+            notify_after_commit(connection)
+    notify_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
     try:
         return without_followers(connection, _up_to_large(connection, rows, result.first_large))
@@ -123,7 +123,7 @@ def _up_to_large(
                     kept.append(row)
                 else:
                     store.settle.unclaim(_lease_of(row))
-            ring_after_commit(connection)
+            notify_after_commit(connection)
     return rows[:first_large] + store.claim.claimed_rows(list(map(_lease_of, kept)))
 
 

@@ -18,7 +18,7 @@ from ...store.base.rows import SettleResult
 from ...store.settle.hand_overs import HandOver, successors_of
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
-from ...transactions.doorbell import ring_after_commit, ring_results_after_commit
+from ...transactions.notifier import notify_after_commit, notify_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error, is_requested
 from ..support.base import MessageT, get_model
@@ -136,23 +136,23 @@ def settle(
             else lease is not None and _settle_one(connection, settlement, lease, now=now)
             for settlement, lease in zip(settlements, leases, strict=True)
         ]
-    ring_for_settled(connection, settlements)
+    notify_for_settled(connection, settlements)
     return held
 
 
-def ring_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
+def notify_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
     """Wake the processes that may be waiting for these deliveries to end."""
     has_task = False
     for settlement in settlements:
         message = settlement.message
         # Another message may be claimable now.
         if message.line is not None or message.delivery.in_flight_limited:
-            ring_after_commit(connection)  # waiting for a result uses both doorbells
+            notify_after_commit(connection)  # waiting for a result uses both notifiers
             return
         if not has_task and message.content_type in (TASK, CELERY):
             has_task = not successors_of([settlement.outcome])  # callers wait for a chain's end
     if has_task:
-        ring_results_after_commit(connection)
+        notify_results_after_commit(connection)
 
 
 POSTPONED_LEASE_MS = 5_000
@@ -275,14 +275,14 @@ def _settle_one(
             requested=requested,
             logged_traceback=trace,
         )
-        ring_after_commit(connection)
+        notify_after_commit(connection)
     return True
 
 
 def _unclaim(connection: BaseDatabaseWrapper, message: "Message", lease: Lease) -> bool:
     if is_held := for_connection(connection).settle.unclaim(lease):
         message.state = State.ACTIVE
-        ring_after_commit(connection)
+        notify_after_commit(connection)
     return is_held
 
 

@@ -12,7 +12,7 @@ from ...store import for_connection
 from ...store.base.rows import Candidate, MessageRow, ends_with_large, in_claim_order
 from ...store.turns.common import MAX_DIRTY_KEYS
 from ...transactions import write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 
 MAX_EMPTY_ROUNDS = 10
 """A claim ends after this many rounds that only admit or reserve, so that others can write."""
@@ -122,7 +122,7 @@ class TurnTaker:
             self._store.turns.withdraw(without_slot)
         if without_token := {id: at for id, at in times.items() if at}:
             self._store.turns.reserve(without_token)
-            ring_after_commit(self._connection)  # a reaper has to activate them
+            notify_after_commit(self._connection)  # a reaper has to activate them
 
 
 def choose(
@@ -159,7 +159,7 @@ def recall(using: str, id: int) -> bool:
         store = for_connection(connection)
         if is_recalled := store.sweeps.run_now(id, now=now):
             store.turns.reserve_now(id)
-            ring_after_commit(connection)
+            notify_after_commit(connection)
     return is_recalled
 
 
@@ -185,4 +185,4 @@ def _backfill_hidden(using: str, *, limit: int) -> None:
             with write_transaction(using) as (connection, _):
                 for id in sorted(ids):
                     turns.backfill_one(id)
-                ring_after_commit(connection)
+                notify_after_commit(connection)

@@ -9,7 +9,7 @@ from ...handlers.middleware import with_middleware_properties
 from ...message import Draft, MessageOptions, new_message
 from ...store.base.rows import MessageRow, Stored
 from ...transactions import write_lock, write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import NewMessage
 from ...utils.foreign_code import safe_repr
@@ -71,7 +71,7 @@ class EnqueueOperations(Operations[MessageT]):
                 allow_time_for(connection, size)
                 stored = store_unless_duplicate(connection, new, now=now)
         if not isinstance(stored, Stored) or stored.is_awaited:
-            ring_after_commit(connection)
+            notify_after_commit(connection)
         return instance_of(self.model, connection.alias, new, stored)
 
     @operation(sends=True)
@@ -87,7 +87,7 @@ class EnqueueOperations(Operations[MessageT]):
         queue = checked_text(queue, "queue")
         new_messages = new_messages_of(queue, items, common, middleware=self._runs_middleware)
         stored = self._store_many(queue, new_messages)
-        ring_after_commit(self.connection)
+        notify_after_commit(self.connection)
         using = self.database
         return [
             self._instance_or_conflict(using, new, result)

@@ -13,7 +13,7 @@ from django.db import connections
 from django.utils.crypto import salted_hmac
 
 from ...store.database import copies as store
-from ...transactions.doorbell import database_path
+from ...transactions.notifier import database_path
 from ...utils.engines import engine_of
 
 FILE = "file "

@@ -8,7 +8,7 @@ from django.db import connections
 
 from ...store import for_connection
 from ...store.base.rows import FileFacts, ServerFacts
-from ...transactions.doorbell import database_path, sidecar
+from ...transactions.notifier import database_path, sidecar
 from ...utils.engines import engine_of
 
 INCREMENTAL = 2

@@ -12,7 +12,7 @@ from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
 from ...store.base.rows import LateLease, QueueLine, Released
 from ...transactions import after_commit, write_transaction
-from ...transactions.doorbell import ring_after_commit
+from ...transactions.notifier import notify_after_commit
 from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
@@ -119,7 +119,7 @@ def activate_due(using: str, *, limit: int, since: int = 0) -> int:
     with write_transaction(using) as (connection, now):
         count = for_connection(connection).sweeps.activate_due(now=now, limit=limit, since=since)
         if count:
-            ring_after_commit(connection)
+            notify_after_commit(connection)
     return count
 
 
@@ -164,7 +164,7 @@ def _drop_ticks(using: str, ticks: Sequence[Tick]) -> list[Tick]:
     ticks = [tick for tick in ticks if tick.id in ids]
     for tick in ticks:
         after_commit(using, partial(logger.info, DROPPED, printable(tick.schedule), tick.id))
-    ring_after_commit(connection)
+    notify_after_commit(connection)
     return ticks
 
 
@@ -176,7 +176,7 @@ def _dead_letter_ttl_expired(using: str, ids: Sequence[int]) -> int:
         send_dead_letter_after_commit(
             using, message, model, reason="TTLExpired", description="its time to live was over"
         )
-    ring_after_commit(connection)
+    notify_after_commit(connection)
     return len(expired)
 
 
@@ -184,7 +184,7 @@ def _delete_ttl_expired(using: str, ids: Sequence[int]) -> int:
     """Delete the messages; dead-letter those that a foreign key refers to."""
 
     def delete(ids: Sequence[int]) -> int:
-        ring_after_commit(connections[using])
+        notify_after_commit(connections[using])
         with write_transaction(using) as (connection, now):
             return for_connection(connection).sweeps.delete_ttl_expired(ids, now=now)
 
@@ -208,7 +208,7 @@ def repair_lines(using: str, after: QueueLine) -> QueueLine:
             if store.lines.promote_first(line):
                 if not store.lines.was_passed(line):
                     logger.warning("group %r of queue %r had no head", line.line, line.queue)
-                ring_after_commit(connection)
+                notify_after_commit(connection)
     return last
 
 

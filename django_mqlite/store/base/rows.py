@@ -64,7 +64,7 @@ class Stored(NamedTuple):
     enqueued_at: int
     expires_at: int
     is_awaited: bool = True
-    """False if no process is waiting for the doorbell."""
+    """False if no process is waiting for a notification."""
 
 
 class SenderRules(NamedTuple):

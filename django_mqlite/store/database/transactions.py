@@ -105,7 +105,7 @@ DECLINE_NOTIFICATIONS = f"SELECT pg_advisory_unlock_shared({LISTENERS})"
 NOTIFY = Statement(f"NOTIFY {CHANNEL}")
 
 
-def notify(connection: Connection) -> None:
+def notify_workers(connection: Connection) -> None:
     """Wake the connections that listen on CHANNEL."""
     NOTIFY.run(connection)
 
@@ -115,7 +115,7 @@ WAITING = "waiting"
 ANNOUNCE_WAITING = Statement(f"NOTIFY {CHANNEL}, '{WAITING}'")
 
 
-def notify_waiting(connection: Connection) -> None:
+def request_results(connection: Connection) -> None:
     """Report to the connections that listen on CHANNEL that a process waits for results."""
     ANNOUNCE_WAITING.run(connection)
 
@@ -125,6 +125,6 @@ RESULTS_CHANNEL = "mqlite_results"
 NOTIFY_RESULTS = Statement(f"NOTIFY {RESULTS_CHANNEL}")
 
 
-def notify_results(connection: Connection) -> None:
+def notify_waiters(connection: Connection) -> None:
     """Wake the connections that listen on RESULTS_CHANNEL."""
     NOTIFY_RESULTS.run(connection)

@@ -2,7 +2,7 @@
 
 import time
 
-from ...transactions.doorbell.wakeup import Wakeup
+from ...transactions.notifier.wakeup import Wakeup
 from ..running.pool import Pool
 
 MAX_GATHER = 0.01
@@ -15,7 +15,7 @@ BUSY_SHARE = 0.6
 """The share of a core above which the process counts as busy."""
 
 DRAIN_INTERVAL = 0.05
-"""Seconds between two reads of the doorbell while the worker is busy."""
+"""Seconds between two reads of the notifier while the worker is busy."""
 
 
 class Waits:

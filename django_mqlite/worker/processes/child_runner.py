@@ -25,7 +25,7 @@ from ...queue.delivery.progress import has_unwritten, write_newest_progress
 from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
 from ...queue.delivery.state import Delivery
 from ...queue.support.base import plain_instances
-from ...transactions.doorbell import database_path
+from ...transactions.notifier import database_path
 from ...types import State
 from ...utils.error_text import is_requested
 from ...utils.foreign_code import get_logger, run_guarded

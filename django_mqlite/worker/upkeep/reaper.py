@@ -133,7 +133,7 @@ IN_USE_PAUSE = 0.1
 """Seconds until a sweep retries due messages that another transaction has locked."""
 
 STANDALONE_POLL_INTERVAL = 0.1
-"""Maximum seconds until a standalone reaper, which has no doorbell, notices a new schedule."""
+"""Maximum seconds until a standalone reaper, which has no notifier, notices a new schedule."""
 
 
 class Reaper:

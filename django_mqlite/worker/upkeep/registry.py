@@ -21,7 +21,7 @@ from ...queue.workers import (
     unregister,
     within_max_age,
 )
-from ...transactions.doorbell import database_path
+from ...transactions.notifier import database_path
 from ...types import State, WorkerRecord
 from ...utils.process_identity import this_process
 from ..options import WorkerOptions

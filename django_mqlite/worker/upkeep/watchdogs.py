@@ -10,7 +10,7 @@ from django.db import Error, connections
 
 from ...sqlite3.paths import absolute_name
 from ...store import for_connection
-from ...transactions.doorbell import database_path, sidecar
+from ...transactions.notifier import database_path, sidecar
 from ...utils.platforms import system
 from ..brief_logger import logger
 from ..shutdown import Shutdown

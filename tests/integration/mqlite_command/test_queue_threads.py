@@ -18,7 +18,7 @@ from django_mqlite.checks import postgresql
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.workers import register, registered_workers
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import launch

@@ -1,4 +1,4 @@
-"""Waiting outside of tests: for deliveries on other connections, woken by the doorbell."""
+"""Waiting outside of tests: for deliveries on other connections, woken by the notifier."""
 
 import asyncio
 import selectors
@@ -17,11 +17,11 @@ from django_mqlite.queue.waiting import wait_for_task
 from django_mqlite.task_backend import Draft
 from django_mqlite.task_backend import waiting as results
 from django_mqlite.testing import drain
-from django_mqlite.transactions import doorbell
-from django_mqlite.transactions.doorbell import postgresql, sqlite
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions import notifier
+from django_mqlite.transactions.notifier import postgresql, sqlite
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.utils.engines import engine_of
-from tests.support.systems import has_doorbell
+from tests.support.systems import has_notifier
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
 from tests.support.workers import WorkerRouter
@@ -48,12 +48,12 @@ def production(transactional_db, make_queue, monkeypatch):
     make_queue("default")
     monkeypatch.setattr(results, "is_test_run", lambda: False)
     if not engine_of(connection).is_remote:
-        sqlite.doorbell_path(connection, sqlite.RESULTS).unlink(missing_ok=True)
+        sqlite.notifier_path(connection, sqlite.RESULTS).unlink(missing_ok=True)
 
 
 @pytest.fixture
 def without_polling(monkeypatch):
-    """Let only the doorbell end a wait."""
+    """Let only the notifier end a wait."""
     monkeypatch.setattr(
         waiting.Waiter, "next_read_in", lambda self, now: 0 if self.future.done() else HOUR
     )
@@ -69,14 +69,14 @@ def wait_until_read(count):
 
 @pytest.fixture
 def worker_hears():
-    """Return a function that listens to the doorbell once, as a worker's loop does."""
+    """Return a function that listens to the notifier once, as a worker's loop does."""
     with closing(Wakeup("default")) as wakeup:
         yield lambda: wakeup.wait(PATIENCE, for_messages=False)
 
 
-def has_rung(bell, seconds=0.05):
+def was_notified(listener, seconds=0.05):
     with selectors.DefaultSelector() as selector:
-        selector.register(bell, selectors.EVENT_READ)
+        selector.register(listener, selectors.EVENT_READ)
         return bool(selector.select(seconds))
 
 
@@ -128,9 +128,9 @@ ENDINGS = {
 
 @pytest.mark.usefixtures("production", "without_polling")
 @pytest.mark.parametrize(("enqueue", "end", "state"), ENDINGS.values(), ids=ENDINGS)
-@has_doorbell
-@pytest.mark.not_on_libsql("there is no doorbell")
-def test_doorbell_wakes_the_waiter(request, enqueue, end, state):
+@has_notifier
+@pytest.mark.not_on_libsql("there is no notifier")
+def test_notifier_wakes_the_waiter(request, enqueue, end, state):
     result = enqueue()
     hear = request.getfixturevalue("worker_hears")
     with ThreadPoolExecutor() as pool:
@@ -144,7 +144,7 @@ def test_doorbell_wakes_the_waiter(request, enqueue, end, state):
 
 
 @pytest.mark.usefixtures("production")
-def test_polling_notices_an_end_that_rings_no_doorbell():
+def test_polling_notices_an_end_without_a_notification():
     result = calls.bare.using(run_after=HOUR).enqueue()
     with ThreadPoolExecutor() as pool:
         answer = pool.submit(wait_for_task, "default", result.id, PATIENCE)
@@ -157,24 +157,24 @@ def test_polling_notices_an_end_that_rings_no_doorbell():
 
 @pytest.mark.usefixtures("production")
 @pytest.mark.parametrize("is_awaited", [False, True])
-@has_doorbell
-@pytest.mark.not_on_libsql("there is no doorbell")
-def test_completion_rings_only_for_waiters_and_wakes_no_worker(is_awaited, monkeypatch, request):
+@has_notifier
+@pytest.mark.not_on_libsql("there is no notifier")
+def test_completion_notifies_only_waiters_and_wakes_no_worker(is_awaited, monkeypatch, request):
     calls.bare.enqueue_many([Draft()] * 3)
     vendor = {"sqlite": sqlite, "postgresql": postgresql}[connection.vendor]
-    ring, rings = vendor.ring_results, []
-    monkeypatch.setattr(vendor, "ring_results", lambda db: rings.append(ring(db)))
+    notify, notifications = vendor.notify_results, []
+    monkeypatch.setattr(vendor, "notify_results", lambda db: notifications.append(notify(db)))
     monkeypatch.setattr(sqlite, "MISSING_FOR", HOUR)
     if is_awaited:
         hear = request.getfixturevalue("worker_hears")
         wait_for_task("default", "unknown", 0)
         hear()
-    with closing(doorbell.open_doorbell("default")) as workers:
+    with closing(notifier.open_notifier("default")) as workers:
         drain("default")
 
-        assert not has_rung(workers)
+        assert not was_notified(workers)
     looks_for_the_file = connection.vendor == "sqlite"
-    assert len(rings) == (3 if is_awaited else looks_for_the_file)
+    assert len(notifications) == (3 if is_awaited else looks_for_the_file)
 
 
 @pytest.mark.usefixtures("production")

@@ -12,9 +12,9 @@ from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed
 from django_mqlite.transactions import close_broken_connection, service_connection
-from django_mqlite.transactions.doorbell import wakeup as wakeup_module
-from django_mqlite.transactions.doorbell.postgresql import FAST_POLL
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier import wakeup as wakeup_module
+from django_mqlite.transactions.notifier.postgresql import FAST_POLL
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.executor import Executor
 from tests.support.engines import execute
@@ -169,7 +169,7 @@ def test_address_that_does_not_answer_is_tried_rarely(monkeypatch):
         now.at += 5
 
     monkeypatch.setattr(wakeup_module, "time", SimpleNamespace(monotonic=lambda: now.at))
-    monkeypatch.setattr(wakeup_module.doorbell, "open_doorbell", wait_in_vain)
+    monkeypatch.setattr(wakeup_module.notifier, "open_notifier", wait_in_vain)
 
     with closing(Wakeup("default")) as wakeup:
         while now.at < 300:

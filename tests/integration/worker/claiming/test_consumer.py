@@ -15,8 +15,8 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.workers import registered_workers
-from django_mqlite.transactions.doorbell import postgresql, sqlite
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier import postgresql, sqlite
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
 from django_mqlite.worker.claiming.consumer import Consumer
@@ -33,7 +33,7 @@ from tests.settings import ENGINE
 from tests.support.operations import outage, reap, row_of, state_of
 from tests.support.statements import writes_of
 from tests.support.steps import run_handler
-from tests.support.systems import IS_WINDOWS, has_doorbell
+from tests.support.systems import IS_WINDOWS, has_notifier
 from tests.support.transactions import connect_driver, lock_tables
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -472,7 +472,7 @@ def test_idle_consumer_only_reads(make_consumer, queue):
     assert 0 < seconds <= SLOW_POLL
 
 
-@has_doorbell
+@has_notifier
 def test_retry_that_is_due_soon_shortens_the_wait(start_one, pool):
     consumer, message = start_one(reaper=True)
     pool.end(message, Retry(delay=0.001))
@@ -591,7 +591,7 @@ def test_limited_worker_sleeps_until_the_next_token(clock, make_queue, make_cons
 
 @pytest.mark.rule("17.8")
 @pytest.mark.parametrize("limit", [{"rate": "1/h"}, {"max_in_flight": 1}], ids=str)
-@has_doorbell
+@has_notifier
 def test_limited_worker_reads_nothing_while_it_waits(
     clock, make_queue, make_consumer, pool, reads, limit
 ):

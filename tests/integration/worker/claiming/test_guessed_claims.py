@@ -13,7 +13,7 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import scan_positions
 from django_mqlite.queue.delivery.claim_modes import WATCH_INTERVAL
-from django_mqlite.transactions.doorbell import postgresql as doorbell
+from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
@@ -27,7 +27,7 @@ from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fi
     shutdown,
 )
 from tests.integration.worker.claiming.test_muted_listeners import (  # noqa: F401 - fixtures
-    enqueue_rings,
+    enqueue_notifies,
     listener_clock,
     notifications_of,
     read_answer,
@@ -166,11 +166,11 @@ def test_busy_worker_sends_and_causes_no_notifications(idle, pool, clock):
             wake(consumer)
             for message in list(pool.running):
                 pool.end(message)
-            clock.advance(doorbell.MUTE_AFTER)
+            clock.advance(notifier.MUTE_AFTER)
 
     assert notifications_of(work) == 0
     read_answer(consumer._waits.wakeup)
-    assert not enqueue_rings()
+    assert not enqueue_notifies()
 
 
 def test_worker_with_a_free_thread_keeps_its_notifications(idle, pool, clock):
@@ -179,10 +179,10 @@ def test_worker_with_a_free_thread_keeps_its_notifications(idle, pool, clock):
 
     for _ in range(3):
         wake(consumer)
-        clock.advance(2 * doorbell.MUTE_AFTER)
+        clock.advance(2 * notifier.MUTE_AFTER)
     read_answer(consumer._waits.wakeup)
 
-    assert (pool.free, enqueue_rings()) == (1, True)
+    assert (pool.free, enqueue_notifies()) == (1, True)
 
 
 def test_stopping_worker_requests_no_notifications(idle, pool, shutdown, monkeypatch):

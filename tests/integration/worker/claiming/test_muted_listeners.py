@@ -13,9 +13,9 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite import enqueue
 from django_mqlite.http.long_polls import Polls
 from django_mqlite.store.base.postgresql_locks import LISTENERS
-from django_mqlite.transactions.doorbell import postgresql as doorbell
-from django_mqlite.transactions.doorbell.postgresql import FAST_POLL, FIRST_PAUSE, MUTE_AFTER
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier import postgresql as notifier
+from django_mqlite.transactions.notifier.postgresql import FAST_POLL, FIRST_PAUSE, MUTE_AFTER
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute
@@ -23,7 +23,7 @@ from tests.support.transactions import another_connection
 from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = [
-    pytest.mark.postgresql_only("on SQLite, every enqueue rings"),
+    pytest.mark.postgresql_only("on SQLite, every enqueue notifies"),
     pytest.mark.django_db(transaction=True),
 ]
 
@@ -41,7 +41,7 @@ def notifications_of(action) -> int:
     return sum(query["sql"].startswith("NOTIFY") for query in captured)
 
 
-def enqueue_rings() -> bool:
+def enqueue_notifies() -> bool:
     return notifications_of(lambda: enqueue("jobs", None)) == 1
 
 
@@ -50,7 +50,7 @@ def listener_clock(clock, monkeypatch):
     """Put the listeners on the test's clock, once those of earlier tests have disconnected."""
     start = clock.now_ms()
     time = SimpleNamespace(monotonic=lambda: (clock.now_ms() - start) / 1_000)
-    monkeypatch.setattr(doorbell, "time", time)
+    monkeypatch.setattr(notifier, "time", time)
     wait_until(lambda: count_holders() == 0, "earlier listeners to disconnect")
 
 
@@ -61,7 +61,7 @@ def listen(queue):
 
 
 def read_answer(wakeup: Wakeup) -> None:
-    listener = wakeup._doorbell
+    listener = wakeup._notifier
     while listener._awaits_answer:
         assert select.select([listener], [], [], PATIENCE)[0]
         listener.drain()
@@ -87,20 +87,20 @@ def wait_until_dropped(wakeup: Wakeup) -> None:
     wait_until(is_dropped, "the listener to be dropped")
 
 
-def test_enqueue_rings_only_while_a_listener_is_idle(listen, clock):
-    assert not enqueue_rings()
+def test_enqueue_notifies_only_while_a_listener_is_idle(listen, clock):
+    assert not enqueue_notifies()
     first, second = listen(), listen()
-    assert enqueue_rings()
+    assert enqueue_notifies()
 
     stay_busy(first, clock)
-    assert enqueue_rings()
+    assert enqueue_notifies()
     stay_busy(second, clock)
-    assert not enqueue_rings()
+    assert not enqueue_notifies()
 
     become_idle(first)
-    assert enqueue_rings()
+    assert enqueue_notifies()
     stay_busy(first, clock)
-    assert not enqueue_rings()
+    assert not enqueue_notifies()
 
 
 def test_listener_that_is_busy_for_moments_is_not_muted(listen, clock):
@@ -108,19 +108,19 @@ def test_listener_that_is_busy_for_moments_is_not_muted(listen, clock):
 
     for _ in range(3):
         stay_busy(wakeup, clock, MUTE_AFTER / 2)
-        assert enqueue_rings()
+        assert enqueue_notifies()
         become_idle(wakeup)
 
 
 def test_muted_listener_receives_other_notifications(listen, clock, monkeypatch):
-    monkeypatch.setattr(doorbell, "_awaited_until", {})
+    monkeypatch.setattr(notifier, "_awaited_until", {})
     wakeup = listen()
     stay_busy(wakeup, clock)
 
-    doorbell.announce_waiting(connection)
+    notifier.announce_waiting(connection)
 
     assert wakeup.wait(PATIENCE, for_messages=False)
-    assert doorbell.is_awaited(connection)
+    assert notifier.is_awaited(connection)
 
 
 @pytest.mark.parametrize("was_muted", [False, True], ids=["new", "unmuted"])
@@ -135,11 +135,11 @@ def test_waits_double_for_commits_that_send_no_notification(listen, clock, was_m
     assert not wakeup.wait(PATIENCE)
     waits = []
     for _ in range(4):
-        waits.append(wakeup._doorbell.expect(messages=True))
+        waits.append(wakeup._notifier.expect(messages=True))
         clock.advance(waits[-1])
 
     assert waits == pytest.approx([FIRST_PAUSE * factor for factor in (1, 1, 2, 4)])
-    assert wakeup._doorbell.expect(messages=False) == math.inf
+    assert wakeup._notifier.expect(messages=False) == math.inf
 
 
 def test_late_answer_of_the_server_does_not_block_the_listener(listen, clock):
@@ -154,10 +154,10 @@ def test_late_answer_of_the_server_does_not_block_the_listener(listen, clock):
         assert not wakeup.wait(0, for_messages=False)
         other.execute(f"SELECT pg_advisory_unlock({LISTENERS})")
     read_answer(wakeup)
-    assert enqueue_rings()
+    assert enqueue_notifies()
 
     stay_busy(wakeup, clock)
-    assert not enqueue_rings()
+    assert not enqueue_notifies()
 
 
 def test_listener_whose_request_fails_is_replaced(listen, clock):
@@ -174,21 +174,21 @@ def test_listener_whose_request_fails_is_replaced(listen, clock):
 
     wakeup._reopen_at = 0
     wakeup.wait(0)
-    assert enqueue_rings()
+    assert enqueue_notifies()
 
 
 def test_muted_listener_that_is_disconnected_listens_again(listen, clock):
     wakeup = listen()
     stay_busy(wakeup, clock)
-    pid = wakeup._doorbell._connection.info.backend_pid
+    pid = wakeup._notifier._connection.info.backend_pid
     execute(connection, f"SELECT pg_terminate_backend({pid})")
-    assert select.select([wakeup._doorbell], [], [], PATIENCE)[0]
+    assert select.select([wakeup._notifier], [], [], PATIENCE)[0]
 
     wait_until_dropped(wakeup)
     wakeup._reopen_at = 0
     wakeup.wait(0)
 
-    assert enqueue_rings()
+    assert enqueue_notifies()
 
 
 def test_process_that_waits_for_results_causes_no_notifications(listen):
@@ -196,14 +196,14 @@ def test_process_that_waits_for_results_causes_no_notifications(listen):
 
     become_idle(wakeup)
 
-    assert not enqueue_rings()
-    assert wakeup._doorbell.expect(messages=True) == math.inf
+    assert not enqueue_notifies()
+    assert wakeup._notifier.expect(messages=True) == math.inf
 
 
 def test_broker_causes_notifications_only_while_a_request_waits(queue, clock):
     def is_muted():
         clock.advance(2 * MUTE_AFTER)
-        return not enqueue_rings()
+        return not enqueue_notifies()
 
     with closing(Polls("default")) as polls:
         polls.watch()
@@ -212,16 +212,16 @@ def test_broker_causes_notifications_only_while_a_request_waits(queue, clock):
         with polls.waiting("other", threading.Event().set):
             polls.watch()
             wait_until(lambda: count_holders() == 1, "the broker to unmute its listener")
-            assert enqueue_rings()
+            assert enqueue_notifies()
 
 
-def test_enqueue_rings_for_a_worker_of_an_earlier_release(queue):
+def test_enqueue_notifies_a_worker_of_an_earlier_release(queue):
     WorkerEntry(WorkerOptions(using="default", queues=("jobs",))).refresh(in_flight=0)
-    assert not enqueue_rings()
+    assert not enqueue_notifies()
 
     execute(
         connection,
         "UPDATE mqlite_meta SET value = (value::jsonb - 'mutes')::text WHERE key ~ '^worker:'",
     )
 
-    assert enqueue_rings()
+    assert enqueue_notifies()

@@ -1,4 +1,4 @@
-"""An idle worker wakes up at a notice of its threads or when a commit rings the doorbell."""
+"""An idle worker wakes up at a notice of its threads or when a commit sends a notification."""
 
 import errno
 import select
@@ -10,20 +10,20 @@ from django.db import connections, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
-from django_mqlite.transactions.doorbell import sqlite as doorbell_module
-from django_mqlite.transactions.doorbell.postgresql import CHANNEL
-from django_mqlite.transactions.doorbell.sqlite import FAST_POLL, SLOW_POLL, doorbell_path
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier import sqlite as notifier_module
+from django_mqlite.transactions.notifier.postgresql import CHANNEL
+from django_mqlite.transactions.notifier.sqlite import FAST_POLL, SLOW_POLL, notifier_path
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.utils.platforms import system
 from tests.settings import ENGINE
 from tests.support.operations import claim_one, enqueue_and_claim
-from tests.support.systems import has_doorbell
+from tests.support.systems import has_notifier
 from tests.support.transactions import another_connection
 from tests.support.waiting import HOUR, PATIENCE
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-about_the_file = pytest.mark.sqlite_only("the doorbell is a file")
+about_the_file = pytest.mark.sqlite_only("the notifier is a file")
 
 
 @pytest.fixture
@@ -62,7 +62,7 @@ def test_notice_after_the_end_is_ignored():
     wakeup.notify()
 
 
-# The doorbell
+# The notifier
 
 
 def enqueue_twice_in_transaction():
@@ -83,7 +83,7 @@ def roll_back_savepoint():
         transaction.set_rollback(True)  # that of the inner block
 
 
-RINGS = {
+NOTIFIES = {
     "enqueue": (lambda message: enqueue("jobs", None), True),
     "enqueue in a transaction": (lambda message: enqueue_twice_in_transaction(), True),
     "rollback": (lambda message: roll_back(), False),
@@ -98,11 +98,11 @@ RINGS = {
 }
 
 
-def has_rung(wakeup: Wakeup) -> bool:
-    """Return whether the doorbell has rung since the last call."""
+def was_notified(wakeup: Wakeup) -> bool:
+    """Return whether a notification has arrived since the last call."""
     if ENGINE == "postgresql":
         return bool(notifications_so_far(wakeup))
-    is_readable = bool(select.select([wakeup._doorbell], [], [], 0)[0])
+    is_readable = bool(select.select([wakeup._notifier], [], [], 0)[0])
     wakeup.wait(0)
     return is_readable
 
@@ -111,58 +111,58 @@ def notifications_so_far(wakeup: Wakeup) -> list[bytes]:
     """Read up to a notification that is sent now: they arrive in the order of their commits."""
     with another_connection() as other:
         other.execute(f"NOTIFY {CHANNEL}, 'last'")
-    driver, payloads = wakeup._doorbell._connection.pgconn, []
+    driver, payloads = wakeup._notifier._connection.pgconn, []
     while b"last" not in payloads:
-        assert select.select([wakeup._doorbell], [], [], PATIENCE)[0]
+        assert select.select([wakeup._notifier], [], [], PATIENCE)[0]
         driver.consume_input()
         payloads += [notification.extra for notification in iter(driver.notifies, None)]
     return payloads[:-1]
 
 
-def forget_rings(wakeup: Wakeup) -> None:
-    while has_rung(wakeup):
+def drain_notifications(wakeup: Wakeup) -> None:
+    while was_notified(wakeup):
         pass
 
 
-@has_doorbell
-@pytest.mark.parametrize("name", RINGS)
-def test_commit_rings_if_a_message_may_be_claimable(queue, wakeup, name):
-    commit, rings = RINGS[name]
+@has_notifier
+@pytest.mark.parametrize("name", NOTIFIES)
+def test_commit_notifies_if_a_message_may_be_claimable(queue, wakeup, name):
+    commit, notifies = NOTIFIES[name]
     message = enqueue_and_claim("jobs")
     enqueue("jobs", None)
     if name == "resume":
         queue.pause()
-    forget_rings(wakeup)
+    drain_notifications(wakeup)
 
     commit(message)
 
-    assert has_rung(wakeup) == rings
+    assert was_notified(wakeup) == notifies
 
 
-@has_doorbell
+@has_notifier
 @pytest.mark.rule("17.8")
 @pytest.mark.parametrize("settle", ["complete", "defer"])
-def test_settle_in_a_queue_with_max_in_flight_rings(make_queue, wakeup, settle):
+def test_settle_in_a_queue_with_max_in_flight_notifies(make_queue, wakeup, settle):
     make_queue("jobs", max_in_flight=1)
     message = enqueue_and_claim("jobs")
-    forget_rings(wakeup)
+    drain_notifications(wakeup)
 
     getattr(message, settle)()
 
-    assert has_rung(wakeup)
+    assert was_notified(wakeup)
 
 
-@has_doorbell
-def test_doorbell_rings_after_the_commit(queue, wakeup):
-    forget_rings(wakeup)
+@has_notifier
+def test_notification_is_sent_after_the_commit(queue, wakeup):
+    drain_notifications(wakeup)
 
     with transaction.atomic():
         enqueue("jobs", None)
-        assert not has_rung(wakeup)
+        assert not was_notified(wakeup)
 
 
-@has_doorbell
-def test_messages_of_a_transaction_share_one_ring(queue, wakeup):
+@has_notifier
+def test_messages_of_a_transaction_share_one_notification(queue, wakeup):
     with transaction.atomic():
         with transaction.atomic():
             enqueue("jobs", None)
@@ -171,7 +171,7 @@ def test_messages_of_a_transaction_share_one_ring(queue, wakeup):
         enqueue("jobs", None)
         hooks = len(connections["default"].run_on_commit)
 
-    assert (hooks, has_rung(wakeup)) == (1, True)
+    assert (hooks, was_notified(wakeup)) == (1, True)
 
 
 def refuse_watch(path):
@@ -180,7 +180,7 @@ def refuse_watch(path):
 
 @about_the_file
 @pytest.mark.parametrize("name", [None, "nowhere/db.sqlite3"], ids=["no watch", "no directory"])
-def test_worker_without_a_doorbell_polls_more_often(monkeypatch, tmp_path, name):
+def test_worker_without_a_notifier_polls_more_often(monkeypatch, tmp_path, name):
     if name is None:
         monkeypatch.setattr(system, "watch_files", refuse_watch)
     else:
@@ -193,32 +193,32 @@ def test_worker_without_a_doorbell_polls_more_often(monkeypatch, tmp_path, name)
 
 @about_the_file
 @pytest.mark.parametrize("name", ["", ":memory:", "file::memory:?cache=shared"])
-def test_database_without_a_file_has_no_doorbell(name, monkeypatch):
+def test_database_without_a_file_has_no_notifier(name, monkeypatch):
     monkeypatch.setitem(connections["default"].settings_dict, "NAME", name)
 
-    assert doorbell_path(connections["default"]) is None
-    doorbell_module.ring(connections["default"])
+    assert notifier_path(connections["default"]) is None
+    notifier_module.notify(connections["default"])
     with closing(Wakeup("default")) as wakeup:
         assert wakeup.poll_interval == FAST_POLL
 
 
 @about_the_file
-def test_ring_without_a_doorbell_creates_no_file(monkeypatch, tmp_path):
+def test_notify_without_a_notifier_creates_no_file(monkeypatch, tmp_path):
     monkeypatch.setitem(connections["default"].settings_dict, "NAME", tmp_path / "db.sqlite3")
 
-    doorbell_module.ring(connections["default"])
+    notifier_module.notify(connections["default"])
 
-    assert doorbell_path(connections["default"]) == Path(f"{tmp_path}/db.sqlite3-doorbell")
+    assert notifier_path(connections["default"]) == Path(f"{tmp_path}/db.sqlite3-doorbell")
     assert list(tmp_path.iterdir()) == []
 
 
 @about_the_file
-@has_doorbell
-def test_worker_whose_doorbell_is_deleted_polls_slowly(queue, wakeup):
-    doorbell_path(connections["default"]).unlink()
+@has_notifier
+def test_worker_whose_notifier_is_deleted_polls_slowly(queue, wakeup):
+    notifier_path(connections["default"]).unlink()
     wakeup.wait(0)
 
     enqueue("jobs", None)
 
-    assert not has_rung(wakeup)
+    assert not was_notified(wakeup)
     assert wakeup.poll_interval == SLOW_POLL

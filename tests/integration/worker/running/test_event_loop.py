@@ -179,7 +179,7 @@ def test_descriptors_and_memory_do_not_grow_with_the_messages(database, count):
     descriptors, megabytes = handle(600)
     _, megabytes_later = handle(count)
 
-    # The worker opens some files for a moment, for example to ring its doorbell.
+    # The worker opens some files for a moment, for example to send a notification.
     wait_until(lambda: process.num_fds() <= descriptors, "the descriptors to be closed")
     assert megabytes_later - megabytes < 5
     worker.stop()

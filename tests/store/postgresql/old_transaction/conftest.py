@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.queue.delivery import scan_positions
 from django_mqlite.queue.upkeep import sweep_window
-from django_mqlite.transactions.doorbell.wakeup import Wakeup
+from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
 from django_mqlite.worker.upkeep import reaper, sweep_timer
 from tests.store.postgresql.old_transaction.workers import Worker

@@ -8,20 +8,20 @@ import time
 from django.db import connections
 
 from ...utils.engines import engine_of
-from .. import doorbell
+from .. import notifier
 
 REOPEN_INTERVAL = 5.0
-"""Seconds between two attempts to open a doorbell that cannot be opened, or that has failed."""
+"""Seconds between two attempts to open a notifier that cannot be opened, or that has failed."""
 
 MAX_OPENING_SHARE = 0.02
 """The share of the time that such attempts may take."""
 
 FIRST_REMOTE_POLL, SLOW_REMOTE_POLL = 0.1, 1.0
-"""Seconds between two polls of libSQL, which has no doorbell: after an event, and at most."""
+"""Seconds between two polls of libSQL, which has no notifier: after an event, and at most."""
 
 
 class Wakeup:
-    """Wait for a notification from this process or the doorbell of the database.
+    """Wait for a notification from this process or from the database's notifier.
 
     With `results`, the end of a task also ends the wait.
     """
@@ -36,11 +36,11 @@ class Wakeup:
         self._selector = selectors.DefaultSelector()
         self._selector.register(self._reader, selectors.EVENT_READ)
         self._notified = False
-        self._doorbell: doorbell.Doorbell | None = None
+        self._notifier: notifier.Notifier | None = None
         self._reopen_at = 0.0
-        self.poll_interval = doorbell.poll_interval(using, None)
+        self.poll_interval = notifier.poll_interval(using, None)
         """Maximum seconds until a commit is noticed."""
-        self._open_doorbell()
+        self._open_notifier()
 
     def notify(self) -> None:
         """Wake the loop, from any thread. Publish the change before calling this."""
@@ -53,15 +53,15 @@ class Wakeup:
     def wait(self, seconds: float, *, for_messages: bool = True) -> bool:
         """Wait for an event, at most this many seconds; return whether there was one.
 
-        If `for_messages` is false, enqueues need not ring the doorbell.
+        If `for_messages` is false, enqueues need not send a notification.
         """
-        if self._doorbell is None and time.monotonic() >= self._reopen_at:
-            self._open_doorbell()
-        if self._doorbell is not None:
+        if self._notifier is None and time.monotonic() >= self._reopen_at:
+            self._open_notifier()
+        if self._notifier is not None:
             try:
-                seconds = min(seconds, self._doorbell.expect(messages=for_messages))
+                seconds = min(seconds, self._notifier.expect(messages=for_messages))
             except OSError:
-                self._drop_doorbell()
+                self._drop_notifier()
                 seconds = 0
         events = self._selector.select(seconds)
         for key, _ in events:
@@ -69,7 +69,7 @@ class Wakeup:
                 with contextlib.suppress(BlockingIOError):
                     self._reader.recv(4096)
             else:
-                self._drain_doorbell()
+                self._drain_notifier()
         self._notified = False  # before the caller reads, so that later changes notify again
         if self._backs_off:
             longer = min(self.poll_interval + seconds / 2, SLOW_REMOTE_POLL)
@@ -78,37 +78,37 @@ class Wakeup:
 
     def close(self) -> None:
         """Close the descriptors."""
-        self._close_doorbell()
+        self._close_notifier()
         self._selector.close()
         self._reader.close()
         self._writer.close()
 
-    def _open_doorbell(self) -> None:
+    def _open_notifier(self) -> None:
         started = time.monotonic()
-        open_doorbell = doorbell.open_results_doorbell if self._results else doorbell.open_doorbell
-        self._doorbell = open_doorbell(self._using)
+        open_notifier = notifier.open_results_notifier if self._results else notifier.open_notifier
+        self._notifier = open_notifier(self._using)
         # Connecting to an address that does not answer blocks the worker's claims. The longer an
         # attempt took, the later the next one follows.
         took = time.monotonic() - started
         self._reopen_at = started + max(REOPEN_INTERVAL, took / MAX_OPENING_SHARE)
-        if self._doorbell is not None:
-            self._selector.register(self._doorbell, selectors.EVENT_READ)
-            self.poll_interval = doorbell.poll_interval(self._using, self._doorbell)
+        if self._notifier is not None:
+            self._selector.register(self._notifier, selectors.EVENT_READ)
+            self.poll_interval = notifier.poll_interval(self._using, self._notifier)
 
-    def _drain_doorbell(self) -> None:
-        if self._doorbell is not None:
+    def _drain_notifier(self) -> None:
+        if self._notifier is not None:
             try:
-                self._doorbell.drain()
+                self._notifier.drain()
             except OSError:
-                self._drop_doorbell()
+                self._drop_notifier()
 
-    def _drop_doorbell(self) -> None:
+    def _drop_notifier(self) -> None:
         """Poll instead, because the database server has closed the connection."""
-        self._close_doorbell()
-        self.poll_interval = doorbell.poll_interval(self._using, None)
+        self._close_notifier()
+        self.poll_interval = notifier.poll_interval(self._using, None)
 
-    def _close_doorbell(self) -> None:
-        if self._doorbell is not None:
-            self._selector.unregister(self._doorbell)
-            self._doorbell.close()
-            self._doorbell = None
+    def _close_notifier(self) -> None:
+        if self._notifier is not None:
+            self._selector.unregister(self._notifier)
+            self._notifier.close()
+            self._notifier = None

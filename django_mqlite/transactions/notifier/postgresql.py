@@ -1,4 +1,4 @@
-"""The doorbell of a PostgreSQL database: a notification after each commit.
+"""The notifier of a PostgreSQL database: a notification after each commit.
 
 It is sent after the transaction and not in it: PostgreSQL lets only one transaction with a
 notification commit at a time, and would make the project's transactions wait for each other.
@@ -27,9 +27,9 @@ from ...store.database.transactions import (
     REQUEST_NOTIFICATIONS,
     RESULTS_CHANNEL,
     WAITING,
-    notify,
-    notify_results,
-    notify_waiting,
+    notify_waiters,
+    notify_workers,
+    request_results,
 )
 from .. import vendor_module
 from ..own_connections import past_wrappers
@@ -55,15 +55,15 @@ PARAMETERS = {
 """The driver's names for the keys of MQLITE["LISTEN"]."""
 
 
-def ring(connection: "DatabaseWrapper") -> None:
+def notify(connection: "DatabaseWrapper") -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            past_wrappers(connection, partial(notify, connection))
+            past_wrappers(connection, partial(notify_workers, connection))
 
 
 AWAITED_FOR = 10.0
-"""Seconds that a worker rings for results after it has received an announcement."""
+"""Seconds that a worker sends notifications of results after it has received an announcement."""
 
 _awaited_until: dict[str, float] = {}
 
@@ -72,7 +72,7 @@ def announce_waiting(connection: "DatabaseWrapper") -> None:
     """Notify the workers that this process waits for results."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            past_wrappers(connection, partial(notify_waiting, connection))
+            past_wrappers(connection, partial(request_results, connection))
 
 
 def is_awaited(connection: "DatabaseWrapper") -> bool:
@@ -80,10 +80,10 @@ def is_awaited(connection: "DatabaseWrapper") -> bool:
     return time.monotonic() < _awaited_until.get(connection.alias, 0)
 
 
-def ring_results(connection: "DatabaseWrapper") -> None:
+def notify_results(connection: "DatabaseWrapper") -> None:
     """Notify the processes that wait for results."""
     with contextlib.suppress(Error):
-        past_wrappers(connection, partial(notify_results, connection))
+        past_wrappers(connection, partial(notify_waiters, connection))
 
 
 MUTE_AFTER = 0.1
@@ -201,7 +201,7 @@ def _keeps_session(driver: Any, connect: Callable[[], Any]) -> bool:
         return all((session_id(client) == own) == (client is driver) for client in clients)
 
 
-def open_doorbell(connection: "DatabaseWrapper", *, results: bool = False) -> Listener | None:
+def open_notifier(connection: "DatabaseWrapper", *, results: bool = False) -> Listener | None:
     """Return a listener, or None if it is turned off or cannot connect."""
     if not get_settings().listen:
         return None

@@ -1,7 +1,7 @@
-"""The doorbell of a SQLite database: a file beside it, touched after each commit.
+"""The notifier of a SQLite database: a file beside it, touched after each commit.
 
 The database file itself is never watched or touched: closing any descriptor of it would drop this
-process's locks. The doorbell exists only if a waiting process has created it.
+process's locks. The notifier's file exists only if a waiting process has created it.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from ...utils.platforms import system
 
 SLOW_POLL = 0.25
 FAST_POLL = 0.02
-"""Seconds between two queries for commits that were not noticed: with and without a doorbell."""
+"""Seconds between two queries for commits that were not noticed: with and without a notifier."""
 
 
 def database_path(connection: BaseDatabaseWrapper) -> Path | None:
@@ -26,7 +26,7 @@ def database_path(connection: BaseDatabaseWrapper) -> Path | None:
     return _path(str(connection.settings_dict["NAME"]))
 
 
-# Cached, because parsing a path costs more than touching the doorbell, and because a relative path
+# Cached, because parsing a path costs more than touching the file, and because a relative path
 # must keep its meaning when the process changes its directory.
 _path = lru_cache(maxsize=16)(file_of)
 
@@ -40,8 +40,8 @@ def sidecar(path: Path, suffix: str) -> Path:
 WORKERS, RESULTS = "-doorbell", "-results-doorbell"
 
 
-def doorbell_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:
-    """Return the path of the database's doorbell, or None if the database is not a file."""
+def notifier_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:
+    """Return the path of the notifier's file, or None if the database is not a file."""
     return _beside(str(connection.settings_dict["NAME"]), suffix)
 
 
@@ -51,9 +51,9 @@ def _beside(name: str, suffix: str) -> Path | None:
     return None if path is None else sidecar(path, suffix)
 
 
-def ring(connection: BaseDatabaseWrapper) -> None:
-    """Touch the doorbell, if there is one."""
-    path = doorbell_path(connection)
+def notify(connection: BaseDatabaseWrapper) -> None:
+    """Touch the notifier's file, if there is one."""
+    path = notifier_path(connection)
     try:
         if path is not None:
             os.utime(path)
@@ -62,7 +62,7 @@ def ring(connection: BaseDatabaseWrapper) -> None:
 
 
 MISSING_FOR = 1.0
-"""Seconds until a worker retries a results doorbell that it could not touch."""
+"""Seconds until a worker tries again to touch the file of the results notifier."""
 
 _missing_until: dict[str, float] = {}
 
@@ -70,22 +70,22 @@ _missing_until: dict[str, float] = {}
 def is_awaited(connection: BaseDatabaseWrapper) -> bool:
     """Return whether a process may be waiting for results.
 
-    The first waiter creates the doorbell's file. If that was missing at the last ring, this returns
-    False for MISSING_FOR seconds, so that not every completion pays for a failing system call.
+    The first waiter creates the notifier's file. If it was missing last time, this returns False
+    for MISSING_FOR seconds, so that not every completion pays for a failing system call.
     """
     return time.monotonic() >= _missing_until.get(connection.alias, 0)
 
 
-def ring_results(connection: BaseDatabaseWrapper) -> None:
-    """Touch the doorbell of results, if there is one."""
+def notify_results(connection: BaseDatabaseWrapper) -> None:
+    """Touch the file of the results notifier, if there is one."""
     try:
-        os.utime(doorbell_path(connection, RESULTS) or "")
+        os.utime(notifier_path(connection, RESULTS) or "")
     except OSError:
         _missing_until[connection.alias] = time.monotonic() + MISSING_FOR
 
 
-class FileDoorbell:
-    """A watch of doorbell files. Touching a file is cheap, so every enqueue rings."""
+class FileNotifier:
+    """A watch of notifier files. Touching a file is cheap, so every enqueue notifies."""
 
     def __init__(self, *paths: Path) -> None:
         watch = system.watch_files(*paths)
@@ -96,15 +96,15 @@ class FileDoorbell:
         return math.inf
 
 
-def open_doorbell(connection: BaseDatabaseWrapper, *, results: bool = False) -> FileDoorbell | None:
-    """Return the doorbell; None without a file, without permission, or on Windows."""
+def open_notifier(connection: BaseDatabaseWrapper, *, results: bool = False) -> FileNotifier | None:
+    """Return the notifier; None without a file, without permission, or on Windows."""
     suffixes = (WORKERS, RESULTS) if results else (WORKERS,)
-    paths = [path for suffix in suffixes if (path := doorbell_path(connection, suffix))]
+    paths = [path for suffix in suffixes if (path := notifier_path(connection, suffix))]
     if not paths:
         return None
     for path in paths:
         with contextlib.suppress(OSError):  # a file of another user can still be watched
             path.touch()
     with contextlib.suppress(OSError):
-        return FileDoorbell(*paths)
+        return FileNotifier(*paths)
     return None
