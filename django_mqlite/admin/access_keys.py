@@ -160,10 +160,10 @@ class AccessKeyAdmin(BaseAdmin):
         return permissions if any(permissions.values()) and _are_keys_in_use(request) else {}
 
     def has_add_permission(self, request: HttpRequest) -> bool:
-        return self.has_view_permission(request) and self.holds(request, "add_accesskey")
+        return self.has_view_permission(request) and self.may(request, "add_accesskey")
 
     def has_revoke_permission(self, request: HttpRequest, obj: AccessKey | None = None) -> bool:
-        return self.has_view_permission(request, obj) and self.holds(request, "revoke_accesskey")
+        return self.has_view_permission(request, obj) and self.may(request, "revoke_accesskey")
 
     def get_fieldsets(
         self, request: HttpRequest, obj: AccessKey | None = None

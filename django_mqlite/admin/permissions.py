@@ -24,9 +24,9 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
 
     def has_view_permission(self, request: HttpRequest, obj: Any = None) -> bool:
         """Require the view permission; Django would also accept the change permission."""
-        return self.holds(request, f"view_{self.opts.model_name}")
+        return self.may(request, f"view_{self.opts.model_name}")
 
-    def holds(self, request: HttpRequest, codename: str) -> bool:
+    def may(self, request: HttpRequest, codename: str) -> bool:
         """Return True if the user has this permission of the app."""
         return request.user.has_perm(f"{self.opts.app_label}.{codename}")
 

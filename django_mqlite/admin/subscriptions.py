@@ -136,10 +136,10 @@ class SubscriptionAdmin(BaseAdmin):
     reported_errors = (MqliteError, OperationalError)
 
     def has_add_permission(self, request: HttpRequest) -> bool:
-        return self.has_view_permission(request) and self.holds(request, "add_subscription")
+        return self.has_view_permission(request) and self.may(request, "add_subscription")
 
     def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        return self.has_view_permission(request, obj) and self.holds(request, "change_subscription")
+        return self.has_view_permission(request, obj) and self.may(request, "change_subscription")
 
     def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
         return _with_match_counts(super().rows_of(request, ids))

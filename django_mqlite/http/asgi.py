@@ -23,7 +23,7 @@ from .rpcs.tasks import TaskResult, result_after_wait
 from .threads import Threads
 
 LARGE = 256 * 1024
-"""Bytes of JSON that are converted in a thread, because they would hold up other requests."""
+"""Bytes of JSON that are converted in a thread, because they would delay other requests."""
 
 T = TypeVar("T")
 

@@ -20,7 +20,7 @@ MAX_FILTER_SECONDS = 5.0
 """The limits of a request to a topic."""
 
 BULK = 1_000
-"""A request that writes more rows has its own transaction, and does not hold up the writer."""
+"""A request that writes more rows has its own transaction, and does not delay the writer."""
 
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """A response has no more messages after this size."""

@@ -169,5 +169,5 @@ def ended_leases(using: str, leases: Sequence[Lease]) -> dict[str, bool]:
     store = for_connection(connections[using])
     ended = store.leases.ended_leases(leases)
     # The dead letter may have been redriven or purged already.
-    held = {hold.lock_token for hold in store.holds.stored()} if ended else set()
-    return {token: reason == "Discarded" or token in held for token, reason in ended.items()}
+    discarded = {c.lock_token for c in store.cancellations.stored()} if ended else set()
+    return {token: reason == "Discarded" or token in discarded for token, reason in ended.items()}

@@ -19,9 +19,9 @@ from ..transactions import yield_to_other_writers
 from ..types import WorkerRecord
 from ..utils.foreign_code import get_logger
 from ..utils.process_identity import this_process
-from .records import ScheduleHeld, stored_schedules, sync_schedules, update_copies
+from .records import ScheduleLocked, stored_schedules, sync_schedules, update_copies
 from .runtime_ticks import Project, dispatch_batch
-from .ticks import HELD, dispatch_due
+from .ticks import POSTPONED, dispatch_due
 
 logger = get_logger("django_mqlite.worker")
 
@@ -56,7 +56,7 @@ class Dispatcher:
         self._check_at: float | None = None
         self._checks_with_differences = 0
         self._postponed: dict[str, float] = {}
-        self._logged_as_held: set[str] = set()
+        self._logged_as_locked: set[str] = set()
         self._polled_at = 0
         self._project = Project(declared=schedules, known_tasks=cache(get_known_tasks))
 
@@ -92,7 +92,7 @@ class Dispatcher:
 
     def dispatch_created(self, until: int) -> bool:
         """Dispatch a batch of the schedules created at run time; return whether there was one."""
-        with suppress(ScheduleHeld):
+        with suppress(ScheduleLocked):
             return dispatch_batch(self._using, self._project, until=until) > 0
         return False
 
@@ -112,11 +112,11 @@ class Dispatcher:
     def _dispatch(self, name: str) -> None:
         try:
             at = dispatch_due(self._using, self._schedules[name])
-        except ScheduleHeld:
+        except ScheduleLocked:
             self._postpone(name)
             return
         self._postponed.pop(name, None)
-        self._logged_as_held.discard(name)
+        self._logged_as_locked.discard(name)
         if at is None:
             del self._due[name]
         else:
@@ -127,9 +127,9 @@ class Dispatcher:
 
         Another dispatcher may simply have been enqueueing the same tick.
         """
-        if name in self._postponed and name not in self._logged_as_held:
-            self._logged_as_held.add(name)
-            logger.warning(HELD, name)
+        if name in self._postponed and name not in self._logged_as_locked:
+            self._logged_as_locked.add(name)
+            logger.warning(POSTPONED, name)
         self._postponed[name] = max([time.monotonic(), *self._postponed.values()]) + POSTPONE_FOR
 
     def _start(self) -> None:

@@ -30,7 +30,7 @@ class AnotherProcessWasFaster(MqliteError):
     """The record changed since it was read; the transaction is rolled back."""
 
 
-class ScheduleHeld(MqliteError):
+class ScheduleLocked(MqliteError):
     """Another transaction holds a lock that the schedule needs; the transaction is rolled back."""
 
 
@@ -80,7 +80,7 @@ def stored_schedules(using: str) -> StoredSchedules:
 
 @contextmanager
 def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
-    """Open a write transaction that raises ScheduleHeld instead of waiting for another one.
+    """Open a write transaction that raises ScheduleLocked instead of waiting for another one.
 
     The loop that dispatches also claims and settles. On SQLite, there is only the write lock, for
     which all of them have to wait.
@@ -93,7 +93,7 @@ def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int
             yield connection, now
     except OperationalError as error:
         if is_lock_timeout(error) or isinstance(error, TransactionConflict):
-            raise ScheduleHeld from error
+            raise ScheduleLocked from error
         raise
 
 
@@ -110,7 +110,7 @@ def sync_schedules(
     names = stored.differences(schedules, complete=complete)
     for name in names:
         with (
-            suppress(AnotherProcessWasFaster, ScheduleHeld),
+            suppress(AnotherProcessWasFaster, ScheduleLocked),
             impatient_transaction(using) as (connection, now),
         ):
             if name in schedules:
@@ -144,7 +144,7 @@ def update_copies(using: str, stored: StoredSchedules) -> None:
     ]
     for name in (*outdated, *expired):
         with (
-            suppress(AnotherProcessWasFaster, ScheduleHeld),
+            suppress(AnotherProcessWasFaster, ScheduleLocked),
             impatient_transaction(using) as (connection, now),
         ):
             if name in expired:

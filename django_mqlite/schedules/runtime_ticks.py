@@ -14,7 +14,7 @@ from ..utils.foreign_code import get_logger
 from .records import impatient_transaction, parse_record
 from .runtime import DAMAGED, Entry, KnownTasks, prepared, read_entry, store_entry
 from .store import schedules_store
-from .ticks import FAILED, HELD, MISSED, RETRY_AFTER_MS, enqueue_ticks, error_text
+from .ticks import FAILED, MISSED, POSTPONED, RETRY_AFTER_MS, enqueue_ticks, error_text
 
 logger = get_logger("django_mqlite")
 
@@ -45,23 +45,23 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
     """Enqueue the ticks of some schedules that are due at `until`; return the number of schedules.
 
     A tick's message and the new position are written together while the schedule is locked, so each
-    tick is enqueued once. A schedule that fails or is held up is tried again later, behind those
-    that are due now. Raises ScheduleHeld if even that cannot be written.
+    tick is enqueued once. A schedule that fails or is locked is tried again later, behind those
+    that are due now. Raises ScheduleLocked if even that cannot be written.
     """
     with impatient_transaction(using) as (connection, now):
         store, deadline = schedules_store(connection), time.monotonic() + BATCH_SECONDS
         due = store.take_due(until=min(until, now), limit=BATCH)
-        for number, (name, at, was_held) in enumerate(due):
+        for number, (name, at, was_locked) in enumerate(due):
             if number and time.monotonic() > deadline:
-                store.mark_due(name, at, now=now, was_held=was_held)
-            elif not _dispatch_unless_held(connection, name, project, at=at, now=now):
-                store.mark_due(name, now + POSTPONE_MS, now=now, was_held=True)
-                if not was_held:
-                    after_commit(using, partial(logger.warning, HELD, name))
+                store.mark_due(name, at, now=now, was_locked=was_locked)
+            elif not _dispatch_unless_locked(connection, name, project, at=at, now=now):
+                store.mark_due(name, now + POSTPONE_MS, now=now, was_locked=True)
+                if not was_locked:
+                    after_commit(using, partial(logger.warning, POSTPONED, name))
     return len(due)
 
 
-def _dispatch_unless_held(
+def _dispatch_unless_locked(
     connection: BaseDatabaseWrapper, name: str, project: Project, *, at: int, now: int
 ) -> bool:
     """Dispatch one schedule or record its error; return False if another transaction holds it.

@@ -146,9 +146,9 @@ class Schedules(MetaRows, Protocol):
         """Delete the due row with this time, and the marks of a paused or failing schedule."""
         self.DELETE_INDEX_ROWS.run(self.connection, name=name, due_key=due_key(due, name))
 
-    def mark_due(self, name: str, at: int, *, now: int, was_held: bool = False) -> None:
+    def mark_due(self, name: str, at: int, *, now: int, was_locked: bool = False) -> None:
         """Make take_due() return the schedule from this time on."""
-        self._write(due_key(at, name), "held" if was_held else "", now=now)
+        self._write(due_key(at, name), "held" if was_locked else "", now=now)
 
     def mark_paused(self, name: str, *, now: int) -> None:
         """Make marked() return the schedule as paused."""
@@ -159,7 +159,7 @@ class Schedules(MetaRows, Protocol):
         self._write(f"runtime-failing:{name}", error, now=now)
 
     def take_due(self, *, until: int, limit: int) -> list[tuple[str, int, bool]]:
-        """Delete the earliest due rows that nobody has locked; return name, time and `was_held`."""
+        """Delete the earliest due rows that are not locked; return name, time and `was_locked`."""
         rows = self.TAKE_DUE.all(self.connection, before=due_key(until + 1, ""), limit=limit)
         return [
             (key.rpartition(":")[2], written_time(key) or until, bool(value))

@@ -20,7 +20,7 @@ from ..utils.engines import engine_of
 from ..utils.foreign_code import call_guarded, get_logger
 from .records import (
     AnotherProcessWasFaster,
-    ScheduleHeld,
+    ScheduleLocked,
     impatient_transaction,
     parse_record,
     store_record,
@@ -40,7 +40,7 @@ MAX_ERROR = 500
 
 MISSED = "schedule %s: missed ticks were not enqueued"
 FAILED = "schedule %s: a tick cannot be enqueued and will be tried again: %s"
-HELD = (
+POSTPONED = (
     "schedule %s: a tick is postponed, because another transaction holds its group, its key, its "
     "queue or the schedule"
 )
@@ -54,13 +54,13 @@ def dispatch_due(using: str, schedule: Schedule) -> int | None:
 
     A tick's message and the schedule's new position are written in one transaction, so each tick is
     enqueued once, however many processes dispatch. Reads only if another process was faster. Raises
-    ScheduleHeld instead of waiting for another transaction.
+    ScheduleLocked instead of waiting for another transaction.
     """
     try:
         return _dispatch(using, schedule)
     except AnotherProcessWasFaster:
         return timing.now_ms()
-    except (InterfaceError, OperationalError, ScheduleHeld):
+    except (InterfaceError, OperationalError, ScheduleLocked):
         raise  # the worker retries
     except Exception as error:  # noqa: BLE001 - the project's code may raise anything
         with suppress(AnotherProcessWasFaster):

@@ -11,7 +11,7 @@ from .base.rules import IS_HELD, IS_LIMITED, OF_WORKER
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement
 from .base.subject import Subject
-from .holds import HOLDS_OF_QUEUE
+from .cancellation_leases import CANCELLATIONS_OF_QUEUE
 
 OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
            max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
@@ -23,7 +23,7 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
            CASE WHEN max_in_flight > 0
                 THEN (SELECT count(*) FROM mqlite_messages
                        WHERE queue = name AND state = 'locked' AND {IS_HELD})
-                     + {HOLDS_OF_QUEUE}
+                     + {CANCELLATIONS_OF_QUEUE}
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages
@@ -121,8 +121,8 @@ class PostgreSQLLimits(PostgreSQL, Limits):
 
     # An expired lease whose row is in use may be one that is renewed at this moment: the renewal
     # began in time and is not committed. The other rows are locked, so their leases cannot be
-    # renewed. One snapshot counts both kinds and the holds, or a renewal or a discard that commits
-    # in between would be missed.
+    # renewed. One snapshot counts both kinds and the cancellation leases, or a renewal or a discard
+    # that commits in between would be missed.
     COUNT_HELD = Statement(f"""
         WITH ended AS MATERIALIZED (
             SELECT id FROM mqlite_messages
@@ -131,7 +131,7 @@ class PostgreSQLLimits(PostgreSQL, Limits):
                FOR NO KEY UPDATE SKIP LOCKED)
         SELECT (SELECT count(*) FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked')
                - (SELECT count(*) FROM ended)
-               + (SELECT {HOLDS_OF_QUEUE} FROM mqlite_queues WHERE name = %(queue)s)
+               + (SELECT {CANCELLATIONS_OF_QUEUE} FROM mqlite_queues WHERE name = %(queue)s)
     """)
 
     def limits_for_claim(self, queue: str, *, now: int, wait: bool = True) -> QueueLimits | None:

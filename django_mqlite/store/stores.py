@@ -7,6 +7,7 @@ mypy refuses a store that lacks one of them or gives it another signature.
 from typing import Protocol
 
 from .base.statement import Connection
+from .cancellation_leases import Cancellations, PostgreSQLCancellations, SQLiteCancellations
 from .claim.common import Claim
 from .claim.postgresql import PostgreSQLClaim
 from .claim.sqlite import SQLiteClaim
@@ -18,7 +19,6 @@ from .duplicates import Duplicates, PostgreSQLDuplicates, SQLiteDuplicates
 from .enqueue.common import Enqueue
 from .enqueue.postgresql import PostgreSQLEnqueue
 from .enqueue.sqlite import SQLiteEnqueue
-from .holds import Holds, PostgreSQLHolds, SQLiteHolds
 from .leases.common import Leases
 from .leases.postgresql import PostgreSQLLeases
 from .leases.sqlite import SQLiteLeases
@@ -47,7 +47,7 @@ class Store(Protocol):
     debounce: Debounce
     duplicates: Duplicates
     enqueue: Enqueue
-    holds: Holds
+    cancellations: Cancellations
     leases: Leases
     limits: Limits
     lines: Lines
@@ -68,7 +68,7 @@ class SQLiteStore(Store):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.duplicates = SQLiteDuplicates(connection)
-        self.holds = SQLiteHolds(connection)
+        self.cancellations = SQLiteCancellations(connection)
         self.leases = SQLiteLeases(connection)
         self.lines = SQLiteLines(connection)
         self.lookup = SQLiteLookup(connection)
@@ -93,7 +93,7 @@ class PostgreSQLStore(Store):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.duplicates = PostgreSQLDuplicates(connection)
-        self.holds = PostgreSQLHolds(connection)
+        self.cancellations = PostgreSQLCancellations(connection)
         self.leases = PostgreSQLLeases(connection)
         self.lines = PostgreSQLLines(connection)
         self.lookup = PostgreSQLLookup(connection)

@@ -12,7 +12,7 @@ from .base.rows import NextEvents, Released
 from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement
-from .holds import IS_HOLD
+from .cancellation_leases import CANCELLATION
 from .leases import postgresql, sqlite
 from .leases.common import released_rows
 from .retention import Retention
@@ -159,7 +159,7 @@ class SQLiteSweeps(SQLite, Sweeps):
             SELECT (SELECT min(visible_at) FROM mqlite_messages
                      WHERE queue = name AND state = 'scheduled') FROM mqlite_queues
             UNION ALL
-            SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD})
+            SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {CANCELLATION})
             UNION ALL
             SELECT (SELECT min(expires_at) FROM mqlite_messages AS m
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
@@ -243,7 +243,7 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
                        AND visible_at BETWEEN %(since)s AND %(until)s
                      ORDER BY visible_at LIMIT 1) FROM mqlite_queues
             UNION ALL
-            SELECT min(updated_at) FROM mqlite_meta WHERE {IS_HOLD} AND updated_at <= %(until)s
+            SELECT min(updated_at) FROM mqlite_meta WHERE {CANCELLATION} AND updated_at <= %(until)s
             UNION ALL
             SELECT (SELECT expires_at FROM mqlite_messages
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')

@@ -97,7 +97,7 @@ class MqliteBackend(BaseTaskBackend):
 
     With EAGER, for tests and development, the process that enqueues a call also runs it, after the
     commit, together with any messages ahead of it in its queue. It does not wait for a backoff or
-    a debounce. A call stays in the queue if its run_after, a pause or a rate holds it back, and so
+    a debounce. A call stays in the queue if its run_after, a pause or a rate delays it, and so
     does the tick of a schedule.
     """
 

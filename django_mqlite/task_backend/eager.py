@@ -103,8 +103,8 @@ def _finish(worker: "InlineWorker", task_id: str, queue: str) -> "Message | None
         if message is None or message.queue != queue:  # its result was not kept, or it was moved
             return worker.completed.get((task_id, queue), message)
         has_started = message.delivery_count > 0
-        is_held = message.state in (UNFINISHED if has_started else [State.ACTIVE, State.LOCKED])
-        if not (is_held and has_company.is_set() and time.monotonic() < deadline):
+        is_pending = message.state in (UNFINISHED if has_started else [State.ACTIVE, State.LOCKED])
+        if not (is_pending and has_company.is_set() and time.monotonic() < deadline):
             return message
         time.sleep(random.uniform(0, 0.05))  # threads that only wait must stop meeting
 

@@ -110,9 +110,9 @@ def format_limits(limits: QueueLimits, *, now: int) -> list[str]:
 
 
 def format_key_limits(
-    keys: KeyLimits | None, held: int, number: Callable[[int], str] = str
+    keys: KeyLimits | None, throttled: int, number: Callable[[int], str] = str
 ) -> list[str]:
-    """Return a text for each option about keys, and one for the messages that they hold back."""
+    """Return a text for each option about keys, and one for the messages that they throttle."""
     if keys is None:
         return []
     maximum = keys.max_in_flight
@@ -120,7 +120,7 @@ def format_key_limits(
         maximum and _("up to %(count)s in flight per key") % {"count": number(maximum)},
         keys.rate and _("%(rate)s per key") % {"rate": keys.rate},
         keys.fair and _("fair"),
-        held and _("%(count)s held back by keys") % {"count": number(held)},
+        throttled and _("%(count)s held back by keys") % {"count": number(throttled)},
     )
     return [text for text in texts if text]
 

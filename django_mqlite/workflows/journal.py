@@ -89,9 +89,9 @@ class Journal:
     def _lost(self) -> LockLost:
         return LockLost(self._lease.queue, self.run, "record a step of")
 
-    def hold(self, now: int) -> None:
+    def lock_and_reset(self, now: int) -> None:
         """Lock the run and reset its attempts. Call it only after progress, or retries go on."""
-        if not self.steps.hold(self._lease, now=now):
+        if not self.steps.lock_and_reset(self._lease, now=now):
             raise self._lost()
         self.message.delivery_count = 1
 
@@ -199,7 +199,7 @@ class Journal:
         def write() -> Row:
             with write_transaction(self.using) as (_, now):
                 self.end_request(now)
-                self.hold(now)
+                self.lock_and_reset(now)
                 return self.save(step._replace(state="cancelled", finished_at=now))
 
         return self.retrying(write, partial(self.find_changed, step))
@@ -218,7 +218,7 @@ class Journal:
     def renumber(self, step: Row) -> Row:
         """Store the new ordinal of an open gather; return it."""
         with write_transaction(self.using) as (_, now):
-            self.hold(now)
+            self.lock_and_reset(now)
             return self.steps.reach(self.run, step)
 
     def suspend(self, step: Row) -> None:

@@ -128,7 +128,7 @@ def extended(message: Message, handler: Handler) -> Handler:
 
 
 def precondition_of(message: Message) -> Callable[[], bool] | None:
-    """Return the check that holds back the callback of a batch, or that precedes a retry."""
+    """Return the check that delays the callback of a batch, or that precedes a retry."""
     properties = message.properties
     if properties[WORKFLOW_ROLE] == "child":
         return interruption_marker(message) if message.errors else None

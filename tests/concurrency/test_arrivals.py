@@ -43,7 +43,7 @@ def arrivals() -> list[str]:
 
 
 def test_higher_id_is_held_back_while_a_lower_one_is_not_committed(monkeypatch):
-    monkeypatch.setattr(find, "HELD_BACK_MS", HOUR * 1_000)
+    monkeypatch.setattr(find, "COMMIT_WAIT_MS", HOUR * 1_000)
     Queue.objects.create_queue("jobs")
 
     with open_transaction_with_a_message():
@@ -59,7 +59,7 @@ def test_higher_id_is_held_back_while_a_lower_one_is_not_committed(monkeypatch):
 
 def test_higher_id_is_not_held_back_for_long(monkeypatch):
     Queue.objects.create_queue("jobs")
-    monkeypatch.setattr(find, "HELD_BACK_MS", 0)
+    monkeypatch.setattr(find, "COMMIT_WAIT_MS", 0)
 
     with open_transaction_with_a_message():
         Message.objects.enqueue("jobs", "higher")

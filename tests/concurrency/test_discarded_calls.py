@@ -45,12 +45,12 @@ def pass_other_work(database):
     database.wait_gone(database.enqueue("more-jobs", {"quiet": True}))
 
 
-def wait_held_back(database, messages, message):
-    def is_held_back():
+def wait_postponed(database, messages, message):
+    def is_postponed():
         assert database.handled() == []
         return messages.explain(message.pk).code == "behind_discarded"
 
-    wait_until(is_held_back, "the message to be held back")
+    wait_until(is_postponed, "the message to be postponed")
     pass_other_work(database)
 
 
@@ -63,7 +63,7 @@ def test_write_of_a_discarded_call_precedes_that_of_the_next(
 
     assert messages.discard(old.pk)
     new = database.enqueue("jobs", **options)
-    wait_held_back(database, messages, new)
+    wait_postponed(database, messages, new)
     database.go_on()
 
     database.wait_gone(new)
@@ -82,7 +82,7 @@ def test_call_in_a_thread_of_asyncio_precedes_the_next(database, messages):
     new = database.enqueue("async", group_id="g")
     worker.wait_said("it was discarded")
     pass_other_work(database)
-    wait_held_back(database, messages, new)
+    wait_postponed(database, messages, new)
 
     database.go_on()
 
@@ -100,7 +100,7 @@ def test_redriven_message_does_not_overlap_itself(database, messages, start_stub
             DeadLetter.objects.db_manager(ALIAS).redrive([message.pk])
     worker.wait_said("it was discarded")
     DeadLetter.objects.db_manager(ALIAS).redrive([message.pk])
-    wait_held_back(database, messages, message)
+    wait_postponed(database, messages, message)
     database.go_on()
 
     database.wait_gone(message)
@@ -109,7 +109,7 @@ def test_redriven_message_does_not_overlap_itself(database, messages, start_stub
 
 
 @cross_product(pool=POOLS, kind=["unique key", "per key"])
-def test_worker_renews_the_hold_of_a_purged_call(
+def test_worker_renews_the_cancellation_lease_of_a_purged_call(
     database, messages, start_stubborn, shared_clock, pool, kind
 ):
     of_queue, options = KINDS[kind]
@@ -122,7 +122,7 @@ def test_worker_renews_the_hold_of_a_purged_call(
     for _ in range(4):
         shared_clock.advance(20)
         wait_until(lambda: deadline(database) > shared_clock.now_ms() + 20_000, "a renewal")
-        wait_held_back(database, messages, new)
+        wait_postponed(database, messages, new)
     database.go_on()
 
     database.wait_gone(new)
@@ -134,11 +134,11 @@ def deadline(database):
 
 
 @cross_product(end=["kill", "terminate"], pool=POOLS)
-def test_end_of_a_worker_ends_its_hold(database, messages, start_stubborn, end, pool):
+def test_end_of_a_worker_ends_its_cancellation_lease(database, messages, start_stubborn, end, pool):
     worker, old = start_stubborn([*POOLS[pool], "--shutdown-timeout=0.1"], group_id="g")
     messages.discard(old.pk)
     new = database.enqueue("jobs", group_id="g")
-    wait_held_back(database, messages, new)
+    wait_postponed(database, messages, new)
 
     getattr(worker, end)()
     worker.exit_code()
@@ -148,7 +148,9 @@ def test_end_of_a_worker_ends_its_hold(database, messages, start_stubborn, end, 
     assert database.handled() == [new.pk]
 
 
-def test_killed_child_ends_its_hold(database, messages, start_stubborn, set_constants):
+def test_killed_child_ends_its_cancellation_lease(
+    database, messages, start_stubborn, set_constants
+):
     set_constants(dict.fromkeys(GRACES, 100))
     _, old = start_stubborn(POOLS["processes"], group_id="g")
     new = database.enqueue("jobs", group_id="g")
@@ -166,7 +168,7 @@ def test_burst_runs_the_follower_of_its_discarded_call(database, messages, start
     worker, old = start_stubborn(["--threads=3", "--burst"], of_queue=of_queue, **options)
     messages.discard(old.pk)
     new = database.enqueue("jobs", **options)
-    wait_held_back(database, messages, new)
+    wait_postponed(database, messages, new)
 
     database.go_on()
 
@@ -178,7 +180,7 @@ def test_burst_runs_the_follower_of_its_discarded_call(database, messages, start
 @pytest.mark.parametrize(
     "pool", ["threads", pytest.param("processes", marks=pytest.mark.exhaustive)]
 )
-def test_hold_of_an_atomic_handler_ends_with_its_rollback(database, messages, pool):
+def test_cancellation_lease_of_an_atomic_handler_ends_with_its_rollback(database, messages, pool):
     database.queue("atomic", lock_duration=HOUR)
     steps = {"insists_on": database.file("go-on")}
     old = database.enqueue("atomic", steps, group_id="g")
@@ -186,7 +188,7 @@ def test_hold_of_an_atomic_handler_ends_with_its_rollback(database, messages, po
     database.wait_started()
     messages.discard(old.pk)
     new = database.enqueue("atomic", group_id="g")
-    wait_held_back(database, messages, new)
+    wait_postponed(database, messages, new)
 
     database.go_on()
 

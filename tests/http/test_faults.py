@@ -97,7 +97,7 @@ def client_ports(server) -> set[int]:
     return {connection.raddr.port for connection in connections if connection.raddr}
 
 
-def test_slow_bodies_hold_up_no_other_client(client, server, queue):
+def test_slow_bodies_delay_no_other_client(client, server, queue):
     before = connection_count(server)
     request = raw_request(client, "Send", queue=queue, messages=[{"body": b64(b"slow")}])
     with ExitStack() as stack:

@@ -123,7 +123,7 @@ def test_answer_ends_with_the_message_that_exceeds_its_size(local, monkeypatch, 
     assert local.numbers(queue) == [a, b]
 
 
-def test_running_filter_holds_up_no_other_write(local, monkeypatch):
+def test_running_filter_delays_no_other_write(local, monkeypatch):
     topic, other = local.new_name("t"), local.queue()
     queue = local.subscription(topic, "true")
     running, released = Event(), Event()

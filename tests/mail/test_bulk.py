@@ -180,7 +180,7 @@ def test_server_that_refuses_is_not_asked_for_each_mail(
     assert (sorted(received(server)), unsent()) == (sorted(news), {})
 
 
-def test_refused_newsletter_does_not_hold_back_a_single_mail(server, as_worker):
+def test_refused_newsletter_does_not_delay_a_single_mail(server, as_worker):
     server.replies["MAIL"] = ["553 Sender not allowed"] * 3
     send_many(9)
     drain(retries=False)
@@ -191,7 +191,7 @@ def test_refused_newsletter_does_not_hold_back_a_single_mail(server, as_worker):
     assert received(server) == [ANN]
 
 
-def test_refused_sender_does_not_hold_back_another(server, as_worker):
+def test_refused_sender_does_not_delay_another(server, as_worker):
     server.replies["MAIL"] = ["553 Sender not allowed"] * 3
     for sender in ["news@example.com"] * 9 + ["shop@example.com"]:
         mail.send_mail("Hi", "", sender, [ANN])
@@ -255,7 +255,7 @@ def test_postponement_grows_with_the_wait(
 
 
 @pytest.mark.parametrize("reply", ["450 Greylisted", "550 This mailbox is suspended"])
-def test_refused_recipients_do_not_hold_back_other_mail(server, as_worker, reply):
+def test_refused_recipients_do_not_delay_other_mail(server, as_worker, reply):
     news = send_many(9)
     server.replies = {address: [reply] for address in news[:8]}
 

@@ -1,4 +1,4 @@
-"""The hold, run in doubt, alert, task counts and partly sent mail of 0.4.0 stay in effect."""
+"""A cancellation lease, run in doubt, alert, task counts and partly sent mail of 0.4.0 are kept."""
 
 import io
 import json
@@ -117,7 +117,7 @@ def test_announced_problem_ends_without_beginning_again(stored, codes):
     assert re.findall(r"problem in_doubt has (\w+)", output()) == ["ended"]
 
 
-def test_hold_keeps_the_next_call_of_its_group_waiting(upgraded):
+def test_cancellation_lease_keeps_the_next_call_of_its_group_waiting(upgraded):
     follower = Message.objects.get(message_id="follower")
     print_label.using(group_id="other").enqueue("other")
 

@@ -61,7 +61,7 @@ EXPECTED = {
     "EVENTS": {f"{KEY} (run=? AND name>? AND name<?)"},
     "FIND": {STEP},
     "FREE_KEY": {BY_ID},
-    "HOLD": {BY_ID},
+    "LOCK_AND_RESET": {BY_ID},
     "KEEP": {BY_ID},
     "LAST_CHILDREN": {CHILD, OPEN_IN_STEP, OPEN_IN_RUN, BY_ID},
     "LOAD": {RUN},

@@ -360,6 +360,6 @@ def is_permitted(
     )
     return (
         model_admin.has_view_permission(request, message)
-        and model_admin.holds(request, action.permission)
+        and model_admin.may(request, action.permission)
         and has_permission(request, message)
     )

@@ -116,7 +116,7 @@ def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> 
         message.state == State.DEAD_LETTERED
         and model_admin.has_view_permission(request, message)
         and model_admin.has_change_permission(request, message)
-        and model_admin.holds(request, EDIT_PERMISSION)
+        and model_admin.may(request, EDIT_PERMISSION)
         and content_of(message).is_unmasked
         and initial_body(message) is not None
     )
@@ -124,9 +124,7 @@ def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> 
 
 def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> HttpResponse:
     """Show the body of a dead letter in a form, or redrive the letter with the edited body."""
-    if not (
-        model_admin.has_view_permission(request) and model_admin.holds(request, EDIT_PERMISSION)
-    ):
+    if not (model_admin.has_view_permission(request) and model_admin.may(request, EDIT_PERMISSION)):
         raise PermissionDenied
     letter = model_admin.get_object(request, str(id))
     if letter is None or letter.state != State.DEAD_LETTERED:
@@ -249,9 +247,7 @@ def _topics(model_admin: BaseAdmin, request: HttpRequest, queues: list[str]) -> 
 
 
 def may_enqueue(model_admin: BaseAdmin, request: HttpRequest) -> bool:
-    return model_admin.has_view_permission(request) and model_admin.holds(
-        request, "enqueue_message"
-    )
+    return model_admin.has_view_permission(request) and model_admin.may(request, "enqueue_message")
 
 
 def _enqueued(model_admin: BaseAdmin, request: HttpRequest, form: EnqueueForm) -> list[Message]:

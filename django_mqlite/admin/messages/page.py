@@ -48,7 +48,7 @@ class MessagePage(MessageRows):
             return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
 
     def has_view_body_permission(self, request: HttpRequest, obj: Message | None = None) -> bool:
-        return self.holds(request, "view_body")
+        return self.may(request, "view_body")
 
     # A subclass restricts the actions on rows with has_change_permission(request, obj) and
     # has_delete_permission(request, obj). Neither opens Django's own forms.
@@ -68,7 +68,7 @@ class MessagePage(MessageRows):
         if not is_deletion:
             permissions.add(EDIT_PERMISSION)
         return self.has_view_permission(request, obj) and any(
-            self.holds(request, permission) for permission in permissions
+            self.may(request, permission) for permission in permissions
         )
 
     def has_view_or_change_permission(

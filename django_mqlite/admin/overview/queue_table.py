@@ -244,7 +244,7 @@ def _rough(ms: int) -> str:
 
 
 def _slots(overview: QueueOverview) -> tuple[str, str]:
-    """Name the slots only if they hold back this queue, because other queues use them too."""
+    """Name the slots only if they throttle this queue, because other queues use them too."""
     if not overview.is_busy:
         return "", QUIET
     words = {"busy": grouped(overview.busy), "slots": grouped(overview.slots)}

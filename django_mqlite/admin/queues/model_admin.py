@@ -157,7 +157,7 @@ class QueueAdmin(BaseAdmin):
 
     def has_pause_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:
         """Return whether the user may pause and resume queues, or this queue."""
-        return self.has_view_permission(request, obj) and self.holds(request, "pause_queue")
+        return self.has_view_permission(request, obj) and self.may(request, "pause_queue")
 
     def _pause_or_resume(self, request: HttpRequest) -> None:
         action = "pause" if "pause" in request.POST else "resume"
@@ -242,7 +242,7 @@ class QueueAdmin(BaseAdmin):
         ]
 
     def has_change_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:
-        if not (self.has_view_permission(request, obj) and self.holds(request, "change_queue")):
+        if not (self.has_view_permission(request, obj) and self.may(request, "change_queue")):
             return False
         return obj is None or obj.name not in get_settings().queues
 

@@ -132,13 +132,13 @@ class ScheduleFormsAdmin(BaseAdmin):
     """The pages that add, change and delete a schedule."""
 
     def has_add_permission(self, request: HttpRequest) -> bool:
-        return self.has_view_permission(request) and self.holds(request, "add_schedule")
+        return self.has_view_permission(request) and self.may(request, "add_schedule")
 
     def has_change_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        return self.has_view_permission(request, obj) and self.holds(request, "change_schedule")
+        return self.has_view_permission(request, obj) and self.may(request, "change_schedule")
 
     def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        return self.has_view_permission(request, obj) and self.holds(request, "delete_schedule")
+        return self.has_view_permission(request, obj) and self.may(request, "delete_schedule")
 
     def is_visible(self, request: HttpRequest, key: str) -> bool:
         """Return whether the user may view the schedule, which may not have a record yet."""
@@ -192,7 +192,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         form = ScheduleForm(data, initial=initial, tasks=self.schedulable_tasks(request))
         del form.fields["name"]
         note = gettext("After a change of its timing, the schedule waits for its next tick.")
-        may_view_bodies = self.holds(request, "view_body")
+        may_view_bodies = self.may(request, "view_body")
         if has_masks() or not may_view_bodies:
             # Another task could reveal the arguments.
             del form.fields["args"], form.fields["kwargs"], form.fields["task"]

@@ -62,9 +62,9 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             **self._schedules(request),
             "search": request.GET.get("q", ""),
             "add_url": self.url("add") if self.has_add_permission(request) else None,
-            "can_pause": self.holds(request, "pause_schedule"),
-            "can_run": self.holds(request, "run_schedule"),
-            "can_view_messages": self.holds(request, "view_message"),
+            "can_pause": self.may(request, "pause_schedule"),
+            "can_run": self.may(request, "run_schedule"),
+            "can_view_messages": self.may(request, "view_message"),
         }
         title = _("Recurring schedules")
         context |= extra_context or {}
@@ -114,7 +114,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         return list(islice(visible, self.list_per_page + 1))
 
     def _row(self, request: HttpRequest, status: ScheduleStatus, tasks: set[str]) -> dict[str, Any]:
-        may_view_bodies = self.holds(request, "view_body")
+        may_view_bodies = self.may(request, "view_body")
         outcome, text = status.last_outcome, status.explanation.text
         if (error := status.explanation.facts["error"]) and (has_masks() or not may_view_bodies):
             text = text.replace(error, gettext("hidden"))  # it can quote the arguments
@@ -142,7 +142,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         if action not in ACTIONS:
             raise BadRequest("invalid action")
         permission, act = ACTIONS[action]
-        if not self.holds(request, permission):
+        if not self.may(request, permission):
             raise PermissionDenied
         try:
             key = record_key(name)

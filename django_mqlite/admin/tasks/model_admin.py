@@ -47,7 +47,7 @@ class TaskAdmin(BaseTaskAdmin):
 
     def has_run_permission(self, request: HttpRequest, obj: Task | None = None) -> bool:
         """Return whether the user may enqueue the task, with arguments of their choice."""
-        return self.holds(request, "run_task")
+        return self.may(request, "run_task")
 
     def _run_url(
         self, request: HttpRequest, task: KnownTask | None, queues: Collection[str]

@@ -1,4 +1,4 @@
-"""A task's rate limit, which holds across all workers."""
+"""A task's rate limit, which applies across all workers."""
 
 import math
 from functools import partial

@@ -134,7 +134,7 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _on_replace(task: Any, signature: Any) -> Any:
-    """Hold back the chords of a replacement too: its Ignore rolls back the task's atomic()."""
+    """Postpone the chords of a replacement too: its Ignore rolls back the task's atomic()."""
     if (run := current_run.get()) is None or task.request.is_eager:
         return type(task).on_replace(task, signature)
     run.is_replacing = True

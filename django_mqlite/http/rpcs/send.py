@@ -42,7 +42,7 @@ Stored = Message | DuplicateConflict | None
 
 
 class Postponed(Exception):
-    """A request would hold up the writer, and has written nothing.
+    """A request would delay the writer, and has written nothing.
 
     The caller runs `prepare` in another thread and repeats the request. Without `prepare`, it
     repeats the request in a transaction of its own.

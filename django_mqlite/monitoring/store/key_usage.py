@@ -133,25 +133,25 @@ class KeyUsage(Subject, Protocol):
     def backlog(
         self, queue: str, limits: KeyLimits, *, active: int, now: int
     ) -> tuple[int, int | None]:
-        """Return how many messages their keys hold back, and since when another one is due.
+        """Return how many messages their keys throttle, and since when another one is due.
 
         `active` is the number of active messages that no group blocks.
         """
         rows = self.DUE_BY_KEY.all(
             self.connection, queue=queue, max_in_flight=limits.max_in_flight, now=now
         )
-        held, tracked = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
+        throttled, tracked = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
         turns = for_connection(self.connection).turns
         buckets = turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
         empty = {f"key:{key}" for key, bucket in buckets.items() if not bucket.tokens}
-        held += sum(count for key, count, since, *_ in rows if since is not None and key in empty)
+        throttled += sum(n for key, n, since, *_ in rows if since is not None and key in empty)
         times = [since for key, _, since, *_ in rows if key not in empty]
         if len(rows) == OLDEST_KEYS:  # the keys that were not read are due since then at most
             times.append(rows[-1][2])
         if tracked < active:
             times.append(self.UNTRACKED_DUE_SINCE.integer(self.connection, queue=queue))
-        return held, min((at for at in times if at is not None), default=None)
+        return throttled, min((at for at in times if at is not None), default=None)
 
 
 class SQLiteKeyUsage(SQLite, KeyUsage):

@@ -81,7 +81,7 @@ def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> Q
 def due_behind_keys(
     connection: Connection, queue: str, limits: QueueLimits, active: int, since: int | None
 ) -> tuple[int, int | None]:
-    """Return how many of the `active` messages their keys hold back, and `since` without those."""
+    """Return how many of the `active` messages their keys throttle, and `since` without those."""
     if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
         return key_usage_store(connection).backlog(queue, limits.keys, active=active, now=limits.at)
     return 0, since

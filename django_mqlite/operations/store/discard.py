@@ -47,7 +47,7 @@ class Discard(Subject, Protocol):
         """Dead-letter those of the messages that are unfinished and in one of `states`.
 
         `last_error` restricts them to those whose last error is of this class, and `queue` to those
-        of this queue. Returns each with its description. A worker's lease is replaced by a hold.
+        of this queue. Returns each with its description. Workers get cancellation leases.
         """
         now = self.lock_messages(ids, now=now)
         discard = partial(
@@ -64,12 +64,12 @@ class Discard(Subject, Protocol):
         rows = discard(of_workers=False)
         # RETURNING lacks the old lease, so it is read first, but only if a message is left.
         store = for_connection(self.connection)
-        if len(rows) < len(ids) and (holds := store.holds.of_leases(ids, now=now)):
+        if len(rows) < len(ids) and (cancellations := store.cancellations.of_leases(ids, now=now)):
             rows += discard(of_workers=True)
             discarded = {Released._make(row[:-1]).id for row in rows}
-            for hold in holds:
-                if hold.id in discarded:
-                    store.holds.write(hold)
+            for cancellation in cancellations:
+                if cancellation.id in discarded:
+                    store.cancellations.write(cancellation)
         return [(Released._make(columns), description) for *columns, description in rows]
 
     # Served by the partial index of each state. A state that is not asked for is not read. The

@@ -23,6 +23,7 @@ from ..support.base import MessageT, from_claimed_rows, from_worker_rows, lock_m
 from ..support.decorator import async_twin, operation
 from ..support.message_ids import sequence_numbers
 from ..upkeep.copies import refuse_copy_when_due
+from .cancellation_leases import without_followers
 from .claim_rows import (
     MAX_BYTES,
     Claim,
@@ -33,7 +34,6 @@ from .claim_rows import (
     most_per_statement,
     prefetch_rows,
 )
-from .holds import without_followers
 from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
 from .scan_positions import ScanPositions
 from .settle import Settlement, SettleOperations, restoring_states, settle_or_postpone

@@ -13,7 +13,7 @@ from ...limits import NO_LIMIT
 from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
 from ...store.base.rules import LARGE_BYTES
-from .holds import without_followers
+from .cancellation_leases import without_followers
 from .turns import TakeChosen, TurnTaker
 
 MAX_BYTES = 64 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""Write the progress of deliveries: at once, or later if the write was throttled or held up."""
+"""Write the progress of deliveries: at once, or later if the write was throttled or blocked."""
 
 import json
 import math

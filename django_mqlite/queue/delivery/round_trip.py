@@ -16,9 +16,9 @@ from ...transactions import one_statement, service_timeouts, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
+from .cancellation_leases import without_followers
 from .claim_rows import Claim, prefetch_rows
 from .hand_overs import make_batched_writes
-from .holds import without_followers
 from .progress import has_unwritten
 from .scan_positions import ScanPositions
 from .settle import Settlement, notify_for_settled, report_completed, restoring_states

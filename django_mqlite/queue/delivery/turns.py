@@ -95,7 +95,7 @@ class TurnTaker:
         turns, rate = self._store.turns, self._limits.rate
         buckets = turns.buckets(self._queue, keys, rate, self._now) if rate and keys else {}
         if keys and self._limits.max_in_flight:
-            candidates = self._counting_holds(candidates)
+            candidates = self._counting_cancellations(candidates)
         chosen, refused = choose(candidates, self._limits, buckets, limit)
         rows = take(chosen, now=self._now) if chosen else []
         if buckets:
@@ -111,11 +111,11 @@ class TurnTaker:
             refused = {id: at for id, at in refused.items() if id not in of_their_keys}
         return [by_id[id] for id in chosen if id in by_id], refused
 
-    def _counting_holds(self, candidates: Sequence[Candidate]) -> list[Candidate]:
-        """Add the holds of each key. Reading them before the leases would miss a discard."""
-        holds = self._store.holds.stored()
-        held = Counter(hold.limit_key for hold in holds if hold.queue == self._queue)
-        return [c._replace(in_flight=c.in_flight + held[c.limit_key]) for c in candidates]
+    def _counting_cancellations(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Add each key's cancellation leases. Reading them before its leases misses a discard."""
+        cancellations = self._store.cancellations.stored()
+        taken = Counter(c.limit_key for c in cancellations if c.queue == self._queue)
+        return [c._replace(in_flight=c.in_flight + taken[c.limit_key]) for c in candidates]
 
     def _withdraw(self, times: dict[int, int]) -> None:
         if without_slot := [id for id, at in times.items() if not at]:

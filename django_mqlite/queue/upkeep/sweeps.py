@@ -16,7 +16,7 @@ from ...transactions.notifier import notify_after_commit
 from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
-from ..delivery.holds import end_free_holds
+from ..delivery.cancellation_leases import end_free_cancellations
 from ..support.base import get_model
 from ..support.decorator import operation
 from .dropped_ticks import Tick, record_drops, unstarted
@@ -37,20 +37,18 @@ def release_expired_leases(
 ) -> int:
     """End at most `limit` expired leases; requeue or dead-letter their messages.
 
-    Expired holds end too, and get the same grace as the leases that they have replaced.
+    Expired cancellation leases end too, after the same grace as the leases that they replaced.
     """
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         leases = store.leases
-        holds = {
-            LateLease(hold.lease, hold.until, hold.lock_duration_ms, is_in_use=False): hold
-            for hold in store.holds.stored()
-            if hold.until <= now
-        }
+        due = (c for c in store.cancellations.stored() if c.until <= now)
+        expired = {LateLease(c.lease, c.until, c.lock_duration_ms, is_in_use=False): c for c in due}
         of_workers = leases.late_leases(now=now, since=since) if keep else []
-        kept = keep([*of_workers, *holds]) if keep else []
-        end_free_holds(connection, [holds[late] for late in holds.keys() - kept], now=now)
-        ids = [late.lease.id for late in kept if late not in holds]
+        kept = keep([*of_workers, *expired]) if keep else []
+        to_end = [expired[late] for late in expired.keys() - kept]
+        end_free_cancellations(connection, to_end, now=now)
+        ids = [late.lease.id for late in kept if late not in expired]
         released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
         lost = {late.lease.id for late in of_workers}
         new_observer(using).runs_lost([message for message in released if message.id in lost])
@@ -59,11 +57,11 @@ def release_expired_leases(
 
 
 def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
-    """End at most `limit` leases of a dead worker before they expire, and its holds."""
+    """End at most `limit` leases of a dead worker early, and all its cancellation leases."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        holds = [hold for hold in store.holds.stored() if hold.worker == worker]
-        end_free_holds(connection, holds, now=now)
+        cancellations = [c for c in store.cancellations.stored() if c.worker == worker]
+        end_free_cancellations(connection, cancellations, now=now)
         released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
         new_observer(using).runs_lost(released)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")

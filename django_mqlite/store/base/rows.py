@@ -131,8 +131,8 @@ class LateLease(NamedTuple):
     is_in_use: bool
 
 
-class Hold(NamedTuple):
-    """The remainder of a worker's lease after a discard: see store/holds.py.
+class CancellationLease(NamedTuple):
+    """The remainder of a worker's lease after a discard: see store/cancellation_leases.py.
 
     `until` is its deadline, and `followers` has the ids of the messages that its end recalls.
     """

@@ -10,7 +10,7 @@ reads only the first few messages of each key, so a backlog costs nothing. `turn
   no other. Once active, it counts as admitted, and its negative turn puts it first.
 
 A key admits up to 64 messages, but normally one if the queue is fair or has a rate per key. A claim
-enforces the limits by counting each key's leases and holds.
+enforces the limits by counting each key's leases and cancellation leases.
 
 Whenever a message changes state, a trigger marks its key *dirty* with a row in mqlite_dedup.
 admit() deletes those rows and recomputes the admitted messages of their keys. The mark commits with
@@ -198,9 +198,9 @@ class Turns(Subject, Protocol):
         return in_claim_order(rows)
 
     def withdraw(self, ids: Sequence[int]) -> None:
-        """Make candidates unadmitted until the end of a lease or a hold marks their key dirty.
+        """Make candidates unadmitted until the end of any kind of lease marks their key dirty.
 
-        The key is not marked now: admit() ignores holds, and would admit them again at once.
+        The key is not marked now: admit() ignores cancellation leases and would readmit them.
         """
         self.WITHDRAW.run(self.connection, ids=self.array(ids))
 

@@ -56,7 +56,7 @@ class PoisonMessages:
     def are_waiting(self) -> bool:
         return bool(self._waiting)
 
-    def holds_back(self, *, is_busy: bool) -> bool:
+    def blocks_claims(self, *, is_busy: bool) -> bool:
         """Return True if the worker must claim nothing but a suspect."""
         self._runs_alone = self._runs_alone and is_busy
         if self._waiting and time.monotonic() >= self._until:  # any worker can claim them again

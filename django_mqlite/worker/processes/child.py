@@ -103,7 +103,7 @@ class Child:
         return [message for message in self.messages.values() if not message.delivery.has_ended]
 
     @property
-    def holds_place(self) -> bool:
+    def occupies_index(self) -> bool:
         """False once its replacement may start, because that would have a free slot."""
         has_free_slot = len(self.messages) < self._threads
         return not (self.is_stuck or (self.is_ready and self.is_retiring and has_free_slot))

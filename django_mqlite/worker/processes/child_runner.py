@@ -275,7 +275,7 @@ class ChildRunner:
         return self._side_call is not None and not self._side_call.done()
 
     def _write_progress(self) -> None:
-        """Write the progress that set_progress() has held back. The next beat tries again."""
+        """Write the progress that set_progress() has throttled. The next beat tries again."""
         close_old_connections()
         with suppress(Error):
             write_newest_progress(self._options.using, self._pool.running)

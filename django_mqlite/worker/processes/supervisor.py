@@ -54,7 +54,7 @@ DISCONNECTED = "its connection to the main process is broken"
 """The reason for a kill that counts as a crash, because a handler has caused it."""
 
 STALL = 1.0
-"""Seconds between two checks beyond which the supervisor itself must have been held up."""
+"""Seconds between two checks beyond which the supervisor itself must have been delayed."""
 
 MAX_GROWTH = 4
 """The limit on all children, including the retiring ones, as a multiple of --processes."""
@@ -361,7 +361,7 @@ class Supervisor:
     def _missing_places(self) -> list[int]:
         if self._shutdown.requested or self._is_closing:
             return []
-        taken = {child.place for child in self.children if child.holds_place}
+        taken = {child.place for child in self.children if child.occupies_index}
         spare = sum(child.is_extra and not child.is_retiring for child in self.children)
         extras = (place for place in itertools.count(self._options.children) if place not in taken)
         wanted = max(0, self._deliveries.waiting_suspects - spare)

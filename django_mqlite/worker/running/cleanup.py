@@ -119,7 +119,8 @@ def sync_state_from_database(message: Message) -> None:
     messages = Message.objects.using(message._state.db)
     with suppress(Exception):  # if the query fails, a lease that is left expires
         # An operator's discard may have waited for the rollback, and then succeeded. The worker has
-        # to settle then too, or the messages behind this one would keep waiting for its hold.
+        # to settle then too, or the messages behind this one would keep waiting for its
+        # cancellation lease.
         is_unsettled = Q(lock_token=message.claimed_token) | Q(dead_letter_reason="Discarded")
         if messages.filter(is_unsettled, pk=message.pk).exists():
             message.state = State.LOCKED

@@ -18,7 +18,7 @@ from ...utils.engines import engine_of
 from ..brief_logger import logger
 from ..database_errors import advice
 from ..shutdown import Shutdown
-from .own_holds import HoldRenewal
+from .cancellation_leases import CancellationRenewal
 from .pool import Pool
 from .result import is_settled
 
@@ -53,7 +53,7 @@ class LeaseRenewer:
         self._shutdown = Shutdown()
         self._lost: set[str | None] = set()
         self._renewed: dict[str | None, datetime] = {}
-        self._holds = HoldRenewal(using)
+        self._cancellations = CancellationRenewal(using)
         self._version: int | None = None
         self._notice_at = 0.0
         self._notice_pause = MAX_CHECK_INTERVAL * (engine_of(connections[using]).query_cost - 1)
@@ -98,7 +98,7 @@ class LeaseRenewer:
             self._renew(
                 [message for message in self._under_lease() if self._renew_in(message) <= 0]
             )
-            self._holds.renew(m for m in self._pool.running if not self._has_lease(m))
+            self._cancellations.renew(m for m in self._pool.running if not self._has_lease(m))
             self._write_progress()
         except Error as error:
             if not self._failing:
@@ -178,7 +178,7 @@ class LeaseRenewer:
                 self._end_lost(message, discarded=any(ended.values()))
 
     def _write_progress(self) -> None:
-        """Write the progress that set_progress() has held back, once a second."""
+        """Write the progress that set_progress() has throttled, once a second."""
         if abs(timing.now_ms() - self._progress_at) >= PROGRESS_INTERVAL_MS:
             self._progress_at = timing.now_ms()
             with suppress(Error):  # it is tried again, and renewals report a failing database

@@ -137,11 +137,11 @@ def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | Non
 
 
 def _check_stopped(using: str, ids: Collection[int]) -> None:
-    for hold in for_connection(connections[using]).holds.stored():
-        if hold.id in ids:
+    for cancellation in for_connection(connections[using]).cancellations.stored():
+        if cancellation.id in ids:
             raise ValueError(
-                f"#{hold.id} was discarded, but its code is still running and may yet succeed: "
-                "try again when it has stopped."
+                f"#{cancellation.id} was discarded, but its code is still running and may yet "
+                "succeed: try again when it has stopped."
             )
 
 

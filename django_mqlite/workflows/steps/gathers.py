@@ -64,7 +64,7 @@ def _join(journal: Journal, step: Row) -> Row:
     if has_open_children(journal, step):
         return step
     with write_transaction(journal.using) as (_, now):
-        journal.hold(now)
+        journal.lock_and_reset(now)
         steps.lock(journal.run, step.name)
         counts = steps.counts(journal.run, step.name)
         if counts.open:  # a child was redriven
@@ -110,12 +110,12 @@ def _redrive_children(journal: Journal, name: str) -> None:
             DeadLetter.objects.db_manager(using).redrive(ids, force=True)
             steps.adopt(ids)
             stop_children(using, journal.run)
-            journal.hold(now)
+            journal.lock_and_reset(now)
         return len(ids)
 
     change_ids(using, list(_failed_children(journal, name)), redrive)
     with write_transaction(using) as (_, now):
-        journal.hold(now)
+        journal.lock_and_reset(now)
         steps.end(journal.run, name, "open", now=0)
 
 

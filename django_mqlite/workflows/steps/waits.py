@@ -62,7 +62,7 @@ def record_wait(journal: Journal, given: Row, due: Deadline | None, *, is_cancel
             if is_cancelled:
                 journal.end_request(now)
         if due or step.state != "open":
-            journal.hold(now)
+            journal.lock_and_reset(now)
     return step
 
 

@@ -8,7 +8,7 @@ from ...store import for_connection
 from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from .rows import BATCH, CANCEL, EVENT, Counts, Row
-from .sql import COLUMNS, HELD, HOLD, INSERT, RELEASE, STEP, VALUES
+from .sql import COLUMNS, HELD, INSERT, RELEASE, RESET, STEP, VALUES
 
 
 class Steps(Protocol):
@@ -101,15 +101,15 @@ class Steps(Protocol):
 
     # Writing under the run's lease
 
-    HOLD: Statement = Statement(f"{HOLD} WHERE {HELD}")
+    LOCK_AND_RESET: Statement = Statement(f"{RESET} WHERE {HELD}")
 
-    def hold(self, lease: Lease, *, now: int) -> bool:
+    def lock_and_reset(self, lease: Lease, *, now: int) -> bool:
         """Lock the run and reset its attempts; return False if the lease is lost."""
-        return self.HOLD.run(self.connection, now=now, **lease._asdict()) > 0
+        return self.LOCK_AND_RESET.run(self.connection, now=now, **lease._asdict()) > 0
 
     @abstractmethod
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
-        """Do what hold() does, and store the step if it succeeds. `now` may be 0 on a server."""
+        """Store the step if lock_and_reset() succeeds. `now` may be 0 on a server."""
 
     @abstractmethod
     def finish(self, lease: Lease, step: Row, *, now: int) -> bool:

@@ -48,7 +48,7 @@ class PostgreSQLSteps(common.Steps):
     """)
 
     RECORD = Statement(f"""
-        WITH held AS ({sql.HOLD} WHERE {HELD} RETURNING id)
+        WITH held AS ({sql.RESET} WHERE {HELD} RETURNING id)
         {INSERT} SELECT id, {VALUES} FROM held RETURNING run
     """)
 
@@ -56,7 +56,7 @@ class PostgreSQLSteps(common.Steps):
         return bool(self.RECORD.all(self.connection, now=now, **lease._asdict(), **step._asdict()))
 
     FINISH = Statement(f"""
-        WITH held AS ({sql.HOLD} WHERE {HELD} RETURNING id)
+        WITH held AS ({sql.RESET} WHERE {HELD} RETURNING id)
         UPDATE mqlite_steps SET state = 'done', finished_at = %(finished_at)s, redriven = false
          WHERE run = (SELECT id FROM held) AND name = %(name)s AND position = 0
         RETURNING run

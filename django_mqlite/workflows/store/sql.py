@@ -16,7 +16,7 @@ VALUES = """%(name)s, %(kind)s, %(state)s, %(ordinal)s, %(started_at)s, %(due)s,
 
 HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
 
-HOLD = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
+RESET = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
 """The statement that locks a run, and makes this delivery the first attempt of the next step."""
 
 # `errors` is never NULL afterwards, because a message that was delivered cannot be cancelled.

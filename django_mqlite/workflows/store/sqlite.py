@@ -51,12 +51,12 @@ class SQLiteSteps(common.Steps):
     RECORD = Statement(f"{INSERT} VALUES (%(run)s, {VALUES})")
 
     def record(self, lease: Lease, step: Row, *, now: int) -> bool:
-        if not self.hold(lease, now=now):
+        if not self.lock_and_reset(lease, now=now):
             return False
         return self.RECORD.run(self.connection, run=lease.id, **step._asdict()) > 0
 
     def finish(self, lease: Lease, step: Row, *, now: int) -> bool:
-        if is_held := self.hold(lease, now=now):
+        if is_held := self.lock_and_reset(lease, now=now):
             self.end(lease.id, step.name, "done", now=step.finished_at)
         return is_held
 

@@ -346,7 +346,7 @@ def test_backlog_behind_max_in_flight_is_late_only_if_nothing_starts(clock, make
     ("options", "key"),
     [({"ordering_mode": "group_fifo"}, "group_id"), ({"max_in_flight_per_key": 1}, "limit_key")],
 )
-def test_first_call_ever_that_holds_up_its_group_or_key_is_named(clock, make_queue, options, key):
+def test_first_call_ever_that_delays_its_group_or_key_is_named(clock, make_queue, options, key):
     make_queue("shared", lock_duration=3_600, **options)
     first, _second = (enqueue("shared", None, **{key: "customer-7"}) for _ in range(2))
     claim_one("shared", worker="w1")

@@ -144,7 +144,7 @@ def test_endless_chain_is_stopped(monkeypatch, caplog):
     assert "the rest stay in their queues" in caplog.text
 
 
-def test_task_that_keeps_polling_does_not_hold_up_later_calls(monkeypatch):
+def test_task_that_keeps_polling_does_not_delay_later_calls(monkeypatch):
     def poll():
         raise Retry(delay=3600, counts=False)
 

@@ -1,4 +1,4 @@
-"""The busiest keys, and the backlog that keys hold back, as statistics and health report them."""
+"""The busiest keys, and the backlog that keys throttle, as statistics and health report them."""
 
 import pytest
 from django.db import connection
@@ -24,7 +24,7 @@ def busiest(**options) -> list[tuple[str, bool, int, int]]:
 
 
 def condition() -> tuple[int, list[str]]:
-    """Return the messages that keys hold back, and the problems while a worker is live."""
+    """Return the messages that keys throttle, and the problems while a worker is live."""
     register("default", record())
     codes = [problem.code for problem in health("default").found]
     return Queue.objects.stats_of("jobs").held_by_keys, codes
@@ -93,7 +93,7 @@ def test_backlog_of_a_key_at_its_limit_is_not_late(make_queue, clock):
 
 
 @pytest.mark.parametrize("options", [{"limit_key": "b"}, {"group_id": "b"}, {}], ids=str)
-def test_held_backlog_does_not_hide_a_late_message(make_queue, clock, options):
+def test_throttled_backlog_does_not_hide_a_late_message(make_queue, clock, options):
     make_queue("jobs", max_in_flight_per_key=1, lock_duration=600)
     backlog(3, limit_key="a")
     claim_one("jobs")

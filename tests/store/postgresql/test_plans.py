@@ -9,7 +9,7 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.monitoring.store.calls import ORDERS, PostgreSQLCalls
-from django_mqlite.queue.delivery.holds import end_holds, renew_holds
+from django_mqlite.queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
 from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
 from django_mqlite.queue.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.store import for_connection
@@ -169,15 +169,15 @@ def use_prefetch():
     assert len(messages.claim_and_delete("jobs", limit=6)) == 6
 
 
-def use_holds():
+def use_cancellation_leases():
     """Discard a running call, and let the next one of its group wait for it."""
     for _ in range(2):
         enqueue("jobs", None, group_id="held")
     (discarded,) = claim_as_worker("jobs")
     assert messages.discard(discarded.pk)
     assert claim_as_worker("jobs") == []
-    assert renew_holds("default", [discarded.claimed_token])
-    end_holds("default", [discarded.claimed_token])
+    assert renew_cancellations("default", [discarded.claimed_token])
+    end_cancellations("default", [discarded.claimed_token])
     messages.claim("jobs")[0].complete()
 
 
@@ -215,7 +215,7 @@ def test_statements_read_few_rows(queues, clock, history):
     with reads() as statements:
         use_functions()
         use_prefetch()
-        use_holds()
+        use_cancellation_leases()
         use_statements(clock)
 
     assert {read.sql for read in statements if read.rows > 300 or read.pages > 500} == set()

@@ -75,7 +75,9 @@ def assert_nothing_happened(message, completed):
 
 
 @pytest.mark.parametrize(
-    ("plain", "expected"), [(16, 1), (15, 2)], ids=["plain", "a claimed group reads the holds"]
+    ("plain", "expected"),
+    [(16, 1), (15, 2)],
+    ids=["plain", "a claimed group reads the cancellation leases"],
 )
 def test_enqueue_and_a_busy_cycle_take_one_round_trip_each(make_queue, plain, expected):
     make_queue("jobs")
@@ -108,18 +110,18 @@ def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, monkeypatc
 
 # Other transactions
 
-HOLDS = {
+LOCKS = {
     "line": f"SELECT mqlite_lock({LINES}, 'jobs', 'g')",
     "line in an earlier release": "SELECT mqlite_lock_line('jobs', 'g')",
     "reference to the row": "SELECT FROM mqlite_messages WHERE id = 1 FOR KEY SHARE",
 }
 
 
-@pytest.mark.parametrize("held", HOLDS)
+@pytest.mark.parametrize("held", LOCKS)
 def test_completion_waits_for_a_short_transaction(message, first, completed, held):
     worker = Caller()
     first.begin()
-    first.sql(HOLDS[held])
+    first.sql(LOCKS[held])
 
     worker.start(partial(round_trip, [message]))
     worker.wait_for_lock()
@@ -132,7 +134,7 @@ def test_completion_waits_for_a_short_transaction(message, first, completed, hel
 
 def test_completion_does_not_wait_long_for_a_line(message, first):
     first.begin()
-    first.sql(HOLDS["line"])
+    first.sql(LOCKS["line"])
 
     with service_connection("default"):
         held, claimed = round_trip([message])

@@ -7,7 +7,7 @@ from django.utils.translation import gettext as _
 
 from ....limits import UNLIMITED, QueueLimits
 from ....queue.workers import HeldLease, is_live
-from ....store.base.rows import Hold, MessageStatus
+from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
 from ....utils.formatting import short_error
 from ...statistics.backlog import Majority
@@ -28,8 +28,8 @@ class ExplainContext:
     """The task and the key that most of the queue's earlier messages have."""
     key: Reason | None = None
     """The reason why the message waits for its limit key, if it does."""
-    hold: Hold | None = None
-    """The hold of a discarded call for which the message waits, if it does."""
+    cancellation: CancellationLease | None = None
+    """The cancellation lease of a discarded call for which the message waits, if it does."""
     held: tuple[HeldLease, ...] = ()
     """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED

@@ -1,4 +1,4 @@
-"""Explain why a message has not run, what holds it, or how it ended.
+"""Explain why a message has not run, what blocks it, or how it ended.
 
 This module reads the facts. `states` and `deleted` turn them into text, without queries.
 """
@@ -17,7 +17,7 @@ from ....limits import UNLIMITED, QueueLimits
 from ....queue.support.base import get_model
 from ....queue.workers import registered_workers
 from ....store import for_connection
-from ....store.base.rows import Hold, MessageStatus
+from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, State
 from ....utils.validation import checked_id
 from ...statistics.backlog import majority_of
@@ -92,14 +92,14 @@ def _read_context(
     waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
     store = for_connection(connection)
     if message.state == State.SCHEDULED and not waits_for_token:
-        holds = (hold for hold in store.holds.stored() if message.id in hold.followers)
-        return replace(context, hold=next(holds, None))
+        cancellations = (c for c in store.cancellations.stored() if message.id in c.followers)
+        return replace(context, cancellation=next(cancellations, None))
     if message.state != State.ACTIVE and not waits_for_token:
         return context
     limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
     ahead = None if limits.keys else explain_store(connection).count_ahead(message)
-    hold = _hold_in_slot(connection, message, limits)
-    context = replace(context, ahead=ahead, limits=limits, hold=hold)
+    cancellation = _cancellation_in_slot(connection, message, limits)
+    context = replace(context, ahead=ahead, limits=limits, cancellation=cancellation)
     if ahead != 0:
         majority = majority_of(connection.alias, message.queue, before=message)
         context = replace(context, majority=majority)
@@ -117,18 +117,18 @@ def _read_context(
     )
 
 
-def _hold_in_slot(
+def _cancellation_in_slot(
     connection: BaseDatabaseWrapper, message: MessageStatus, limits: QueueLimits
-) -> Hold | None:
-    """Return a hold that has one of the slots for which the message waits."""
+) -> CancellationLease | None:
+    """Return a cancellation lease that has one of the slots for which the message waits."""
     per_key = limits.keys.max_in_flight if limits.keys and message.limit_key is not None else 0
     if limits.free_leases and not per_key:
         return None
     store = for_connection(connection)
-    holds = [hold for hold in store.holds.stored() if hold.queue == message.queue]
+    cancellations = [c for c in store.cancellations.stored() if c.queue == message.queue]
     if not limits.free_leases:
-        return next(iter(holds), None)
-    of_key = [hold for hold in holds if hold.limit_key == message.limit_key]
+        return next(iter(cancellations), None)
+    of_key = [c for c in cancellations if c.limit_key == message.limit_key]
     is_full = (
         of_key
         and len(of_key) + len(key_usage_store(connection).key_status(message).leases) >= per_key

@@ -8,7 +8,7 @@ from django.utils.translation import ngettext
 
 from ....message import CELERY, CELERY_RETRY, TASK
 from ....message.task_properties import CELERY_OWN
-from ....store.base.rows import Hold, MessageStatus
+from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation
@@ -32,12 +32,12 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
         return explain_expired(message, context)
     if message.paused:
         return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
-    if context.hold:
-        return _behind_discarded(message, context.hold)
+    if context.cancellation:
+        return _behind_discarded(message, context.cancellation)
     if context.limits.room == 0:
         return _with_majority(_at_limit(message, context), context)
     if context.key and context.key.code != "key_turn":
-        return _held_by_key(message, context, context.key)
+        return _behind_key(message, context, context.key)
     if not context.serving(message.queue):
         return _with_majority(_unserved(message, context), context)
     return _with_majority(_claimable(message, context), context)
@@ -73,11 +73,11 @@ def _ahead_text(context: ExplainContext) -> str:
     return text % {"before": _format_ahead(context)}
 
 
-def _behind_discarded(message: MessageStatus, hold: Hold) -> Explanation:
+def _behind_discarded(message: MessageStatus, call: CancellationLease) -> Explanation:
     text = _(
         "waits until the code of the discarded message #%(discarded)d has stopped on %(worker)s"
     )
-    return explanation_of(message, "behind_discarded", text, discarded=hold.id, worker=hold.worker)
+    return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
 
 
 def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -103,7 +103,7 @@ def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
     )
 
 
-def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+def _behind_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
     workers = len(context.serving(message.queue))
     text = reason.text + ("" if workers else _("; no live worker serves the queue"))
     words = reason.words | reaper_text(context.reaper_runs)
@@ -112,10 +112,10 @@ def _held_by_key(message: MessageStatus, context: ExplainContext, reason: Reason
 
 def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
-        if context.hold:
-            return _behind_discarded(message, context.hold)
+        if context.cancellation:
+            return _behind_discarded(message, context.cancellation)
         if context.key:
-            return _held_by_key(message, context, context.key)
+            return _behind_key(message, context, context.key)
         return _not_due(message, context.now)
     if message.blocked:
         return _behind_head(message, context)
@@ -184,7 +184,7 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     if 0 < slots <= len(context.held):
         return _waiting_for_slot(message, context, slots)
     if context.key:
-        return _held_by_key(message, context, context.key)
+        return _behind_key(message, context, context.key)
     text = ngettext(
         "can be claimed after %(before)s other messages; workers have %(slots)d slot for its queue",
         "can be claimed after %(before)s other messages; workers have %(slots)d slots for its "

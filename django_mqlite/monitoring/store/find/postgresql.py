@@ -28,7 +28,7 @@ MANY = 2_000
 """A task with at least this many messages is first looked up among the RECENT newest rows."""
 RECENT = 20_000
 
-HELD_BACK_MS = 10_000
+COMMIT_WAIT_MS = 10_000
 """How long arrivals() waits for older transactions: the others are more useful than the order."""
 
 
@@ -368,7 +368,7 @@ class PostgreSQLFind(PostgreSQL, common.Find):
         ended, or after 10 seconds.
         """
         rows = self.ARRIVALS.all(
-            self.connection, queue=queue, after=after, limit=limit, held_back_ms=HELD_BACK_MS
+            self.connection, queue=queue, after=after, limit=limit, held_back_ms=COMMIT_WAIT_MS
         )
         return [MessageRow._make(row) for row in rows]
 

@@ -64,21 +64,21 @@ def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
     first, second, worker = after("died", "died"), after("died", "died"), PoisonMessages()
 
     assert worker.set_aside([first, second], is_busy=False) == [second]
-    assert worker.holds_back(is_busy=True)
-    assert worker.holds_back(is_busy=False)
+    assert worker.blocks_claims(is_busy=True)
+    assert worker.blocks_claims(is_busy=False)
     assert worker.next_suspect() is second
     assert worker.set_aside([second], is_busy=False) == []
     seconds.at += 10 * MAX_WAIT
-    assert worker.holds_back(is_busy=True)
-    assert not worker.holds_back(is_busy=False)
+    assert worker.blocks_claims(is_busy=True)
+    assert not worker.blocks_claims(is_busy=False)
 
 
-def test_long_handler_holds_up_its_worker_only_for_a_limited_time(after, seconds):
+def test_long_handler_delays_its_worker_only_for_a_limited_time(after, seconds):
     suspect, worker = after("died", "died"), PoisonMessages()
     assert worker.set_aside([suspect], is_busy=True) == [suspect]
 
     seconds.at += MAX_WAIT
 
-    assert not worker.holds_back(is_busy=True)
+    assert not worker.blocks_claims(is_busy=True)
     assert worker.set_aside([suspect], is_busy=True) == []
     assert worker.set_aside([suspect], is_busy=True) == [suspect]

@@ -371,7 +371,7 @@ def test_discarded_message_does_not_start_once_the_worker_knows(worker, handled,
         drain(worker)
 
     assert handled == [data for data in range(20) if data != 5]
-    assert not for_connection(connection).holds.stored()
+    assert not for_connection(connection).cancellations.stored()
     assert not caplog.records
 
 

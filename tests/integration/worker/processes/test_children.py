@@ -234,7 +234,7 @@ def test_suspect_gets_its_own_child_without_waiting_for_other_handlers(database)
 
 
 @exhaustive
-def test_progress_that_a_child_has_held_back_is_written(database):
+def test_progress_that_a_child_has_throttled_is_written(database):
     steps = {"progress": [0.1, 0.2], "wait_for": database.file("go-on")}
     message = database.enqueue("nobody", steps)
 

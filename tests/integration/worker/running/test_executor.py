@@ -195,7 +195,7 @@ def test_query_log_of_a_message_does_not_reach_the_next(message):
 
 
 def test_discard_after_a_rolled_back_settle_leaves_the_delivery_unsettled(queue):
-    """The worker ends the hold of a discarded call when its settle fails."""
+    """The worker ends the cancellation lease of a discarded call when its settle fails."""
     message = enqueue_and_claim(queue)
     with suppress(RuntimeError), transaction.atomic():
         message.complete()

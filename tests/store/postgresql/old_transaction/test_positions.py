@@ -117,9 +117,11 @@ def promoted_head(session, clock):
     return head.complete
 
 
-@pytest.mark.parametrize("hold_back", [late_commit, retry, released_lease, promoted_head])
-def test_message_behind_the_position_goes_first_after_a_rescan(worker, second, clock, hold_back):
-    make_claimable = hold_back(second, clock)
+@pytest.mark.parametrize("delay_message", [late_commit, retry, released_lease, promoted_head])
+def test_message_behind_the_position_goes_first_after_a_rescan(
+    worker, second, clock, delay_message
+):
+    make_claimable = delay_message(second, clock)
     pass_messages()
     enqueue_many("jobs", range(20))
     worker.step()

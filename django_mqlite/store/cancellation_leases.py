@@ -1,8 +1,7 @@
-"""Holds: the place and the slot that a discarded call keeps while its code may still run.
+"""Cancellation leases: a discarded call keeps its place and its slot while its code may still run.
 
-A discard replaces each lease of a worker with a row of mqlite_meta, which outlives the dead letter.
-Like that lease, a hold is renewed by its worker, and is valid until someone ends it. A *follower*
-is a message that must not start before then.
+A discard replaces a worker's lease with a row of mqlite_meta, which outlives the dead letter. The
+worker renews it, and it is valid until someone ends it. A *follower* must not start before then.
 """
 
 import json
@@ -12,22 +11,22 @@ from typing import Any, Protocol
 
 from .base.meta import MetaRows
 from .base.postgresql import PostgreSQL
-from .base.rows import Hold, MessageRow
+from .base.rows import CancellationLease, MessageRow
 from .base.rules import OF_WORKER
 from .base.sqlite import SQLite
 from .base.statement import Statement
 from .leases.common import NO_LEASE
 
 # A key is 'hold:', the queue, a space and the lock token. `updated_at` is the deadline.
-IS_HOLD = "key > 'hold:' AND key < 'hold;'"
+CANCELLATION = "key > 'hold:' AND key < 'hold;'"
 
-HOLDS_OF_QUEUE = """(SELECT count(*) FROM mqlite_meta
+CANCELLATIONS_OF_QUEUE = """(SELECT count(*) FROM mqlite_meta
                       WHERE key > 'hold:' || name || ' ' AND key < 'hold:' || name || '!')"""
-"""The number of holds, given the row of their queue."""
+"""The number of cancellation leases, given the row of their queue."""
 
-HOLD_COLUMNS = """queue, lock_token, locked_until, id, locked_by, line, unique_key, limit_key,
+COLUMNS = """queue, lock_token, locked_until, id, locked_by, line, unique_key, limit_key,
                (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue)"""
-"""The first fields of a Hold, given the row of its locked message."""
+"""The first fields of a CancellationLease, given the row of its locked message."""
 
 DETAILS = {
     **dict.fromkeys(("id", "lock_duration_ms", "discarded_at"), int),
@@ -37,38 +36,40 @@ DETAILS = {
 """The types of the fields that are stored as JSON."""
 
 
-class Holds(MetaRows, Protocol):
+class Cancellations(MetaRows, Protocol):
     OF_LEASES: Statement
     RECALL: Statement
     MARK_KEY_DIRTY: Statement
 
-    def of_leases(self, ids: Sequence[int], *, now: int) -> list[Hold]:
-        """Return a new hold for each of these messages that a worker has claimed."""
+    def of_leases(self, ids: Sequence[int], *, now: int) -> list[CancellationLease]:
+        """Return a new cancellation lease for each of these messages that a worker has claimed."""
         rows = self.OF_LEASES.all(self.connection, ids=self.array(ids))
-        return [Hold(*row)._replace(discarded_at=now) for row in rows]
+        return [CancellationLease(*row)._replace(discarded_at=now) for row in rows]
 
-    STORED: Statement = Statement(f"SELECT key, value, updated_at FROM mqlite_meta WHERE {IS_HOLD}")
+    STORED: Statement = Statement(
+        f"SELECT key, value, updated_at FROM mqlite_meta WHERE {CANCELLATION}"
+    )
 
-    def stored(self) -> list[Hold]:
-        """Return all holds. There are no more of them than running handlers."""
-        return [parsed_hold(*row) for row in self.STORED.all(self.connection)]
+    def stored(self) -> list[CancellationLease]:
+        """Return all cancellation leases. There are no more of them than running handlers."""
+        return [parsed_cancellation(*row) for row in self.STORED.all(self.connection)]
 
     @abstractmethod
-    def lock(self, holds: Iterable[Hold]) -> list[Hold]:
-        """Lock the holds and read them again; skip those that have ended or are in use."""
+    def lock(self, cancellations: Iterable[CancellationLease]) -> list[CancellationLease]:
+        """Lock and reread the cancellation leases; skip those that have ended or are in use."""
 
-    def write(self, hold: Hold) -> None:
-        """Store a new hold, or replace a locked one."""
-        details = {name: getattr(hold, name) for name in DETAILS}
-        self._write(key_of(hold), json.dumps(details), now=hold.until)
+    def write(self, cancellation: CancellationLease) -> None:
+        """Store a new cancellation lease, or replace a locked one."""
+        details = {name: getattr(cancellation, name) for name in DETAILS}
+        self._write(key_of(cancellation), json.dumps(details), now=cancellation.until)
 
-    def end(self, hold: Hold, *, now: int) -> None:
-        """Delete a locked hold, make its followers due, and mark its limit key dirty."""
-        self._take(key_of(hold))
-        if hold.followers:
-            self.RECALL.run(self.connection, ids=self.array(hold.followers), now=now)
-        if hold.limit_key is not None:
-            self.MARK_KEY_DIRTY.run(self.connection, queue=hold.queue, key=f"key:{hold.limit_key}")
+    def end(self, cancellation: CancellationLease, *, now: int) -> None:
+        """Delete the locked row, make its followers due, and mark its limit key dirty."""
+        self._take(key_of(cancellation))
+        if cancellation.followers:
+            self.RECALL.run(self.connection, ids=self.array(cancellation.followers), now=now)
+        if (key := cancellation.limit_key) is not None:
+            self.MARK_KEY_DIRTY.run(self.connection, queue=cancellation.queue, key=f"key:{key}")
 
     # The trigger mqlite_line_return ignores a blocked message. On PostgreSQL, it would wait for the
     # lock of the line, which a sender holds until its transaction ends.
@@ -88,12 +89,12 @@ class Holds(MetaRows, Protocol):
             self.UNBLOCK.run(self.connection, id=row.id)
 
 
-def key_of(hold: Hold) -> str:
-    return f"hold:{hold.queue} {hold.lock_token}"
+def key_of(cancellation: CancellationLease) -> str:
+    return f"hold:{cancellation.queue} {cancellation.lock_token}"
 
 
-def parsed_hold(key: str, value: str, until: int) -> Hold:
-    """Return the hold of a row. Damaged details are dropped, so that they fail no claim."""
+def parsed_cancellation(key: str, value: str, until: int) -> CancellationLease:
+    """Parse a stored row. Damaged details are dropped, so that they fail no claim."""
     queue, _, token = key.removeprefix("hold:").partition(" ")
     try:
         stored: dict[str, Any] = dict(json.loads(value))
@@ -101,20 +102,20 @@ def parsed_hold(key: str, value: str, until: int) -> Hold:
         stored = {}
     details = {name: stored[name] for name in DETAILS if type(stored.get(name)) is DETAILS[name]}
     details["followers"] = tuple(id for id in details.get("followers", ()) if type(id) is int)
-    return Hold(queue, token, until, **details)
+    return CancellationLease(queue, token, until, **details)
 
 
-class SQLiteHolds(SQLite, Holds):
+class SQLiteCancellations(SQLite, Cancellations):
     OF_LEASES = Statement(f"""
-        SELECT {HOLD_COLUMNS}
+        SELECT {COLUMNS}
           FROM mqlite_messages NOT INDEXED
          WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND {OF_WORKER}
     """)
 
-    def lock(self, holds: Iterable[Hold]) -> list[Hold]:
-        """Only read the holds again: the write lock covers them."""
-        keys = set(map(key_of, holds))
-        return [hold for hold in self.stored() if key_of(hold) in keys]
+    def lock(self, cancellations: Iterable[CancellationLease]) -> list[CancellationLease]:
+        """Only read the cancellation leases again: the write lock covers them."""
+        keys = set(map(key_of, cancellations))
+        return [c for c in self.stored() if key_of(c) in keys]
 
     RECALL = Statement("""
         UPDATE mqlite_messages NOT INDEXED
@@ -131,11 +132,11 @@ class SQLiteHolds(SQLite, Holds):
     """)
 
 
-class PostgreSQLHolds(PostgreSQL, Holds):
-    """No statement waits for the row of a hold or of a scheduled follower."""
+class PostgreSQLCancellations(PostgreSQL, Cancellations):
+    """No statement waits for the row of a cancellation lease or of a scheduled follower."""
 
     OF_LEASES = Statement(f"""
-        SELECT {HOLD_COLUMNS}
+        SELECT {COLUMNS}
           FROM mqlite_messages
          WHERE id = ANY (%(ids)s::bigint[]) AND {OF_WORKER}
     """)
@@ -146,9 +147,9 @@ class PostgreSQLHolds(PostgreSQL, Holds):
            FOR UPDATE SKIP LOCKED
     """)
 
-    def lock(self, holds: Iterable[Hold]) -> list[Hold]:
-        rows = self.LOCK.all(self.connection, keys=list(map(key_of, holds)))
-        return [parsed_hold(*row) for row in rows]
+    def lock(self, cancellations: Iterable[CancellationLease]) -> list[CancellationLease]:
+        rows = self.LOCK.all(self.connection, keys=list(map(key_of, cancellations)))
+        return [parsed_cancellation(*row) for row in rows]
 
     # A follower that is skipped becomes due at the time for which it is scheduled.
     RECALL = Statement("""

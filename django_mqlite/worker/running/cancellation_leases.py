@@ -1,7 +1,7 @@
-"""Renew and end the holds of messages that were discarded while this worker ran them.
+"""Renew and end the cancellation leases of messages that were discarded while this worker ran them.
 
-A discard ends the lease, but the handler may still be running. A *hold* replaces the lease until
-the handler stops, so that the next message of its group does not start beside it.
+A discard ends the lease, but the handler may still be running. A *cancellation lease* replaces the
+lease until the handler stops, so that the next message of its group does not start beside it.
 """
 
 import math
@@ -10,14 +10,14 @@ from collections.abc import Iterable
 
 from ... import timing
 from ...models import Message
-from ...queue.delivery.holds import end_holds, renew_holds
+from ...queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
 from ...types import State
 
 RETRY_AFTER = 0.05
-"""Seconds until the next attempt to end a hold that another transaction uses."""
+"""Seconds until the next attempt to end a cancellation lease that another transaction uses."""
 
 
-def may_have_hold(message: Message) -> bool:
+def may_be_discarded(message: Message) -> bool:
     """Return False if the handler's own settle is known to have ended the lease."""
     delivery = message.delivery
     return delivery.is_lost or not (delivery.is_settled or message.state == State.COMPLETED)
@@ -32,25 +32,25 @@ class StoppedCalls:
 
     @property
     def retry_at(self) -> float:
-        """The monotonic time by which end_holds() has to be called again."""
+        """The monotonic time by which end_cancellations() has to be called again."""
         return time.monotonic() + RETRY_AFTER if self._tokens else math.inf
 
     def add(self, message: Message) -> None:
-        if message.claimed_token is not None and may_have_hold(message):
+        if message.claimed_token is not None and may_be_discarded(message):
             self._tokens.add(message.claimed_token)
 
-    def end_holds(self) -> bool:
-        """End their holds; return True if a message may have become claimable."""
+    def end_cancellations(self) -> bool:
+        """End their cancellation leases; return True if a message may have become claimable."""
         if not self._tokens:
             return False
-        self._tokens = end_holds(self._using, self._tokens)
+        self._tokens = end_cancellations(self._using, self._tokens)
         return True
 
 
-class HoldRenewal:
-    """The renewal of holds: first at once, and then whenever a third of the time has passed.
+class CancellationRenewal:
+    """The renewal of cancellation leases: at once, then whenever a third of the time has passed.
 
-    A hold replaces a lease that may be about to expire, so its first renewal cannot wait.
+    Each replaces a lease that may be about to expire, so its first renewal cannot wait.
     """
 
     def __init__(self, using: str) -> None:
@@ -59,13 +59,13 @@ class HoldRenewal:
         """The time of the next renewal by lock token, in epoch milliseconds."""
 
     def renew(self, without_lease: Iterable[Message]) -> None:
-        """Renew the holds that are due, given the running messages whose leases have ended."""
+        """Renew those that are due, given the running messages whose leases have ended."""
         now = timing.now_ms()
         self._due_at = {
             token: self._due_at.get(token, now)
             for message in without_lease
-            if (token := message.claimed_token) and may_have_hold(message)
+            if (token := message.claimed_token) and may_be_discarded(message)
         }
         if due := [token for token, at in self._due_at.items() if at <= now]:
-            until = renew_holds(self._using, due)
+            until = renew_cancellations(self._using, due)
             self._due_at |= {token: now + (until.get(token, math.inf) - now) / 3 for token in due}

@@ -6,7 +6,11 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.queue.delivery.holds import RECHECK_MS, end_holds, renew_holds
+from django_mqlite.queue.delivery.cancellation_leases import (
+    RECHECK_MS,
+    end_cancellations,
+    renew_cancellations,
+)
 from django_mqlite.queue.upkeep.sweeps import next_event_in, release_expired_leases
 from django_mqlite.queue.workers import ended_leases, held_leases
 from django_mqlite.transactions.outages import may_have_committed
@@ -55,7 +59,7 @@ def discarded_call(queue="jobs", **options):
 
 
 def stop(message):
-    assert end_holds("default", [message.claimed_token]) == set()
+    assert end_cancellations("default", [message.claimed_token]) == set()
 
 
 def worker_claims(queue="jobs", limit=9):
@@ -113,7 +117,7 @@ def test_follower_waits_in_a_claim_that_commits_by_itself(make_pair, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_hold_ends_with_the_lease_of_a_silent_worker(make_pair, clock, kind):
+def test_cancellation_lease_ends_with_the_lease_of_a_silent_worker(make_pair, clock, kind):
     _, new = make_pair(kind)
     assert worker_claims() == []
     assert next_event_in("default") == LEASE
@@ -128,13 +132,13 @@ def test_hold_ends_with_the_lease_of_a_silent_worker(make_pair, clock, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_renewed_hold_outlasts_the_lease(make_pair, clock, kind):
+def test_renewed_cancellation_lease_outlasts_the_lease(make_pair, clock, kind):
     old, new = make_pair(kind)
 
     for _ in range(6):
         assert worker_claims() == []
         clock.advance(LEASE / 2)
-        renew_holds("default", [old.claimed_token])
+        renew_cancellations("default", [old.claimed_token])
         sweep()
     stop(old)
 
@@ -143,7 +147,7 @@ def test_renewed_hold_outlasts_the_lease(make_pair, clock, kind):
 
 
 @pytest.mark.parametrize("kind", ["group", *SLOTS])
-def test_expired_hold_gets_the_grace_of_a_late_lease(make_pair, clock, kind):
+def test_expired_cancellation_lease_gets_the_grace_of_a_late_lease(make_pair, clock, kind):
     make_pair(kind)
     clock.advance(10 * LEASE)
 
@@ -153,7 +157,7 @@ def test_expired_hold_gets_the_grace_of_a_late_lease(make_pair, clock, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_release_of_a_dead_worker_ends_its_holds(make_pair, kind):
+def test_release_of_a_dead_worker_ends_its_cancellation_leases(make_pair, kind):
     _, new = make_pair(kind)
 
     release_all("default", "another", "it died")
@@ -164,7 +168,7 @@ def test_release_of_a_dead_worker_ends_its_holds(make_pair, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_hold_outlives_its_dead_letter(make_pair, kind):
+def test_cancellation_lease_outlives_its_dead_letter(make_pair, kind):
     old, _ = make_pair(kind)
 
     assert DeadLetter.objects.purge([old.pk]) == 1
@@ -219,7 +223,7 @@ def test_redriven_head_stays_ahead_of_its_follower(make_pair):
     assert (state_of(old), claim_ids("jobs")) == ("gone", [new.pk])
 
 
-def test_end_of_a_hold_keeps_the_delay_of_a_follower(queue):
+def test_end_of_a_cancellation_lease_keeps_the_delay_of_a_follower(queue):
     old = discarded_call(unique_key="k")
     enqueue("jobs", None, unique_key="k", delay=LEASE)
 
@@ -245,7 +249,7 @@ def enqueue_backlog(kind):
     return [] if "unique_key" in options else [enqueue("jobs", n, **options) for n in range(30)]
 
 
-def test_hold_concerns_only_its_own_queue(make_queue):
+def test_cancellation_lease_concerns_only_its_own_queue(make_queue):
     for name in ("jobs", "jobs-2"):
         make_queue(name, max_in_flight=1, max_in_flight_per_key=1)
     options = {"unique_key": "k", "limit_key": "k"}
@@ -257,7 +261,7 @@ def test_hold_concerns_only_its_own_queue(make_queue):
 
 
 @pytest.mark.parametrize("option", ["max_in_flight", "max_in_flight_per_key"])
-def test_hold_takes_one_slot_of_several(make_queue, option):
+def test_cancellation_lease_takes_one_slot_of_several(make_queue, option):
     make_queue("jobs", fair=True, **{option: 3})
     old = discarded_call(limit_key="k")
     ids = [enqueue("jobs", n, limit_key="k").pk for n in range(9)]
@@ -279,7 +283,7 @@ def test_waiting_follower_takes_no_token(make_queue, option):
     assert worker_claims() == [new.pk]
 
 
-def test_bulk_discard_holds_each_running_call(queue):
+def test_bulk_discard_keeps_the_slot_of_each_running_call(queue):
     for group in "aabbc":
         enqueue("jobs", None, group_id=group)
     claim_as_worker("jobs", 2)
@@ -290,7 +294,7 @@ def test_bulk_discard_holds_each_running_call(queue):
     assert worker_claims() == [free.pk]
 
 
-def test_lease_of_claim_leaves_no_hold(make_queue):
+def test_lease_of_claim_leaves_no_cancellation_lease(make_queue):
     make_queue("jobs", max_in_flight=1)
     enqueue("jobs", None, group_id="g")
     new = enqueue("jobs", None, group_id="g")
@@ -301,7 +305,7 @@ def test_lease_of_claim_leaves_no_hold(make_queue):
 
 
 @pytest.mark.parametrize("undo", ["rollback", "another queue"])
-def test_discard_without_effect_leaves_no_hold(make_queue, undo):
+def test_discard_without_effect_leaves_no_cancellation_lease(make_queue, undo):
     make_queue("jobs", max_in_flight=1)
     _, new = enqueue_many("jobs", range(2))
     (old,) = claim_as_worker("jobs")
@@ -314,7 +318,7 @@ def test_discard_without_effect_leaves_no_hold(make_queue, undo):
     assert worker_claims() == [new.pk]
 
 
-def test_claim_of_plain_messages_does_not_read_holds(queue):
+def test_claim_of_plain_messages_does_not_read_cancellation_leases(queue):
     discarded_call(group_id="g")
     enqueue_many("jobs", range(3))
 
@@ -325,7 +329,7 @@ def test_claim_of_plain_messages_does_not_read_holds(queue):
 
 
 @pytest.mark.parametrize("value", ["", "[1]", '{"id": "x", "followers": [null], "line": 1}'])
-def test_damaged_hold_fails_no_claim_and_expires(queue, clock, value):
+def test_damaged_cancellation_lease_fails_no_claim_and_expires(queue, clock, value):
     discarded_call()
     execute(connection, "UPDATE mqlite_meta SET value = %s WHERE key LIKE 'hold:%%'", [value])
     new = enqueue("jobs", None, group_id="g")
@@ -361,14 +365,14 @@ def test_claim_does_not_wait_for_the_line_of_a_follower(make_pair, session):
 
 @TRANSACTIONAL
 @pytest.mark.postgresql_only("only PostgreSQL has locks of rows")
-def test_follower_of_a_hold_in_use_is_checked_again_soon(make_pair, clock, session):
+def test_follower_of_a_cancellation_lease_in_use_is_checked_again_soon(make_pair, clock, session):
     old, new = make_pair("unique key")
     session.begin()
     session.sql("DELETE FROM mqlite_meta WHERE key > 'hold:' AND key < 'hold;'")
 
     assert worker_claims() == []
-    assert renew_holds("default", [old.claimed_token]) == {old.claimed_token: 0}
-    assert end_holds("default", [old.claimed_token]) == {old.claimed_token}
+    assert renew_cancellations("default", [old.claimed_token]) == {old.claimed_token: 0}
+    assert end_cancellations("default", [old.claimed_token]) == {old.claimed_token}
     session.commit()
     clock.advance(RECHECK_MS / 1_000)
     activate()
@@ -382,12 +386,15 @@ def test_claim_whose_check_fails_is_recovered_without_its_follower(make_pair):
     make_pair("group")
     other = enqueue("jobs", None)
 
-    def fail_for_holds(run, sql, *arguments):
+    def fail_for_cancellations(run, sql, *arguments):
         if "'hold:'" in sql:
             execute(connection, "DO $$ BEGIN RAISE lock_not_available; END $$")
         return run(sql, *arguments)
 
-    with connection.execute_wrapper(fail_for_holds), pytest.raises(OperationalError) as raised:
+    with (
+        connection.execute_wrapper(fail_for_cancellations),
+        pytest.raises(OperationalError) as raised,
+    ):
         worker_claims()
 
     assert may_have_committed(raised.value)
