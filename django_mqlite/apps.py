@@ -19,7 +19,7 @@ from .extensions.tasks import imported_backends
 from .logs import enable_loggers, escape_tracebacks
 from .monitoring.observer import MonitoringExtension
 from .queue.delivery.failure_logs import connect_logging
-from .queue.upkeep.copies import note_loaded_row, record_first_home
+from .queue.upkeep.copies import note_loaded_row, record_first_fingerprint
 from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
 from .schedules.dispatcher import SchedulesExtension
@@ -66,7 +66,7 @@ class MqliteConfig(AppConfig):
         post_migrate.connect(end_migrating, sender=self)
         # flush sends post_migrate as well, so tests that truncate keep their queues.
         post_migrate.connect(sync_queues, sender=self)
-        post_migrate.connect(check_home_and_ids, sender=self)
+        post_migrate.connect(check_fingerprint_and_ids, sender=self)
 
 
 def create_schema_without_migrations(*, using: str, **_: Any) -> None:
@@ -153,10 +153,10 @@ def sync_queues(*, using: str, verbosity: int = 0, **options: Any) -> None:
         stdout.write(f"  Changed the options of these queues: {', '.join(changed)}\n")
 
 
-def check_home_and_ids(*, using: str, **options: Any) -> None:
-    """Record the home of a database that has none, and advance a sequence that is behind."""
+def check_fingerprint_and_ids(*, using: str, **options: Any) -> None:
+    """Record the fingerprint of a database that has none, and advance a sequence that is behind."""
     if "plan" in options and _has_current_tables(using):  # flush has no plan
-        record_first_home(using)
+        record_first_fingerprint(using)
         advance_ids(connections[using])
 
 

@@ -13,7 +13,7 @@ from ..message import TASK
 from ..message.former_names import original_path
 from ..types import NewMessage
 from .base.postgresql import PostgreSQL
-from .base.postgresql_locks import GATE, LINES
+from .base.postgresql_locks import LINES, QUEUE_LOCK
 from .base.rows import MessageRow, QueueLine, Stored
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement, Template
@@ -159,7 +159,7 @@ class PostgreSQLDebounce(PostgreSQL, Debounce):
           FROM (SELECT name,
                        CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(line)s END AS line
                   FROM mqlite_queues
-                 WHERE name = %(queue)s AND {GATE}
+                 WHERE name = %(queue)s AND {QUEUE_LOCK}
                    FOR KEY SHARE) AS q
     """)
 

@@ -14,7 +14,7 @@ from ..message import TASK
 from ..types import NewMessage
 from .base import postgresql, sqlite
 from .base.postgresql import PostgreSQL
-from .base.postgresql_locks import GATE, UNIQUE_KEYS, lock_names
+from .base.postgresql_locks import QUEUE_LOCK, UNIQUE_KEYS, lock_names
 from .base.rows import MessageRow
 from .base.rules import UNFINISHED
 from .base.sqlite import SQLite
@@ -175,7 +175,7 @@ class PostgreSQLDuplicates(PostgreSQL, Duplicates):
         INSERT INTO mqlite_dedup AS known (queue, key, data_sha256, message, expires_at)
         SELECT name, %(key)s, %(data_sha256)s, 0, %(now)s
           FROM mqlite_queues
-         WHERE name = %(queue)s AND dedup_window_ms > 0 AND {GATE}
+         WHERE name = %(queue)s AND dedup_window_ms > 0 AND {QUEUE_LOCK}
            AND NOT EXISTS (SELECT 1 FROM mqlite_dedup
                             WHERE queue = %(queue)s AND key = %(format_1_key)s
                               AND expires_at + 0 > %(now)s)

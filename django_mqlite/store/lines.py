@@ -136,12 +136,12 @@ class PostgreSQLLines(PostgreSQL, Lines):
         return [line for line, has_head in lines if not has_head], last
 
     def promote_first(self, line: QueueLine, *, wait: bool = False) -> bool:
-        place = line._asdict()
+        params = line._asdict()
         if wait:
             lock_names(self.connection, LINES, [line])
         return bool(
-            self.LOCK_FREE_LINE.value(self.connection, kind=LINES, **place)
-            and self.PROMOTE_FIRST.run(self.connection, **place)
+            self.LOCK_FREE_LINE.value(self.connection, kind=LINES, **params)
+            and self.PROMOTE_FIRST.run(self.connection, **params)
         )
 
     # The setting exempts the message from the lock of its line, also in the trigger. The receipt of
@@ -159,10 +159,10 @@ class PostgreSQLLines(PostgreSQL, Lines):
     )
 
     def lock_or_pass_line(self, line: QueueLine, head: int, *, now: int) -> bool:
-        place = {"kind": LINES, **line._asdict()}
-        if self.LOCK_FREE_LINE.value(self.connection, **place):
+        params = {"kind": LINES, **line._asdict()}
+        if self.LOCK_FREE_LINE.value(self.connection, **params):
             return True
-        self.PASS_LINE.run(self.connection, id=head, expires_at=now + RECEIPT_LIFE_MS, **place)
+        self.PASS_LINE.run(self.connection, id=head, expires_at=now + RECEIPT_LIFE_MS, **params)
         return False
 
     def was_passed(self, line: QueueLine) -> bool:

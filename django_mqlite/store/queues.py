@@ -193,7 +193,7 @@ class PostgreSQLQueues(PostgreSQL, Queues):
         self.LOCK_CONFIGURATION.all(self.connection)
 
     # Waits for transactions that have stored messages in the queue: their foreign keys hold the row
-    # FOR KEY SHARE. New ones wait behind it at the gate.
+    # FOR KEY SHARE. New ones wait behind it for the queue lock.
     LOCK_QUEUE = Statement("SELECT mqlite_lock_queue(%(name)s)")
 
     def lock_queue(self, name: str) -> None:

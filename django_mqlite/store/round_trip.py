@@ -26,7 +26,7 @@ from .claim.common import Claim
 from .settle.hand_overs import HandOver
 
 
-class Lane(NamedTuple):
+class ScanRange(NamedTuple):
     """A range of a queue's claimable messages; the default is all of them."""
 
     queue: str
@@ -36,13 +36,13 @@ class Lane(NamedTuple):
 
 
 class ClaimRequest(NamedTuple):
-    """The messages to claim: at most `limit`, from the lanes in their order.
+    """The messages to claim: at most `limit`, from the scan ranges in their order.
 
     `shares` limits individual queues; the key None limits all other queues together. The `watched`
     queues may be missing or have limits, as long as they have no claimable message.
     """
 
-    lanes: Sequence[Lane]
+    ranges: Sequence[ScanRange]
     limit: int
     shares: Mapping[str | None, int]
     secret: str
@@ -57,8 +57,8 @@ class RoundTripResult(NamedTuple):
     now: int
     entries_read: int
     """The number of index entries that the claim has read, including those of dead rows."""
-    emptied: list[Lane]
-    """The lanes in which no claimable message is left."""
+    emptied: list[ScanRange]
+    """The scan ranges in which no claimable message is left."""
     newest_id: int | None
     """The last assigned message id, if the claim read many entries and may read the sequence."""
     first_large: int | None = None
@@ -92,8 +92,8 @@ class RoundTrip(Subject, Protocol):
         """
 
     @abstractmethod
-    def claimable_queues(self, lanes: Sequence[Lane], *, now: int) -> dict[str, QueueLimits]:
-        """Return the same as `claim.claimable_queues()`, but read only these lanes."""
+    def claimable_queues(self, ranges: Sequence[ScanRange], *, now: int) -> dict[str, QueueLimits]:
+        """Return the same as `claim.claimable_queues()`, but read only these scan ranges."""
 
 
 REPORT = MessageRow._fields.index("errors")
@@ -112,8 +112,8 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
             %(secret)s, %(worker)s, 0, %(clock)s, %(lock_wait)s, %(send_wait)s)
     """)
 
-    # The function declines if one of `names` has limits, and skips the other lanes of such queues.
-    # A watched queue is among the names only if it has a claimable message.
+    # The function declines if one of `names` has limits, and skips the other scan ranges of such
+    # queues. A watched queue is among the names only if it has a claimable message.
     WATCH_AND_CLAIM = Statement(f"""
         SELECT {COLUMNS} FROM mqlite_complete_and_claim(
             NULL::mqlite_messages, %(ids)s, %(leases)s,
@@ -131,21 +131,21 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
         clock: int | None = None,
         timeouts: tuple[float, float] | None = None,
     ) -> RoundTripResult | Declined:
-        places = {queue: place for place, queue in enumerate(request.shares, start=1)}
-        names = list(dict.fromkeys(lane.queue for lane in request.lanes))
-        lanes = [(*lane, places.get(lane.queue) or places[None]) for lane in request.lanes]
+        indexes = {queue: index for index, queue in enumerate(request.shares, start=1)}
+        names = list(dict.fromkeys(scan.queue for scan in request.ranges))
+        ranges = [(*scan, indexes.get(scan.queue) or indexes[None]) for scan in request.ranges]
         statement, unwatched, watched = self.COMPLETE_AND_CLAIM, names, None
         if request.watched:
             statement = self.WATCH_AND_CLAIM
             unwatched = [name for name in names if name not in request.watched]
-            watched = json.dumps([Lane(name) for name in request.watched])
+            watched = json.dumps([ScanRange(name) for name in request.watched])
         rows = statement.all(
             self.connection,
             ids=_array(str(lease.id) for lease in completions),
             leases=_encoded(completions),
             names=_array(map(_quoted, unwatched)),
             watched=watched,
-            lanes=json.dumps(lanes),
+            lanes=json.dumps(ranges),
             rooms=_array(map(str, request.shares.values())),
             total=request.limit,
             secret=request.secret,
@@ -160,7 +160,7 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
         claimed = in_claim_order(rows)
         if len(names) > 1:
             claimed.sort(key=lambda row: names.index(row.queue))
-        emptied = [request.lanes[place] for place in report["emptied"]]
+        emptied = [request.ranges[index] for index in report["emptied"]]
         bodies = list(map(attrgetter("body"), claimed))
         first_large = bodies.index(None) if None in bodies else None
         return RoundTripResult(
@@ -169,8 +169,8 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
 
     CLAIMABLE = Statement("SELECT claimable, is_limited FROM mqlite_claimable(%(lanes)s, %(now)s)")
 
-    def claimable_queues(self, lanes: Sequence[Lane], *, now: int) -> dict[str, QueueLimits]:
-        rows = self.CLAIMABLE.all(self.connection, lanes=json.dumps(lanes), now=now)
+    def claimable_queues(self, ranges: Sequence[ScanRange], *, now: int) -> dict[str, QueueLimits]:
+        rows = self.CLAIMABLE.all(self.connection, lanes=json.dumps(ranges), now=now)
         return self.claim.with_limits(rows, now=now)
 
 

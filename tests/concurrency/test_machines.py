@@ -80,9 +80,9 @@ def kill_and_replace(database, workers, start, kills, quota) -> None:
         wait_until(
             lambda goal=goal: len(database.handled()) >= goal, "more deliveries", seconds=LONG
         )
-        place = chance.randrange(PROCESSES)
-        workers[place].kill()
-        workers[place] = start(place)
+        index = chance.randrange(PROCESSES)
+        workers[index].kill()
+        workers[index] = start(index)
         wait_until(lambda: are_ready(workers), "the replacement", seconds=LONG)
 
     def have_both_machines_delivered():
@@ -98,12 +98,12 @@ def machines_of(database) -> set[str]:
 
 @pytest.mark.parametrize("kills", short_and_long(3, 25))
 def test_eight_killed_workers_on_two_machines_keep_the_contract(database, kills):
-    def start(place):
-        return start_on(database, list(CLOCK_ERRORS)[place % 2], "--queues=atomic", "--threads=2")
+    def start(index):
+        return start_on(database, list(CLOCK_ERRORS)[index % 2], "--queues=atomic", "--threads=2")
 
     database.queue("atomic", lock_duration=2, backoff_base=0, max_delivery_count=1_000)
     database.rows(RECORD_LEASES)
-    workers = [start(place) for place in range(PROCESSES)]
+    workers = [start(index) for index in range(PROCESSES)]
     wait_until(lambda: are_ready(workers), "the workers", seconds=LONG)
     accepted: list[int] = []
     quota, stop = Semaphore(0), Event()

@@ -48,7 +48,7 @@ class Clients:
 
     def __post_init__(self) -> None:
         self._senders, self._receivers = (
-            [threading.Thread(target=self._run, args=(work, place)) for place in (0, 1)]
+            [threading.Thread(target=self._run, args=(work, index)) for index in (0, 1)]
             for work in (self._send, self._receive)
         )
         for thread in self._senders + self._receivers:
@@ -73,38 +73,38 @@ class Clients:
         for thread in self._receivers:
             thread.join()
 
-    def _run(self, work: Any, place: int) -> None:
+    def _run(self, work: Any, index: int) -> None:
         try:
             with httpx.Client(timeout=PATIENCE) as http:
-                work(http, place)
+                work(http, index)
         except BaseException as error:  # noqa: BLE001 - the test raises it
             self.errors.append(error)
 
-    def _post(self, http: httpx.Client, place: int, method: str, body: Any) -> httpx.Response:
+    def _post(self, http: httpx.Client, index: int, method: str, body: Any) -> httpx.Response:
         """Post until there is an answer, to the other broker after each failure."""
         deadline = time.monotonic() + PATIENCE
         while True:
-            port = self.ports[place % len(self.ports)]
+            port = self.ports[index % len(self.ports)]
             try:
                 return Client(url=f"http://127.0.0.1:{port}", http=http).post(method, body)
             except httpx.TransportError:
                 self.repeated[method] += 1
                 assert time.monotonic() < deadline, f"{method} was not answered"
-                place += 1
+                index += 1
                 time.sleep(0.02)
 
-    def _send(self, http: httpx.Client, place: int) -> None:
+    def _send(self, http: httpx.Client, index: int) -> None:
         while self.may_send:
             for queue in self.sent:
                 message = {"message_id": secrets.token_hex(8), "body": b64(b'{"quiet": true}')}
                 message["content_type"] = "application/json"
                 body = {"queue": queue, "messages": [message]}
-                response = self._post(http, place, "Send", body)
+                response = self._post(http, index, "Send", body)
                 assert response.status_code == 200, response.text
                 self.sent[queue] += response.json()["seq_numbers"]
             time.sleep(0.005)
 
-    def _receive(self, http: httpx.Client, place: int) -> None:
+    def _receive(self, http: httpx.Client, index: int) -> None:
         while self.may_receive:
             body = {
                 "queue": "web",
@@ -112,19 +112,19 @@ class Clients:
                 "wait_time_ms": 200,
                 "receive_attempt_id": secrets.token_hex(8),
             }
-            response = self._post(http, place, "Receive", body)
+            response = self._post(http, index, "Receive", body)
             assert response.status_code == 200, response.text
             for message in response.json()["messages"]:
-                self._complete(http, place, message)
+                self._complete(http, index, message)
 
-    def _complete(self, http: httpx.Client, place: int, message: dict[str, Any]) -> None:
+    def _complete(self, http: httpx.Client, index: int, message: dict[str, Any]) -> None:
         delivery = Delivery(
             token=message["lock_token"],
             claimed_at=message["locked_until_ms"] - LOCK_MS,
             locked_until=message["locked_until_ms"],
         )
         self.deliveries.setdefault(message["seq_number"], []).append(delivery)
-        response = self._post(http, place, "Complete", lease_of("web", message))
+        response = self._post(http, index, "Complete", lease_of("web", message))
         now = int(time.time() * 1000)
         if response.status_code == 200:
             delivery.completed_at = now
@@ -162,11 +162,11 @@ def test_killed_brokers_lose_no_message_and_deliver_none_twice(database, brokers
     try:
         for _ in range(rounds):
             clients.wait_sent(chance.randrange(5, 40))
-            place, repeated = chance.randrange(2), clients.repeated.total()
-            servers[place].end()
+            index, repeated = chance.randrange(2), clients.repeated.total()
+            servers[index].end()
             clients.wait_repeated(repeated + 1)
-            servers[place] = brokers()
-            clients.ports[place] = servers[place].port
+            servers[index] = brokers()
+            clients.ports[index] = servers[index].port
         clients.stop_sending()
         wait_until(lambda: database.left() == 0 or clients.errors, "all messages to be handled")
     finally:

@@ -56,7 +56,9 @@ def manage(page: str, pattern: str, *more: str) -> str:
 
 
 def clear_copy() -> None:
-    manage("staging.md", "clear-copy", "--force", "--yes")  # the release has recorded no home
+    manage(
+        "staging.md", "clear-copy", "--force", "--yes"
+    )  # the release has recorded no fingerprint
 
 
 def test_cleared_copy_runs_nothing_of_production(filled, clock):

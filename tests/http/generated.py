@@ -86,12 +86,12 @@ class Known:
 
 @dataclass(frozen=True, kw_only=True)
 class Generated:
-    """A request. `place` chooses what is known to the test, None makes something up."""
+    """A request. `index` chooses what is known to the test, None makes something up."""
 
     method: str
     path: str
     body: bytes | Fields
-    place: int | None
+    index: int | None
 
     def content(self, known: Known) -> bytes:
         if isinstance(self.body, bytes):
@@ -101,10 +101,10 @@ class Generated:
     def _with_known(self, body: Fields, known: Known, queue: Any) -> Fields:
         """Put a lease or a number in the place of a made-up one, also in those of a batch."""
         choices = known.leases if "lock_token" in body else known.messages
-        if self.place is not None and choices and "seq_number" in body:
-            chosen = choices[-1 - self.place % len(choices)]
+        if self.index is not None and choices and "seq_number" in body:
+            chosen = choices[-1 - self.index % len(choices)]
             body = body | {name: value for name, value in chosen.items() if name in body}
-        if self.place is not None and known.leases and _is_batch(body):
+        if self.index is not None and known.leases and _is_batch(body):
             queue = known.leases[-1]["queue"]
             items = [
                 self._with_known(item, Known(leases=[lease]), queue)
@@ -151,7 +151,7 @@ def _request(document: dict[str, Any], path: str) -> st.SearchStrategy[Generated
         body=st.sampled_from(["usual"] * 12 + ["odd", "wrong"]).flatmap(
             {"usual": bodies, "odd": odd_bodies, "wrong": wrong}.__getitem__
         ),
-        place=st.sampled_from([None, 0, 0, 0, 0, 1, 2, 7]),
+        index=st.sampled_from([None, 0, 0, 0, 0, 1, 2, 7]),
     )
 
 

@@ -102,9 +102,9 @@ def test_slow_bodies_delay_no_other_client(client, server, queue):
     request = raw_request(client, "Send", queue=queue, messages=[{"body": b64(b"slow")}])
     with ExitStack() as stack:
         slow = [stack.enter_context(connected(server, request[:-20])) for _ in range(SLOW_CLIENTS)]
-        for place in range(-20, -10):
+        for index in range(-20, -10):
             for connection in slow:
-                connection.sendall(request[place : place + 1])
+                connection.sendall(request[index : index + 1])
             client.send(queue, b"quick")
         assert client.stats(queue)["active"] == 10
         for connection in slow[: SLOW_CLIENTS // 2]:

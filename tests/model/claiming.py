@@ -18,7 +18,7 @@ from tests.model.strategies import (
     moments,
     queues,
     rates,
-    some_places,
+    some_indexes,
 )
 from tests.model.values import New
 from tests.model.world import seconds
@@ -103,7 +103,7 @@ class Claiming(Sending):
         self.clock.ms += 10_000 - early
         self.reap()
 
-    @rule(queue=queues, at=some_places, lock=locks, paused=st.sampled_from([False, False, True]))
+    @rule(queue=queues, at=some_indexes, lock=locks, paused=st.sampled_from([False, False, True]))
     def claim_deferred(self, queue: str, at: Sequence[int], lock: int | None, paused: bool) -> None:
         self.provide(queue, "deferred")
         self.pause_or_resume(queue, paused)

@@ -12,11 +12,11 @@ from tests.model.settling import Settling
 from tests.model.strategies import (
     MODES,
     any_queue,
-    places,
+    indexes,
     queues,
     requests,
     selections,
-    some_places,
+    some_indexes,
 )
 from tests.model.values import New
 from tests.model.world import seconds
@@ -25,37 +25,37 @@ from tests.model.world import seconds
 class DeadLetters(Settling):
     """Cancel, run now, release, discard, activate, redrive and purge."""
 
-    @rule(queue=queues, place=places)
-    def cancel(self, queue: str, place: int) -> None:
+    @rule(queue=queues, index=indexes)
+    def cancel(self, queue: str, index: int) -> None:
         self.provide(queue, "scheduled")
-        (id,) = self.world.ids([place], "scheduled")
+        (id,) = self.world.ids([index], "scheduled")
         self.both(lambda: Message.objects.cancel(id), lambda: self.model.cancel(id))
 
-    @rule(queue=queues, place=places)
-    def run_now(self, queue: str, place: int) -> None:
+    @rule(queue=queues, index=indexes)
+    def run_now(self, queue: str, index: int) -> None:
         self.provide(queue, "scheduled")
-        (id,) = self.world.ids([place], "scheduled")
+        (id,) = self.world.ids([index], "scheduled")
         self.both(lambda: Message.objects.run_now(id), lambda: self.model.run_now(id))
 
-    @rule(queue=queues, place=places)
-    def release(self, queue: str, place: int) -> None:
+    @rule(queue=queues, index=indexes)
+    def release(self, queue: str, index: int) -> None:
         """Release a lease by its fingerprint; it may have expired or been replaced."""
         self.provide(queue, "locked")
         if self.world.held:
-            message = self.world.pick(place)
+            message = self.world.pick(index)
             token = message.claimed_token or ""
             self.both(
                 lambda: Message.objects.release(message.pk, seen=fingerprint(token)),
                 lambda: self.model.release(message.pk, token),
             )
 
-    @rule(queue=queues, state=st.sampled_from(sorted(UNFINISHED)), place=places)
-    def discard(self, queue: str, state: str, place: int) -> None:
+    @rule(queue=queues, state=st.sampled_from(sorted(UNFINISHED)), index=indexes)
+    def discard(self, queue: str, state: str, index: int) -> None:
         self.provide(queue, state)
-        (id,) = self.world.ids([place], state)
+        (id,) = self.world.ids([index], state)
         self.both(lambda: Message.objects.discard(id), lambda: self.model.discard(id))
 
-    @rule(queue=queues, state=st.sampled_from(sorted(UNFINISHED)), at=some_places)
+    @rule(queue=queues, state=st.sampled_from(sorted(UNFINISHED)), at=some_indexes)
     def discard_many(self, queue: str, state: str, at: Sequence[int]) -> None:
         self.provide(queue, state)
         ids = self.world.ids(at, state)
@@ -71,10 +71,10 @@ class DeadLetters(Settling):
             lambda: self.model.discard_queue(queue, state),
         )
 
-    @rule(queue=queues, place=places)
-    def activate(self, queue: str, place: int) -> None:
+    @rule(queue=queues, index=indexes)
+    def activate(self, queue: str, index: int) -> None:
         self.provide(queue, "deferred")
-        (id,) = self.world.ids([place], "deferred")
+        (id,) = self.world.ids([index], "deferred")
         self.both(lambda: Message.objects.activate(id), lambda: self.model.activate(id))
 
     @rule(queue=any_queue)
@@ -84,7 +84,7 @@ class DeadLetters(Settling):
             lambda: self.model.activate_queue(queue),
         )
 
-    @rule(queue=queues, at=some_places, into=st.sampled_from([None, None, *MODES, "nowhere"]))
+    @rule(queue=queues, at=some_indexes, into=st.sampled_from([None, None, *MODES, "nowhere"]))
     def redrive(self, queue: str, at: Sequence[int], into: str | None) -> None:
         self.provide(queue, "dead_lettered")
         ids = self.world.ids(at, "dead_lettered")
@@ -158,7 +158,7 @@ class DeadLetters(Settling):
         self.world.redriven.update(ids)
         return len(ids)
 
-    @rule(queue=queues, at=some_places)
+    @rule(queue=queues, at=some_indexes)
     def purge(self, queue: str, at: Sequence[int]) -> None:
         self.provide(queue, "dead_lettered")
         ids = self.world.ids(at, "dead_lettered")
@@ -183,11 +183,11 @@ class DeadLetters(Settling):
             expected,
         )
 
-    @rule(queue=queues, place=places, state=st.sampled_from(["locked", "deferred", "scheduled"]))
-    def delete(self, queue: str, place: int, state: str) -> None:
+    @rule(queue=queues, index=indexes, state=st.sampled_from(["locked", "deferred", "scheduled"]))
+    def delete(self, queue: str, index: int, state: str) -> None:
         """Another program deletes a message, whatever its state."""
         self.provide(queue, state)
-        (id,) = self.world.ids([place], state)
+        (id,) = self.world.ids([index], state)
 
         def expected() -> int:
             record = self.model.messages.get(id)

@@ -403,8 +403,8 @@ class Reference(Turns):
         self, ids: Sequence[int], *, into: str | None = None, interval: int = 0, first: int = 0
     ) -> list[int]:
         """Redrive dead letters; return their ids, new ones if they were moved."""
-        places = {id: place for place, id in reversed(list(enumerate(ids, first)))}
-        dead = [self.messages[id] for id in sorted(places) if id in self.messages]
+        indexes = {id: index for index, id in reversed(list(enumerate(ids, first)))}
+        dead = [self.messages[id] for id in sorted(indexes) if id in self.messages]
         dead = [m for m in dead if m.state == "dead_lettered" and not m.is_superseded]
         if into is not None:
             self.require_queue(into)
@@ -413,7 +413,7 @@ class Reference(Turns):
             for record in dead:
                 if record.new.group is None:
                     raise GroupRequired(into)
-        delays = [places[m.id] * interval for m in dead]
+        delays = [indexes[m.id] * interval for m in dead]
         return [self.return_one(*each, into) for each in zip(dead, delays, strict=True)]
 
     def return_one(self, record: Record, delay: int, into: str | None) -> int:

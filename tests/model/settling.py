@@ -13,13 +13,13 @@ from django_mqlite.types import Abandonment, Completion, Deferral, Rejection
 from tests.model.claiming import Claiming
 from tests.model.strategies import (
     earlies,
+    indexes,
     limits,
     locks,
     parts,
-    places,
     queues,
     requests,
-    some_places,
+    some_indexes,
 )
 from tests.model.values import New
 from tests.model.world import seconds
@@ -42,11 +42,11 @@ def outcome_of(request: tuple) -> Any:
 class Settling(Claiming):
     """Settle and renew single messages and batches, and repeat requests."""
 
-    @rule(queue=queues, place=places, request=requests)
-    def settle(self, queue: str, place: int, request: tuple) -> None:
+    @rule(queue=queues, index=indexes, request=requests)
+    def settle(self, queue: str, index: int, request: tuple) -> None:
         self.provide(queue, "locked")
         if self.world.held:
-            self.world.settle(self.world.pick(place), request)
+            self.world.settle(self.world.pick(index), request)
 
     @rule(queue=queues, delay=st.sampled_from([None, 0, 5_000]))
     def abandon(self, queue: str, delay: int | None) -> None:
@@ -61,15 +61,15 @@ class Settling(Claiming):
             self.reap()
             self.claim(queue, 4, None, None)
 
-    @rule(queue=queues, place=places, fraction=st.sampled_from([0.25, 0.5, 1]))
-    def set_progress(self, queue: str, place: int, fraction: float) -> None:
+    @rule(queue=queues, index=indexes, fraction=st.sampled_from([0.25, 0.5, 1]))
+    def set_progress(self, queue: str, index: int, fraction: float) -> None:
         """Set the progress under a live or a stale lease, at most once a second."""
         if connection.vendor == "postgresql":  # it writes beside the caller's transaction
             self.end_all()
         self.provide(queue, "locked")
         if not self.world.held:
             return
-        message = self.world.pick(place)
+        message = self.world.pick(index)
         lease, since = message.lease, abs(self.clock.ms - message.delivery.progress_at)
         assert lease is not None
 
@@ -106,32 +106,32 @@ class Settling(Claiming):
         self.world.settle(message, request)
 
     @precondition(lambda self: self.world.requests)
-    @rule(place=st.integers(0, 4))
-    def settle_again(self, place: int) -> None:
+    @rule(index=st.integers(0, 4))
+    def settle_again(self, index: int) -> None:
         """Repeat a request, which succeeds while its receipt is valid."""
         requests = self.world.requests
-        self.world.settle(*requests[-1 - place % len(requests)])
+        self.world.settle(*requests[-1 - index % len(requests)])
 
     @precondition(lambda self: self.world.requests)
-    @rule(place=st.integers(0, 4), request=requests)
-    def settle_otherwise(self, place: int, request: tuple) -> None:
+    @rule(index=st.integers(0, 4), request=requests)
+    def settle_otherwise(self, index: int, request: tuple) -> None:
         """Settle a lease again with another operation or other arguments."""
         requests = self.world.requests
-        self.world.settle(requests[-1 - place % len(requests)][0], request)
+        self.world.settle(requests[-1 - index % len(requests)][0], request)
 
-    @rule(queue=queues, place=places, part=parts, request=requests)
+    @rule(queue=queues, index=indexes, part=parts, request=requests)
     def settle_with_a_part_of_another_lease(
-        self, queue: str, place: int, part: str, request: tuple
+        self, queue: str, index: int, part: str, request: tuple
     ) -> None:
         self.provide(queue, "locked")
         if self.world.held:
-            self.world.settle(self.world.forged(self.world.pick(0), place, part), request)
+            self.world.settle(self.world.forged(self.world.pick(0), index, part), request)
 
-    @rule(queue=queues, at=some_places)
+    @rule(queue=queues, at=some_indexes)
     def complete_many(self, queue: str, at: Sequence[int]) -> None:
         self.provide(queue, "locked")
         if self.world.held:
-            self.complete_all([self.world.pick(place) for place in at])
+            self.complete_all([self.world.pick(index) for index in at])
 
     def complete_all(self, messages: Sequence[Message]) -> None:
         leases = [lease for message in messages if (lease := message.lease)]
@@ -141,10 +141,10 @@ class Settling(Claiming):
         )
 
     @precondition(lambda self: self.world.held)
-    @rule(place=places, backwards=st.booleans(), renew=st.booleans())
-    def settle_every_lease_of_a_message(self, place: int, backwards: bool, renew: bool) -> None:
+    @rule(index=indexes, backwards=st.booleans(), renew=st.booleans())
+    def settle_every_lease_of_a_message(self, index: int, backwards: bool, renew: bool) -> None:
         """Settle or renew every lease of a message in one batch; only the live one holds."""
-        pk = self.world.pick(place).pk
+        pk = self.world.pick(index).pk
         leases = [message for message in self.world.held if message.pk == pk]
         leases = leases[::-1] if backwards else leases
         if renew:
@@ -152,11 +152,11 @@ class Settling(Claiming):
         else:
             self.complete_all(leases)
 
-    @rule(queue=queues, at=some_places, lock=locks)
+    @rule(queue=queues, at=some_indexes, lock=locks)
     def renew_many(self, queue: str, at: Sequence[int], lock: int | None) -> None:
         self.provide(queue, "locked")
         if self.world.held:
-            self.renew_all([self.world.pick(place) for place in at], lock)
+            self.renew_all([self.world.pick(index) for index in at], lock)
 
     def renew_all(self, messages: Sequence[Message], lock: int | None) -> None:
         leases = [lease for message in messages if (lease := message.lease)]
@@ -166,10 +166,10 @@ class Settling(Claiming):
         )
 
     @precondition(lambda self: self.world.held and not self.world.open)
-    @rule(at=some_places, settled=requests, queue=queues, limit=limits)
+    @rule(at=some_indexes, settled=requests, queue=queues, limit=limits)
     def settle_and_claim(self, at: Sequence[int], settled: tuple, queue: str, limit: int) -> None:
         """Settle messages and claim more in one transaction, as a worker does."""
-        messages = {m.lease: m for m in (self.world.pick(place) for place in at)}
+        messages = {m.lease: m for m in (self.world.pick(index) for index in at)}
         settlements = [
             Settlement(message=m, outcome=outcome_of(settled)) for m in messages.values()
         ]

@@ -18,8 +18,8 @@ SUBSCRIPTIONS = [name for subscriptions in TOPICS.values() for name in subscript
 
 queues = st.sampled_from([*MODES, *MODES, *SUBSCRIPTIONS[:2]])
 any_queue = st.sampled_from([*MODES, *SUBSCRIPTIONS[:2]] * 2 + ["nowhere"])
-places = st.integers(0, 9)
-some_places = st.lists(places, min_size=1, max_size=4)
+indexes = st.integers(0, 9)
+some_indexes = st.lists(indexes, min_size=1, max_size=4)
 lengths = st.sampled_from(LENGTHS)
 limits = st.integers(1, 4)
 locks = st.sampled_from([None, None, 1_000, 60_000])

@@ -13,7 +13,7 @@ from tests.model.dead_letters import DeadLetters
 from tests.model.keys import Keys
 from tests.model.reference import MAX_UNCOUNTED
 from tests.model.sizes import sizes
-from tests.model.strategies import lengths, places, queues
+from tests.model.strategies import indexes, lengths, queues
 from tests.support.workers import IS_POSTGRESQL
 
 SHORT, LONG = (10, 30) if IS_POSTGRESQL else (25, 200)
@@ -51,12 +51,12 @@ class QueueMachine(DeadLetters):
     def advance(self, by: int) -> None:
         self.clock.ms += by
 
-    @rule(place=places, off=st.sampled_from([0, 0, -1]))
-    def advance_to_a_deadline(self, place: int, off: int) -> None:
+    @rule(index=indexes, off=st.sampled_from([0, 0, -1]))
+    def advance_to_a_deadline(self, index: int, off: int) -> None:
         """Advance to a time at which something ends, or to the millisecond before."""
         times = [at for at in self.model.deadlines() if at > self.clock.ms]
         if times:
-            self.clock.ms = times[place % len(times)] + off
+            self.clock.ms = times[index % len(times)] + off
 
     # Transactions of the caller
 

@@ -198,19 +198,19 @@ class World:
         live = [m for m in self.held if m.lease is not None and self.model.held(m.lease)]
         return [m for m in live if queue in (None, m.queue)]
 
-    def pick(self, place: int) -> Message:
+    def pick(self, index: int) -> Message:
         """Return a claimed message; those with a live lease come first, and the latest of them."""
         live = self.live()
         stale = [m for m in self.held if all(m is not each for each in live)]
-        return (live[::-1] + stale[::-1])[place % len(self.held)]
+        return (live[::-1] + stale[::-1])[index % len(self.held)]
 
-    def ids(self, places: Sequence[int], state: str) -> list[int]:
+    def ids(self, indexes: Sequence[int], state: str) -> list[int]:
         """Return ids of past and present messages; those in this state come first."""
         in_state = [id for id, record in self.model.messages.items() if record.state == state]
         others = [id for id in range(1, self.model.last_id + 2) if id not in in_state]
-        return [(in_state + others)[place % (self.model.last_id + 1)] for place in places]
+        return [(in_state + others)[index % (self.model.last_id + 1)] for index in indexes]
 
-    def forged(self, message: Message, place: int, part: str) -> Message:
+    def forged(self, message: Message, index: int, part: str) -> Message:
         """Return the message with a part of its lease replaced by that of another one."""
         others = {
             "claimed_token": [m.claimed_token for m in self.held],
@@ -220,7 +220,7 @@ class World:
         foreign = [other for other in others if other != getattr(message, part)]
         forgery = copy(message)
         if foreign:
-            setattr(forgery, part, foreign[place % len(foreign)])
+            setattr(forgery, part, foreign[index % len(foreign)])
         return forgery
 
     # Transactions of the caller

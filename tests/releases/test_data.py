@@ -59,8 +59,10 @@ def test_migrate_alone_keeps_every_row(subprocesses, release, stored):
 
     after = contents()
     if release not in releases_since(5):
-        (home,) = [row for row in after["mqlite_meta"] if row["key"] == "home"]  # the only new row
-        after["mqlite_meta"].remove(home)
+        (fingerprint,) = [
+            row for row in after["mqlite_meta"] if row["key"] == "home"
+        ]  # the only new row
+        after["mqlite_meta"].remove(fingerprint)
     assert len(expected) == 8 + len(optional_apps(release))
     assert after.keys() == expected.keys()
     for table, rows in expected.items():

@@ -47,7 +47,7 @@ def postgresql_dump(code: Path) -> str:
         fill(code, {**database_settings(str(server.directory)), "NAME": "postgres"})
         address = ("--host", server.directory, "--username=mqlite", "postgres")
         dump = server.run("pg_dump", "--inserts", "--no-owner", *address)
-    dump = dump.replace(str(server.directory), "example")  # the host of the database's home
+    dump = dump.replace(str(server.directory), "example")  # the host of the database's fingerprint
     noise = r"^(--.*|\\(un)?restrict .*|SET (?!check_function)\w+ = .*;|SELECT .*search_path.*)\n+"
     return re.sub(noise, "", dump, flags=re.MULTILINE).strip() + "\n"
 

@@ -7,10 +7,10 @@ from django_mqlite.queue.upkeep.copies import (
     adopt_copy,
     check_clearable,
     clear_copy,
-    is_idle_at_home,
+    is_idle_original,
     needs_adoption,
 )
-from django_mqlite.queue.upkeep.homes import location_of
+from django_mqlite.queue.upkeep.fingerprints import location_of
 from django_mqlite.routers import queue_alias
 from django_mqlite.types import UNFINISHED
 
@@ -28,7 +28,7 @@ def _clear(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
     address, count = location_of(using).address, Message.objects.using(using).count()
     has_rows = count or AccessKey.objects.using(using).exists()
-    if not (options["force"] or has_rows) and is_idle_at_home(using):  # as after an earlier call
+    if not (options["force"] or has_rows) and is_idle_original(using):  # as after an earlier call
         text = f"{cell(address)} does not count as a copy, and has nothing to delete."
         output.answer({"location": address, "deleted": 0}, text)
         return

@@ -13,7 +13,7 @@ from ...limits import QueueLimits
 from ...store import for_connection
 from ...store.base.rows import ends_with_large
 from ...store.base.statement import NotUtf8
-from ...store.round_trip import ClaimRequest, Lane
+from ...store.round_trip import ClaimRequest, ScanRange
 from ...timing import Duration
 from ...transactions import in_callers_transaction, write_transaction
 from ...transactions.notifier import notify_after_commit
@@ -50,7 +50,7 @@ def _request(
 ) -> ClaimRequest:
     limit = min(claim.limit, most_per_statement(claim.max_bytes))
     secret, watched = claim.secret or secrets.token_hex(16), positions.modes.watched(queues)
-    return ClaimRequest(positions.lanes(queues), limit, shares, secret, claim.worker, watched)
+    return ClaimRequest(positions.ranges(queues), limit, shares, secret, claim.worker, watched)
 
 
 def _claim_in_order(
@@ -67,16 +67,16 @@ def _claim_in_order(
     A large message ends the claim.
     """
     total, left = claim.limit, dict(shares)
-    may_use_lanes = for_connection(connection).round_trip and claim.with_large
+    may_use_ranges = for_connection(connection).round_trip and claim.with_large
     for queue in queues:
         share = queue if queue in left else None
-        uses_lanes = may_use_lanes and positions.modes.allow_round_trip([queue])
-        if uses_lanes:  # otherwise later queues would get the rest of the limit out of turn
+        uses_ranges = may_use_ranges and positions.modes.allow_round_trip([queue])
+        if uses_ranges:  # otherwise later queues would get the rest of the limit out of turn
             total = min(total, most_per_statement(claim.max_bytes))
         if (limit := min(total, left[share])) <= 0:
             continue
         part, rows = claim._replace(limit=limit), None
-        if uses_lanes:
+        if uses_ranges:
             request = _request([queue], positions, part, {None: limit})
             rows = claim_from_positions(connection, request, positions)
         if rows is None:
@@ -226,15 +226,15 @@ class ClaimOperations(SettleOperations[MessageT]):
         """
         return {queue for queue, limits in self.claimable_limits().items() if limits.room > 0}
 
-    def claimable_limits(self, lanes: Sequence[Lane] | None = None) -> dict[str, QueueLimits]:
+    def claimable_limits(self, ranges: Sequence[ScanRange] | None = None) -> dict[str, QueueLimits]:
         """Return the queues whose messages could be claimed but for their limits. Reads only.
 
-        If `lanes` are given, a database server reads only those ranges.
+        If `ranges` are given, a database server reads only those.
         """
         store = self._store
-        if lanes is None or store.round_trip is None:
+        if ranges is None or store.round_trip is None:
             return store.claim.claimable_queues(now=timing.now_ms())
-        return store.round_trip.claimable_queues(lanes, now=timing.now_ms())
+        return store.round_trip.claimable_queues(ranges, now=timing.now_ms())
 
     @operation(deletes=True)
     def settle_and_claim(  # noqa: PLR0913
@@ -286,8 +286,8 @@ class ClaimOperations(SettleOperations[MessageT]):
         positions: ScanPositions,
     ) -> tuple[Sequence[bool | None], list[MessageT]]:
         connection = self.connection
-        may_use_lanes = for_connection(connection).round_trip and claim.with_large
-        if may_use_lanes and positions.modes.allow_round_trip(queues):
+        may_use_ranges = for_connection(connection).round_trip and claim.with_large
+        if may_use_ranges and positions.modes.allow_round_trip(queues):
             request = _request(queues, positions, claim, shares)
             rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:

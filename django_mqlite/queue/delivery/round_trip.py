@@ -80,7 +80,7 @@ def complete_and_claim(
 
 def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> bool:
     """Complete one delivery without a claim; return False if the general statements are needed."""
-    nothing = ClaimRequest(lanes=[], limit=0, shares={}, secret="", worker=None)
+    nothing = ClaimRequest(ranges=[], limit=0, shares={}, secret="", worker=None)
     return complete_and_claim(connection, [settlement], nothing, ScanPositions()) is not None
 
 
@@ -98,7 +98,7 @@ def claim_from_positions(
     round_trip = for_connection(connection).round_trip
     result = round_trip and round_trip.complete_and_claim({}, request)
     if not isinstance(result, RoundTripResult):
-        positions.modes.record_declined(lane.queue for lane in request.lanes)
+        positions.modes.record_declined(scan.queue for scan in request.ranges)
         return None
     positions.advance(result)
     return _up_to_large(connection, result.rows, result.first_large)

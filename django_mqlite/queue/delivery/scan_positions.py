@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Iterable
 
-from ...store.round_trip import Lane, RoundTripResult
+from ...store.round_trip import RoundTripResult, ScanRange
 from .claim_modes import ClaimModes
 
 MANY_ENTRIES = 5_000
@@ -25,12 +25,12 @@ OVERLAP = 100
 """The number of ids behind a position that are reread, because transactions commit out of order."""
 
 SOME_ENTRIES = 1_000
-"""Index entries per claim above which the position of an empty lane moves to the newest id."""
+"""Index entries per claim above which the position of an empty range moves to the newest id."""
 
-MAX_LANES = 33
-"""The maximum lanes per queue: 16 priorities and their gaps. Each costs an index search."""
+MAX_RANGES = 33
+"""The maximum scan ranges per queue: 16 priorities and their gaps. Each costs an index search."""
 
-BEGINNING = Lane("").first_id
+BEGINNING = ScanRange("").first_id
 
 
 class ScanPositions:
@@ -38,8 +38,8 @@ class ScanPositions:
 
     def __init__(self) -> None:
         self.modes = ClaimModes()
-        self._lanes: dict[str, list[Lane]] = {}
-        """The lanes of each queue, in claim order. Together they cover every priority."""
+        self._ranges: dict[str, list[ScanRange]] = {}
+        """The scan ranges of each queue, in claim order. Together they cover every priority."""
         self._started_at = math.inf
         self._most_entries = 0
         self._highest_id = 0
@@ -52,34 +52,34 @@ class ScanPositions:
 
     def covers(self, queue: str) -> bool:
         """Return whether claims from the queue use positions."""
-        return queue in self._lanes and self.modes.is_direct(queue)
+        return queue in self._ranges and self.modes.is_direct(queue)
 
     def is_at_beginning(self, queue: str) -> bool:
         """Return whether the next claim from the queue may read all of its dead entries."""
-        return self.covers(queue) and any(lane.first_id == BEGINNING for lane in self._lanes[queue])
+        return self.covers(queue) and any(r.first_id == BEGINNING for r in self._ranges[queue])
 
-    def lanes(self, queues: Iterable[str]) -> list[Lane]:
+    def ranges(self, queues: Iterable[str]) -> list[ScanRange]:
         """Return the ranges to read, in claim order."""
         if self.are_outdated:
             self.start_again()
         return [
-            lane
+            scan
             for queue in queues
-            for lane in (self._lanes[queue] if self.covers(queue) else [Lane(queue)])
+            for scan in (self._ranges[queue] if self.covers(queue) else [ScanRange(queue)])
         ]
 
     def start_again(self) -> None:
         """Return to the beginning; keep the priorities unless claims have become cheap."""
         if self._most_entries < MANY_ENTRIES:
-            self._lanes, self._highest_id = {}, 0
-        for lanes in self._lanes.values():
-            lanes[:] = [lane._replace(first_id=BEGINNING) for lane in lanes]
+            self._ranges, self._highest_id = {}, 0
+        for ranges in self._ranges.values():
+            ranges[:] = [scan._replace(first_id=BEGINNING) for scan in ranges]
         self._started_at, self._most_entries = math.inf, 0
 
     def advance(self, result: RoundTripResult) -> None:
         """Move the positions past the messages that a claim has taken or found to be gone."""
         self.modes.record_claimed(row.queue for row in result.rows)
-        if not self._lanes and result.entries_read < MANY_ENTRIES:
+        if not self._ranges and result.entries_read < MANY_ENTRIES:
             return
         if result.first_large is not None:  # the messages after it are given back
             return
@@ -89,31 +89,31 @@ class ScanPositions:
         for (queue, priority), id in last_ids.items():
             self._highest_id = max(self._highest_id, id)
             self._separate(queue, priority)
-            self._move(Lane(queue, priority, priority), id)
+            self._move(ScanRange(queue, priority, priority), id)
         newest_id = 0  # a position that stays behind also finds the messages that commit late
         if result.entries_read > SOME_ENTRIES:
             newest_id = result.newest_id or self._highest_id
-        for lane in result.emptied:
-            if lane.queue not in self._lanes:
-                self._separate(lane.queue, 0)
-            self._move(lane, newest_id)
+        for scan in result.emptied:
+            if scan.queue not in self._ranges:
+                self._separate(scan.queue, 0)
+            self._move(scan, newest_id)
 
     def _separate(self, queue: str, priority: int) -> None:
-        """Give the priority a lane of its own, in which a claim reads no earlier index entry."""
-        lanes = []
-        for lane in self._lanes.get(queue, [Lane(queue)]):
-            _, highest, lowest, first_id = lane
+        """Give the priority its own scan range, in which a claim reads no earlier index entry."""
+        ranges = []
+        for scan in self._ranges.get(queue, [ScanRange(queue)]):
+            _, highest, lowest, first_id = scan
             if highest >= priority >= lowest:
                 parts = ((highest, priority + 1), (priority, priority), (priority - 1, lowest))
-                lanes += [Lane(queue, high, low, first_id) for high, low in parts if high >= low]
+                ranges += [ScanRange(queue, top, low, first_id) for top, low in parts if top >= low]
             else:
-                lanes.append(lane)
-        if len(lanes) <= MAX_LANES:
-            self._lanes[queue] = lanes
+                ranges.append(scan)
+        if len(ranges) <= MAX_RANGES:
+            self._ranges[queue] = ranges
 
-    def _move(self, read: Lane, id: int) -> None:
-        """Move the lanes within the priorities of `read` forward to the id."""
-        lanes = self._lanes[read.queue]
-        for place, (queue, highest, lowest, first_id) in enumerate(lanes):
+    def _move(self, read: ScanRange, id: int) -> None:
+        """Move the scan ranges within the priorities of `read` forward to the id."""
+        ranges = self._ranges[read.queue]
+        for index, (queue, highest, lowest, first_id) in enumerate(ranges):
             if read.highest_priority >= highest and lowest >= read.lowest_priority:
-                lanes[place] = Lane(queue, highest, lowest, max(first_id, id - OVERLAP))
+                ranges[index] = ScanRange(queue, highest, lowest, max(first_id, id - OVERLAP))

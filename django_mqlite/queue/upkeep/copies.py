@@ -1,6 +1,6 @@
 """Keep a copy of the database from running the original's work; clear or adopt the copy.
 
-A database counts as a copy if both its location and SECRET_KEY differ from its recorded home.
+A database counts as a copy if both its location and SECRET_KEY differ from its fingerprint.
 Processes that run work update the record after a single change, so two changes do not add up.
 """
 
@@ -21,7 +21,7 @@ from ...types import UNFINISHED
 from ...utils.foreign_code import get_logger
 from ..support.references import referring_tables
 from ..workers import live_workers
-from .homes import Home, Location, location_of
+from .fingerprints import Fingerprint, Location, location_of
 from .loaddata import Load
 
 if TYPE_CHECKING:
@@ -45,27 +45,27 @@ _accepted: dict[str, Accepted] = {}
 """The last result in this process for each alias."""
 
 
-def record_first_home(using: str) -> None:
-    """Record the home for `migrate`, unless the database has one."""
+def record_first_fingerprint(using: str) -> None:
+    """Record the fingerprint for `migrate`, unless the database has one."""
     if is_test_run() or _read(using) is not None:
         return
     location = location_of(using)
     if connections[using].vendor == "postgresql":
         # A deployment may migrate with a placeholder key, and bypass the workers' pooler.
         location = replace(location, address="")
-    _write(using, Home.new(location))
+    _write(using, Fingerprint.new(location))
 
 
 def refusal(using: str) -> CopiedDatabase | None:
     """Return the error with which a new worker would refuse the database, or None. Reads only."""
-    home = _read(using)
-    return _refusal(using, home, location_of(using)) if home else None
+    recorded = _read(using)
+    return _refusal(using, recorded, location_of(using)) if recorded else None
 
 
-def _refusal(using: str, home: Home, location: Location) -> CopiedDatabase | None:
+def _refusal(using: str, recorded: Fingerprint, location: Location) -> CopiedDatabase | None:
     is_guarded = get_settings().refuse_copies
-    if is_guarded and home.is_foreign(location) and store.has_work(connections[using]):
-        return CopiedDatabase(using, home=home.location.address, location=location.address)
+    if is_guarded and recorded.is_foreign(location) and store.has_work(connections[using]):
+        return CopiedDatabase(using, home=recorded.location.address, location=location.address)
     return None
 
 
@@ -78,19 +78,21 @@ def refuse_copy(using: str) -> bool:
     if is_test_run():  # test databases are cloned and kept, and their keys may be random
         return False
     check_schema(connections[using])
-    home, location, last = _read(using), location_of(using), _accepted.get(using)
-    is_new = home is None or last is None or last.salt != home.salt or last.location != location
-    if home is None:
-        home = _write(using, Home.new(location))
-    elif home.is_foreign(location) and not (last and last.salt == home.salt):
-        if (home := _take_over(using, home, location)) is None:
+    recorded, location, last = _read(using), location_of(using), _accepted.get(using)
+    is_new = (
+        recorded is None or last is None or last.salt != recorded.salt or last.location != location
+    )
+    if recorded is None:
+        recorded = _write(using, Fingerprint.new(location))
+    elif recorded.is_foreign(location) and not (last and last.salt == recorded.salt):
+        if (recorded := _take_over(using, recorded, location)) is None:
             _accepted[using] = Accepted("", location, time.monotonic())
             return last is None
-    elif is_new and (followed := home.followed(location)) != home:
-        if not home.has_this_key:
+    elif is_new and (followed := recorded.followed(location)) != recorded:
+        if not recorded.has_this_key:
             logger.warning("database %r is now used with another SECRET_KEY", using)
         _write(using, followed)
-    _accepted[using] = Accepted(home.salt, location, time.monotonic())
+    _accepted[using] = Accepted(recorded.salt, location, time.monotonic())
     return is_new
 
 
@@ -101,16 +103,16 @@ def refuse_copy_when_due(using: str) -> None:
         refuse_copy(using)
 
 
-def _take_over(using: str, home: Home, location: Location) -> Home | None:
+def _take_over(using: str, recorded: Fingerprint, location: Location) -> Fingerprint | None:
     """Raise CopiedDatabase, or adopt a copy in which nothing would run again.
 
     Return None for a snapshot of the server, which may also be the original behind a tunnel.
     """
-    if error := _refusal(using, home, location):
+    if error := _refusal(using, recorded, location):
         raise error
-    if home.location.shares_storage(location) and get_settings().refuse_copies:
+    if recorded.location.shares_storage(location) and get_settings().refuse_copies:
         return None
-    if _worker_of_original(using, home, location):
+    if _worker_of_original(using, recorded, location):
         return None
     if get_settings().refuse_copies:
         logger.warning(
@@ -119,16 +121,16 @@ def _take_over(using: str, home: Home, location: Location) -> Home | None:
             "stop this process and run `manage.py mqlite clear-copy --force`",
             using,
         )
-    return _write(using, Home.new(location))
+    return _write(using, Fingerprint.new(location))
 
 
 def check_clearable(using: str, *, force: bool = False) -> None:
     """Raise NotPossible if the database may be the original. `force` overrules only the record."""
-    home, location = _read(using), location_of(using)
-    _check_not_in_use(using, home, location)
-    if not (home and home.is_foreign(location)):
+    recorded, location = _read(using), location_of(using)
+    _check_not_in_use(using, recorded, location)
+    if not (recorded and recorded.is_foreign(location)):
         cause = "it counts as a copy only if both its location and SECRET_KEY have changed"
-    elif home.location.shares_storage(location):
+    elif recorded.location.shares_storage(location):
         cause = "a snapshot of the server looks like the original under another address"
     else:
         return
@@ -139,11 +141,11 @@ def check_clearable(using: str, *, force: bool = False) -> None:
         )
 
 
-def is_idle_at_home(using: str) -> bool:
+def is_idle_original(using: str) -> bool:
     """Return whether the database does not count as a copy, and has no unfinished work."""
-    home = _read(using)
-    is_home = home is not None and not home.is_foreign(location_of(using))
-    return is_home and not store.has_work(connections[using])
+    recorded = _read(using)
+    is_original = recorded is not None and not recorded.is_foreign(location_of(using))
+    return is_original and not store.has_work(connections[using])
 
 
 def clear_copy(using: str, *, force: bool = False) -> int:
@@ -156,7 +158,7 @@ def clear_copy(using: str, *, force: bool = False) -> int:
         with write_transaction(using) as (connection, _):
             check_clearable(using, force=force)
             count = store.clear(connection, connection.introspection.table_names())
-            _write(using, Home.new(location_of(using)))
+            _write(using, Fingerprint.new(location_of(using)))
     except IntegrityError as error:
         raise MessageReferenced("clear_copy", referring_tables(connections[using])) from error
     return count
@@ -164,22 +166,22 @@ def clear_copy(using: str, *, force: bool = False) -> int:
 
 def needs_adoption(using: str) -> bool:
     """Return whether the database counts as a copy; raise NotPossible if it is still in use."""
-    home, location = _read(using), location_of(using)
-    if home is None or not home.is_foreign(location):
+    recorded, location = _read(using), location_of(using)
+    if recorded is None or not recorded.is_foreign(location):
         return False
-    _check_not_in_use(using, home, location)
+    _check_not_in_use(using, recorded, location)
     return True
 
 
 def adopt_copy(using: str) -> None:
-    """Make the current location and key the home, so that workers run the unfinished work."""
+    """Record the current location and key, so that workers run the unfinished work."""
     with write_transaction(using):
         if needs_adoption(using):
-            _write(using, Home.new(location_of(using)))
+            _write(using, Fingerprint.new(location_of(using)))
 
 
-def _check_not_in_use(using: str, home: Home | None, location: Location) -> None:
-    if worker := _worker_of_original(using, home, location):
+def _check_not_in_use(using: str, recorded: Fingerprint | None, location: Location) -> None:
+    if worker := _worker_of_original(using, recorded, location):
         raise NotPossible(
             f"Worker {worker} uses database {using!r} ({location.address}), which may therefore be "
             "the original. Nothing was changed. If it is a copy, stop its workers, reapers and "
@@ -187,25 +189,25 @@ def _check_not_in_use(using: str, home: Home | None, location: Location) -> None
         )
 
 
-def _worker_of_original(using: str, home: Home | None, location: Location) -> str | None:
+def _worker_of_original(using: str, recorded: Fingerprint | None, location: Location) -> str | None:
     """Return a live worker that may use this very database, for example under another address.
 
     If the storage has changed, the registrations were copied with the rest.
     """
-    if home and not home.location.shares_storage(location):
+    if recorded and not recorded.location.shares_storage(location):
         return None
     return next((record.worker for record in live_workers(using)), None)
 
 
-class HomeLoad(Load):
-    """Keep the database's own home, unless the fixtures bring another database's work."""
+class FingerprintLoad(Load):
+    """Keep the database's own fingerprint, unless the fixtures bring another database's work."""
 
     table = "mqlite_meta"
 
     def __init__(self, using: str) -> None:
         super().__init__(using)
         self._has_work = False
-        self._own_home: Home | None = None
+        self._own: Fingerprint | None = None
 
     def add_message(self, message: "Message") -> None:
         self._has_work |= message.state in UNFINISHED
@@ -214,29 +216,27 @@ class HomeLoad(Load):
         """Note a row of mqlite_meta that is about to be saved."""
         self._has_work |= key.startswith(RUNTIME_PREFIX)
         if key == store.KEY:
-            self._own_home = (
-                self._own_home or _read(self.using) or Home.new(location_of(self.using))
-            )
+            self._own = self._own or _read(self.using) or Fingerprint.new(location_of(self.using))
 
     def finish(self) -> None:
-        if self._own_home and not self._has_work:
-            _write(self.using, self._own_home)
+        if self._own and not self._has_work:
+            _write(self.using, self._own)
 
 
 def note_loaded_row(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
     """Pass a fixture's message or row of mqlite_meta to its load. A receiver of pre_save."""
-    if raw and (load := HomeLoad.current(using)):
-        if instance._meta.db_table == HomeLoad.table:
+    if raw and (load := FingerprintLoad.current(using)):
+        if instance._meta.db_table == FingerprintLoad.table:
             load.add_entry(instance.key)
         else:
             load.add_message(instance)
 
 
-def _read(using: str) -> Home | None:
-    return Home.parse(store.read_home(connections[using]))
+def _read(using: str) -> Fingerprint | None:
+    return Fingerprint.parse(store.read_fingerprint(connections[using]))
 
 
-def _write(using: str, home: Home) -> Home:
+def _write(using: str, recorded: Fingerprint) -> Fingerprint:
     with write_transaction(using) as (connection, now):
-        store.write_home(connection, home.to_json(), now=now)
-    return home
+        store.write_fingerprint(connection, recorded.to_json(), now=now)
+    return recorded

@@ -48,10 +48,10 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'::jsonb
                 ELSE errors END"""
 """The column `errors` as an array."""
 
-PLACE = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
+LEASE_INDEX = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
 """The index of the lease of the message `m` in the arrays of lease_values(), or NULL."""
 
-HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {PLACE} IS NOT NULL"
+HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {LEASE_INDEX} IS NOT NULL"
 """The condition that the message `m` has one of the leases of lease_values()."""
 
 IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
@@ -81,15 +81,15 @@ class PostgreSQL(Dialect):
     def lease_values(self, leases: Iterable[Lease]) -> dict[str, object]:
         """Return the parameters `ids`, `tokens`, `queues` and `places`."""
         leases = list(leases)
-        places = {
-            f"{lease.id} {lease.queue} {lease.lock_token}": place
-            for place, lease in enumerate(leases, start=1)
+        indexes = {
+            f"{lease.id} {lease.queue} {lease.lock_token}": index
+            for index, lease in enumerate(leases, start=1)
         }
         return {
             "ids": [lease.id for lease in leases],
             "tokens": [lease.lock_token for lease in leases],
             "queues": [lease.queue for lease in leases],
-            "places": json.dumps(places, ensure_ascii=False),
+            "places": json.dumps(indexes, ensure_ascii=False),
         }
 
     def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:

@@ -24,7 +24,9 @@ LINES = 1836149761
 LISTENERS = 1836149765
 """The shared advisory lock that a listener holds to request a notification for each enqueue."""
 
-GATE = "(SELECT pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(%(queue)s, ''))) IS NOT NULL"
+QUEUE_LOCK = (
+    "(SELECT pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(%(queue)s, ''))) IS NOT NULL"
+)
 """A true condition that makes a new sender wait behind mqlite_lock_queue().
 
 A statement that locks the row of a queue FOR KEY SHARE has it, because that lock alone would

@@ -1,4 +1,4 @@
-"""The row `home` of mqlite_meta, and the statements that examine and clear a copy of the database.
+"""The stored database fingerprint, and the statements that examine and clear a copy.
 
 This module belongs to both stores, and clears the tables of the optional apps if they exist.
 """
@@ -42,12 +42,12 @@ CLEAR = {
 }
 
 
-def read_home(connection: Connection) -> str | None:
+def read_fingerprint(connection: Connection) -> str | None:
     """Return the stored record, or None if there is none."""
     return MetaRows.READ.text(connection, key=KEY)
 
 
-def write_home(connection: Connection, value: str, *, now: int) -> None:
+def write_fingerprint(connection: Connection, value: str, *, now: int) -> None:
     """Store the record."""
     MetaRows.WRITE.run(connection, key=KEY, value=value, now=now)
 

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.postgresql import PostgreSQL
-from ..base.postgresql_locks import GATE, LINES, LISTENERS
+from ..base.postgresql_locks import LINES, LISTENERS, QUEUE_LOCK
 from ..base.rows import Stored
 from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS
 from ..base.statement import Statement
@@ -78,9 +78,9 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
     ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
 
     # Does what mqlite_enqueue() does for a plain message in a queue without rules for senders:
-    # the gate, the queue's row, the time, the insert, and the check for waiting workers. Otherwise
-    # it returns no row. SERIALIZABLE is left to the function, which avoids sequential scans: one
-    # of mqlite_meta would conflict with every transaction that writes to that table.
+    # the queue lock, the queue's row, the time, the insert, and the check for waiting workers.
+    # Otherwise it returns no row. SERIALIZABLE is left to the function, which avoids sequential
+    # scans: one of mqlite_meta would conflict with every transaction that writes to that table.
     INSERT_PLAIN = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, priority, visible_at, enqueued_at, max_delivery_count, {TEXTS}, content_type,
@@ -92,7 +92,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
                          WHERE name = %(queue)s AND ordering_mode = 'standard'
                            AND dedup_window_ms = 0 AND default_ttl_ms = 0 AND NOT {TAKES_TURNS}
                            AND current_setting('transaction_isolation') <> 'serializable'
-                           AND {GATE}
+                           AND {QUEUE_LOCK}
                            FOR KEY SHARE) AS locked) AS timed
         RETURNING id, enqueued_at, pg_backend_pid(),
                   NOT mqlite_is_free({LISTENERS})
@@ -172,7 +172,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
 
     QUEUE_RULES = Statement(f"""
         SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
-         WHERE name = %(queue)s AND {GATE}
+         WHERE name = %(queue)s AND {QUEUE_LOCK}
            FOR KEY SHARE
     """)
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from ...types import Completion, Lease, State
-from ..base.postgresql import ERRORS, HAS_GIVEN_LEASE, PLACE, PostgreSQL
+from ..base.postgresql import ERRORS, HAS_GIVEN_LEASE, LEASE_INDEX, PostgreSQL
 from ..base.rows import SettleResult
 from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
 from ..base.statement import Statement
@@ -16,7 +16,7 @@ APPEND_ERROR = f"""CASE WHEN jsonb_array_length({ERRORS}) >= {MAX_ERRORS}
                     ELSE {ERRORS} END || jsonb_build_array("""
 """The beginning of an expression that appends an error to the column `errors`."""
 
-RETENTION = f"""coalesce((%(retains)s::bigint[])[{PLACE}],
+RETENTION = f"""coalesce((%(retains)s::bigint[])[{LEASE_INDEX}],
                         (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
 
 COMPLETIONS = f"""{HAS_GIVEN_LEASE}
@@ -80,7 +80,7 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
         WITH done AS (
             UPDATE mqlite_messages AS m
                SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
-                   result = (%(results)s::text[])[{PLACE}]::json,
+                   result = (%(results)s::text[])[{LEASE_INDEX}]::json,
                    lock_token = NULL, locked_until = 0
              WHERE {COMPLETIONS} > 0
             RETURNING m.id)

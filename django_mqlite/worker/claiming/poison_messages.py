@@ -9,10 +9,10 @@ from ...types import Abandonment
 from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_failures
 
 MAX_WAIT = 60.0
-"""Seconds that a worker waits for its handlers; after that, a suspect runs beside them."""
+"""Seconds that a worker waits for its handlers; after that, a poison candidate runs beside them."""
 
 
-def is_suspect(message: Message) -> bool:
+def is_poison_candidate(message: Message) -> bool:
     """Return True if the worker died during each of the message's last two deliveries."""
     return message.delivery_count >= 3 and _has_died(message, times=2)
 
@@ -31,19 +31,19 @@ def crashed(message: Message, reason: str) -> Settlement:
     return Settlement(message, retry, reason, details)
 
 
-def give_back(suspect: Message) -> Settlement:
-    """Return the settlement that postpones a suspect without counting its delivery."""
+def give_back(candidate: Message) -> Settlement:
+    """Return the settlement that postpones a poison candidate without counting its delivery."""
     uncounted = Abandonment(delay_ms=round(MAX_WAIT * 1_000), counts=False)
     reason = "its worker has died twice, so it waits until it can run alone"
-    return Settlement(suspect, uncounted, reason)
+    return Settlement(candidate, uncounted, reason)
 
 
 class PoisonMessages:
-    """Run each *suspect* alone in a worker without children: its worker has died twice.
+    """Run each *poison candidate* alone in a worker without children: its worker has died twice.
 
-    If other handlers are running, the suspect is given back with a delay of MAX_WAIT, so that it
-    stops no other worker. This one stops claiming, and makes the suspect due again once it is idle.
-    If the suspect waited under its lease, another handler's crash would count against it.
+    If other handlers are running, the candidate is given back with a delay of MAX_WAIT, so that it
+    stops no other worker. This one stops claiming and, once idle, makes the candidate due again.
+    If the candidate waited under its lease, another handler's crash would count against it.
     """
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class PoisonMessages:
         return bool(self._waiting)
 
     def blocks_claims(self, *, is_busy: bool) -> bool:
-        """Return True if the worker must claim nothing but a suspect."""
+        """Return True if the worker must claim nothing but a poison candidate."""
         self._runs_alone = self._runs_alone and is_busy
         if self._waiting and time.monotonic() >= self._until:  # any worker can claim them again
             if is_busy and not self._runs_alone:
@@ -67,18 +67,18 @@ class PoisonMessages:
 
     def set_aside(self, messages: Sequence[Message], *, is_busy: bool) -> list[Message]:
         """Return those of the claimed messages that must not start now."""
-        suspects = [message for message in messages if is_suspect(message)]
-        if suspects and not is_busy and len(suspects) == len(messages):
+        candidates = [message for message in messages if is_poison_candidate(message)]
+        if candidates and not is_busy and len(candidates) == len(messages):
             self._runs_alone = True
-            suspects = suspects[1:]
-        elif suspects:
+            candidates = candidates[1:]
+        elif candidates:
             in_vain, self._waited_in_vain = self._waited_in_vain, set()
-            suspects = [message for message in suspects if message.pk not in in_vain]
-        if suspects and not self._waiting:
+            candidates = [message for message in candidates if message.pk not in in_vain]
+        if candidates and not self._waiting:
             self._until = time.monotonic() + MAX_WAIT
-        self._waiting += suspects
-        return suspects
+        self._waiting += candidates
+        return candidates
 
-    def next_suspect(self) -> Message | None:
-        """Return the suspect that an empty worker recalls, if one waits."""
+    def next_candidate(self) -> Message | None:
+        """Return the poison candidate that an empty worker recalls, if one waits."""
         return self._waiting.pop(0) if self._waiting else None

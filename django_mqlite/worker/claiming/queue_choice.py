@@ -247,12 +247,12 @@ class QueueChoice:
         if not self._has_round_trip:
             return self._messages.claimable_limits()
         positions, own = self.positions, (*self.dormant.served, *self.dormant.waiting)
-        lanes = positions.lanes(own)
+        ranges = positions.ranges(own)
         # Reading these queues from their start is slow, because of dead index entries. The next
         # claim does it anyway, so assume that they have messages instead of reading them twice.
         unread = {queue for queue in own if positions.is_at_beginning(queue)}
         limits = self._messages.claimable_limits(
-            [lane for lane in lanes if lane.queue not in unread]
+            [scan for scan in ranges if scan.queue not in unread]
         )
         may_end = self._options.burst and unread.union(limits).issubset(self.dormant.waiting)
         if may_end and any(map(positions.covers, own)):

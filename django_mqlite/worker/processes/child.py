@@ -31,13 +31,13 @@ LATE_START, LATE_HEARTBEAT = 0.2, 1.5
 class Child:
     """A process that runs handlers. It is forked by `forks`, or else spawned. Raises OSError.
 
-    Its `place` is its number in the pool, which its replacement takes over. An *extra* child has a
-    place beyond the pool's size. It runs one message that has crashed its process twice, so that a
+    Its `index` is its number in the pool, which its replacement takes over. An *extra* child has an
+    index beyond the pool's size. It runs one message that has crashed its process twice, so that a
     third crash hits no other handler.
     """
 
-    def __init__(self, options: WorkerOptions, place: int, forks: ForkServer | None) -> None:
-        self.place, self.is_extra = place, place >= options.children
+    def __init__(self, options: WorkerOptions, index: int, forks: ForkServer | None) -> None:
+        self.index, self.is_extra = index, index >= options.children
         self.messages: dict[protocol.Token, Message] = {}
         self.unstarted: dict[protocol.Token, float] = {}
         """The messages whose start it has not reported, each with its `start_by`."""
@@ -45,7 +45,7 @@ class Child:
         """The messages that were discarded, each with the monotonic time of that."""
         self.receivers = PendingReceivers()
         self.predecessors: list[dict[protocol.Token, Message]] = []
-        """The `messages` of the retiring children in its place, which use up its slots."""
+        """The `messages` of the retiring children with its index, which use up its slots."""
         self.lease_seconds = 0.0
         """The longest lock duration of its messages since it was last idle."""
         self.stacks: dict[str, list[str]] = {}
@@ -67,7 +67,7 @@ class Child:
             self._sockets = ours.pop_all()
         self._fork_pids.setblocking(False)
         self.channel = Channel(end, blocking=False)
-        self.channel.send(protocol.Setup(options, place, self._mark))
+        self.channel.send(protocol.Setup(options, index, self._mark))
 
     @property
     def free(self) -> int:

@@ -74,8 +74,8 @@ class ChildRunner:
         self._orders: deque[Any] = deque()
         while not self._orders:
             self._receive()
-        self._options, place, self._mark = self._orders.popleft()
-        vars(multiprocessing.current_process())["index"] = place
+        self._options, index, self._mark = self._orders.popleft()
+        vars(multiprocessing.current_process())["index"] = index
         self._memory = Memory(self._options.max_memory_mb)
         self._unanswered: dict[Token, Settlement] = {}
         self._deadlines: dict[Token, int | None] = {}

@@ -19,10 +19,10 @@ NUMBER = struct.Struct("i")
 
 
 class Setup(NamedTuple):
-    """The first order. A replacement has the `place` of its predecessor."""
+    """The first order. A replacement has the `child_index` of its predecessor."""
 
     options: WorkerOptions
-    place: int
+    child_index: int
     mark: str
 
 

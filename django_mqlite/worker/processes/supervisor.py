@@ -67,7 +67,7 @@ class Deliveries(Protocol):
     """The owner of the children's messages. The supervisor calls it while it holds `guard`."""
 
     @property
-    def waiting_suspects(self) -> int:
+    def waiting_poison_candidates(self) -> int:
         """The number of messages that wait for a child of their own, after two crashes."""
 
     def on_report(self, child: Child, report: Any) -> None: ...
@@ -97,7 +97,7 @@ class Supervisor:
         self._memory: dict[Child, int] = {}
         self._options, self._shutdown = options, shutdown
         self._deliveries, self._forks = deliveries, forks
-        self._places = set(range(options.children))
+        self._indexes = set(range(options.children))
         self._failures, self._start_at, self._check_at = 0, 0.0, 0.0
         self._checked_at = time.monotonic()
         self._is_closing = self._has_stopped = False
@@ -111,7 +111,7 @@ class Supervisor:
     @property
     def is_ending(self) -> bool:
         """True if no further child will start."""
-        return self._shutdown.requested or self._is_closing or not self._places
+        return self._shutdown.requested or self._is_closing or not self._indexes
 
     @property
     def memory(self) -> int:
@@ -136,7 +136,7 @@ class Supervisor:
         """
         is_final = self._options.burst and not (self._options.in_main_thread or child.is_stuck)
         if is_final and not child.is_retiring:
-            self._places.discard(child.place)
+            self._indexes.discard(child.index)
         child.retire()
         self.wake()
 
@@ -297,7 +297,7 @@ class Supervisor:
             self.children.remove(child)
             self.has_crashes |= has_failed and not self._shutdown.requested
             if not (child.is_ready or is_expected):
-                self._count_failed_start(child.place)
+                self._count_failed_start(child.index)
             is_crash = has_failed or child.unfinished
             if is_crash and child.is_ready and not (child.killed or child.is_leaving):
                 self.deaths.append(self._death_of(child, code))
@@ -307,12 +307,12 @@ class Supervisor:
         child.close()
 
     def _count_start(self) -> None:
-        if all(child.is_ready for child in self.children) and not self._missing_places():
+        if all(child.is_ready for child in self.children) and not self._missing_indexes():
             self._failures = 0
 
-    def _count_failed_start(self, place: int) -> None:
+    def _count_failed_start(self, index: int) -> None:
         if self._options.burst:
-            self._places.discard(place)
+            self._indexes.discard(index)
             self.has_crashes = True
         delay = min(FIRST_START_DELAY * 2 ** min(self._failures, 20), MAX_START_DELAY)
         self._failures, self._start_at = self._failures + 1, time.monotonic() + delay
@@ -358,25 +358,25 @@ class Supervisor:
         is_discarded = any(discards) and (all(discards) or silence >= LONG_SILENT_AFTER)
         return "its message was discarded" if is_discarded else ""
 
-    def _missing_places(self) -> list[int]:
+    def _missing_indexes(self) -> list[int]:
         if self._shutdown.requested or self._is_closing:
             return []
-        taken = {child.place for child in self.children if child.occupies_index}
+        taken = {child.index for child in self.children if child.occupies_index}
         spare = sum(child.is_extra and not child.is_retiring for child in self.children)
-        extras = (place for place in itertools.count(self._options.children) if place not in taken)
-        wanted = max(0, self._deliveries.waiting_suspects - spare)
-        places = [*itertools.islice(extras, wanted), *sorted(self._places - taken)]
-        return places[: max(0, self._options.children * MAX_GROWTH - len(self.children))]
+        extras = (index for index in itertools.count(self._options.children) if index not in taken)
+        wanted = max(0, self._deliveries.waiting_poison_candidates - spare)
+        indexes = [*itertools.islice(extras, wanted), *sorted(self._indexes - taken)]
+        return indexes[: max(0, self._options.children * MAX_GROWTH - len(self.children))]
 
     def _start_children(self) -> None:
         with self.guard:
             if self._failures >= MAX_FAILED_STARTS and not any(c.messages for c in self.children):
                 self._shutdown.request(failed=True)
-            places = self._missing_places() if time.monotonic() >= self._start_at else []
-        for place in places:
-            self._start_child(place)
+            indexes = self._missing_indexes() if time.monotonic() >= self._start_at else []
+        for index in indexes:
+            self._start_child(index)
 
-    def _start_child(self, place: int) -> None:
+    def _start_child(self, index: int) -> None:
         if self._forks is not None and not self._forks.is_alive:
             logger.error("the process that forks the worker processes has died")
             self._forks = None
@@ -385,15 +385,15 @@ class Supervisor:
         if self._shutdown.requested:
             return
         try:
-            child = Child(self._options, place, self._forks)
+            child = Child(self._options, index, self._forks)
         except OSError as error:
             logger.error("a worker process could not be started: %s", error)
             with self.guard:
-                self._count_failed_start(place)
+                self._count_failed_start(index)
                 self._deliveries.on_change()
             return
         with self.guard:
-            earlier = (c for c in self.children if c.place == place and not c.is_stuck)
+            earlier = (c for c in self.children if c.index == index and not c.is_stuck)
             child.predecessors = [] if child.is_extra else [c.messages for c in earlier]
             self.children.append(child)
         self._selector.register(child.channel, selectors.EVENT_READ, child)

@@ -72,8 +72,8 @@ class Timeline:
 
     def first_children(self, steps: list[Step]) -> dict[str, list[Step]]:
         """Return the first children of each step. Their values are read after the sort."""
-        place = Window(RowNumber(), partition_by="name", order_by=CHILD_ORDER)
-        first = self._children_of(steps).annotate(place=place).filter(place__lte=FIRST_CHILDREN)
+        index = Window(RowNumber(), partition_by="name", order_by=CHILD_ORDER)
+        first = self._children_of(steps).annotate(place=index).filter(place__lte=FIRST_CHILDREN)
         rows = Step.objects.using(self._rows.db).filter(
             child__in=[*first.values_list("child", flat=True)]
         )

@@ -109,8 +109,8 @@ class LookAhead:
         """Skip the step, unless it is a wait that the run may not have passed yet."""
         history.reached.update({name} if is_open else ())
         self._has_skipped_work |= kind in WORK
-        is_gate = is_open or (kind not in WORK and self._has_skipped_work)
-        is_beyond = is_gate and all(row.kind == "step" for row in history.unreached())
+        may_block = is_open or (kind not in WORK and self._has_skipped_work)
+        is_beyond = may_block and all(row.kind == "step" for row in history.unreached())
         if is_beyond or len(self.skipped) + len(self._journal.state.safe_new_steps) >= MAX_INSERTED:
             self._end()
         self.skipped.append(name)

@@ -89,13 +89,13 @@ def register_worker() -> None:
     register(ALIAS, record)
 
 
-def home() -> str:
+def fingerprint() -> str:
     return MetaEntry.objects.get(key="home").value
 
 
 def replace_storage() -> None:
     """Keep the address, but let the record be that of another file or server."""
-    record = json.loads(home())
+    record = json.loads(fingerprint())
     record["location"]["storage"] = ["elsewhere"]
     MetaEntry.objects.filter(key="home").update(value=json.dumps(record))
 
@@ -125,7 +125,9 @@ def test_adopted_copy_runs_the_unfinished_work(copy):
     assert len(copy.handled()) == 1
 
 
-def test_home_that_only_migrate_has_recorded_protects_a_copy(database, settings, monkeypatch):
+def test_fingerprint_that_only_migrate_has_recorded_protects_a_copy(
+    database, settings, monkeypatch
+):
     monkeypatch.setattr(copies, "is_test_run", lambda: False)
     monkeypatch.setattr(copies, "_accepted", {})
     database.enqueue("jobs")  # this database is a copy of the migrated one
@@ -136,7 +138,7 @@ def test_home_that_only_migrate_has_recorded_protects_a_copy(database, settings,
 
 @pytest.mark.any_database
 def test_running_worker_stops_when_production_is_restored(production, move, set_constants):
-    of_production = home()
+    of_production = fingerprint()
     move()
     set_constants({"queue.upkeep.copies.CHECK_INTERVAL": 0})
     processes = [production.start(**STAGING).wait_ready(), production.run("runreaper", **STAGING)]
@@ -150,7 +152,7 @@ def test_running_worker_stops_when_production_is_restored(production, move, set_
         assert process.exit_code() == 1
         assert "mqlite clear-copy" in process.output
         assert "Traceback" not in process.output
-    assert home() == of_production
+    assert fingerprint() == of_production
 
 
 @pytest.mark.parametrize(
@@ -329,7 +331,7 @@ def test_migrate_with_another_key_and_address_does_not_stop_workers(
     MetaEntry.objects.filter(key="home").delete()
     production.enqueue("jobs")
     assert production.run("migrate", MQLITE_TEST_SECRET_KEY="placeholder").ended_well()
-    assert home()
+    assert fingerprint()
 
     other_address()
 
@@ -343,7 +345,7 @@ def test_production_under_another_address_is_left_alone(
 ):
     if has_worker:
         register_worker()
-    before = home()
+    before = fingerprint()
     other_address()
     settings.SECRET_KEY = "of a laptop"
 
@@ -355,7 +357,7 @@ def test_production_under_another_address_is_left_alone(
             mqlite(command, "--yes")
     with pytest.raises(CopiedDatabase):  # in the running process, as after a second snapshot
         copies.refuse_copy(ALIAS)
-    assert home() == before
+    assert fingerprint() == before
 
 
 @pytest.mark.sqlite_only("the location of a file")
@@ -395,21 +397,21 @@ def test_test_run_is_not_refused(copy, monkeypatch):
 
 @pytest.mark.any_database
 def test_digest_is_short_and_salted(production, settings):
-    first = json.loads(home())
+    first = json.loads(fingerprint())
     MetaEntry.objects.filter(key="home").update(value='{"location": 1}')
     start()
 
     assert len(first["digest"]) == 8
-    assert json.loads(home())["digest"] != first["digest"]
-    assert settings.SECRET_KEY not in home()
+    assert json.loads(fingerprint())["digest"] != first["digest"]
+    assert settings.SECRET_KEY not in fingerprint()
 
 
 def test_health_and_doctor_report_a_copy_and_change_nothing(copy):
-    before = home()
+    before = fingerprint()
 
     assert "mqlite clear-copy" in failed("health")
     assert "(copied_database)" in failed("doctor", "--quick")
-    assert home() == before
+    assert fingerprint() == before
 
 
 @pytest.mark.parametrize("change", ["nothing", "key", "location"])
@@ -428,10 +430,10 @@ def test_clearing_what_may_be_production_needs_force(production, move, settings,
 
 def test_clearing_again_succeeds_while_there_is_nothing_to_delete(copy):
     mqlite("clear-copy", "--yes")
-    before = home()
+    before = fingerprint()
 
     assert answer("clear-copy", "--yes")["deleted"] == 0
-    assert home() == before
+    assert fingerprint() == before
     AccessKey.objects.create_key("partner", send=["jobs"])
     with pytest.raises(CommandError, match="may be the original"):
         mqlite("clear-copy", "--yes")
@@ -497,13 +499,15 @@ def test_loaded_dump_of_production_is_refused(production, move, settings, tmp_pa
 
 
 def test_fixture_without_work_does_not_make_production_a_copy(production, settings, tmp_path):
-    of_production, dump = home(), str(tmp_path / "seed.json")
+    of_production, dump = fingerprint(), str(tmp_path / "seed.json")
     replace_storage()
-    MetaEntry.objects.filter(key="home").update(value=home().replace('"salt": "', '"salt": "dev'))
+    MetaEntry.objects.filter(key="home").update(
+        value=fingerprint().replace('"salt": "', '"salt": "dev')
+    )
     call_command("dumpdata", "django_mqlite", database=ALIAS, output=dump, verbosity=0)
     MetaEntry.objects.filter(key="home").update(value=of_production)
     production.enqueue("jobs")
 
     call_command("loaddata", dump, database=ALIAS, verbosity=0)
 
-    assert (home(), is_refused()) == (of_production, False)
+    assert (fingerprint(), is_refused()) == (of_production, False)

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
-from django_mqlite.queue.upkeep.homes import Home, Location
+from django_mqlite.queue.upkeep.fingerprints import Fingerprint, Location
 from django_mqlite.schedules.dispatcher import Dispatcher
 from tests.support.operations import claim_ids, claim_one, state_of
 from tests.support.runs import any_workflow, deliver, lose_leases, start
@@ -79,8 +79,8 @@ def test_example_runs(shop, reply, monkeypatch, name):
         claim_one("orders").reject("Broken", error=KeyError("id"))
         Path("dead.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
     if name in ("clear-copy", "adopt-copy"):
-        home = Home(location=Location("production", ["elsewhere"]))
-        MetaEntry.objects.create(key="home", value=home.to_json())
+        fingerprint = Fingerprint(location=Location("production", ["elsewhere"]))
+        MetaEntry.objects.create(key="home", value=fingerprint.to_json())
     reply("y\n")
     _program, *arguments = shlex.split(SUBCOMMANDS[name].example)
 

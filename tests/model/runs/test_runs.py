@@ -211,11 +211,11 @@ class RunMachine(RuleBasedStateMachine):
             self.held.append((message, node, self.model.claim(node)))
         self.compare()
 
-    def deliver(self, place: int | None = None) -> None:
+    def deliver(self, index: int | None = None) -> None:
         if not self.held:
             return
-        place, fault = place or self.random.randrange(len(self.held)), random_fault(self.random)
-        message, node, lease = self.held.pop(place)
+        index, fault = index or self.random.randrange(len(self.held)), random_fault(self.random)
+        message, node, lease = self.held.pop(index)
         if fault and fault.kind == "cancel" and isinstance(Stage.specs[node.label], Leaf):
             fault = None
         number, is_held = next(self.numbers), self.model.holds(node, lease)

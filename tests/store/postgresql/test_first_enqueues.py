@@ -203,15 +203,17 @@ def test_first_enqueue_reports_a_deletion_that_it_has_waited_for():
         sender.end()
 
 
-def test_first_enqueue_holds_the_gate_and_the_row_until_the_commit(first):
+def test_first_enqueue_holds_the_queue_lock_and_the_row_until_the_commit(first):
     sender = Caller()
     sender.inside(send)
 
-    gate = first.sql("SELECT pg_try_advisory_xact_lock(1836149764, mqlite_bucket('jobs', ''))")
+    queue_lock = first.sql(
+        "SELECT pg_try_advisory_xact_lock(1836149764, mqlite_bucket('jobs', ''))"
+    )
     rows = first.sql("SELECT name FROM mqlite_queues WHERE name = 'jobs' FOR UPDATE SKIP LOCKED")
     sender.commit()
 
-    assert (gate, rows) == ([(False,)], [])
+    assert (queue_lock, rows) == ([(False,)], [])
 
 
 def test_first_enqueue_reads_the_servers_time_after_its_wait(first):

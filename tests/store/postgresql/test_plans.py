@@ -14,7 +14,7 @@ from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
 from django_mqlite.queue.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import MessageRow
-from django_mqlite.store.round_trip import Lane
+from django_mqlite.store.round_trip import ScanRange
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.worker.options import WorkerOptions
@@ -109,7 +109,7 @@ def use_functions():
         enqueue("jobs", n, unique_key=f"key {n}", priority=n % 3)
     claimed = round_trip()
     while claimed:
-        messages.claimable_limits([Lane("jobs")])
+        messages.claimable_limits([ScanRange("jobs")])
         if retried := [m for m in claimed if m.group_id and m.delivery_count == 1]:
             retried[0].abandon(delay=0)
         claimed = round_trip([m for m in claimed if m not in retried])

@@ -100,7 +100,9 @@ def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, monkeypatc
     for name in ("jobs", "limited"):
         enqueue_many(name, range(9))
     positions = ScanPositions()
-    positions.advance(RoundTripResult([], 0, MANY_ENTRIES * 1_000, positions.lanes(["jobs"]), None))
+    positions.advance(
+        RoundTripResult([], 0, MANY_ENTRIES * 1_000, positions.ranges(["jobs"]), None)
+    )
 
     _, alone = round_trip()
     _, beside_limits = round_trip(queues=["jobs", "limited"], positions=positions)
@@ -301,7 +303,7 @@ def test_functions_survive_columns_that_a_later_release_adds(message):
         execute(connection, f"ALTER TABLE mqlite_{table} ADD COLUMN {name} TEXT")
     try:
         enqueue("jobs", 3, unique_key="k")
-        limits = Message.objects.claimable_limits(ScanPositions().lanes(["jobs"]))
+        limits = Message.objects.claimable_limits(ScanPositions().ranges(["jobs"]))
         kept = [Settlement(claimed[0], Completion(retain_ms=5))]
         held, (third,) = Message.objects.settle_and_claim(kept, ["jobs"], limit=1, worker="w")
     finally:

@@ -92,9 +92,14 @@ def test_constants_of_the_functions_are_those_of_the_store():
     def numbers(sql):
         return [int(number) for number in re.findall(r"\b\d{7,10}\b", sql)]
 
-    (gate,) = numbers(locks.GATE)
+    (queue_lock,) = numbers(locks.QUEUE_LOCK)
 
-    assert numbers(functions.ENQUEUE) == [locks.UNIQUE_KEYS, gate, locks.LINES, locks.LISTENERS]
+    assert numbers(functions.ENQUEUE) == [
+        locks.UNIQUE_KEYS,
+        queue_lock,
+        locks.LINES,
+        locks.LISTENERS,
+    ]
     assert numbers(functions.COMPLETE) == [locks.LINES, RECEIPT_LIFE_MS]
     assert UNFINISHED in functions.HAS_KEY
 

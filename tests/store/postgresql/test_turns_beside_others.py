@@ -179,10 +179,10 @@ def test_open_completion_of_a_group_passes_the_turn_on_by_committing(other, end)
 
 
 @pytest.mark.parametrize("end", ENDS)
-@pytest.mark.parametrize("place", [0, 1], ids=["admitted", "next"])
-def test_key_goes_on_after_an_open_discard_has_ended(other, place, end):
+@pytest.mark.parametrize("index", [0, 1], ids=["admitted", "next"])
+def test_key_goes_on_after_an_open_discard_has_ended(other, index, end):
     ids = store(3)
-    other.inside(lambda: messages.discard(ids[place]))
+    other.inside(lambda: messages.discard(ids[index]))
     of_another_key = store(limit_key="b")
     delivered = []
     for _ in range(3):
@@ -194,7 +194,7 @@ def test_key_goes_on_after_an_open_discard_has_ended(other, place, end):
     ENDS[end](other)
 
     if end == "commit":
-        del ids[place]
+        del ids[index]
     assert sorted(delivered + drain_ids()) == ids
 
 

@@ -357,9 +357,9 @@ def test_running_message_is_given_back_at_the_end(start_one, shutdown, lease_los
 
 @pytest.mark.rule("10.8")
 @pytest.mark.parametrize("fair", [False, True])
-def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, pool, queue, fair):
+def test_poison_candidate_stops_one_worker_and_is_recalled_once_idle(start_one, pool, queue, fair):
     consumer, other = start_one()
-    suspect, later = enqueue(queue, 2)
+    candidate, later = enqueue(queue, 2)
     Queue.objects.configure("jobs", backoff_base=0)
     for _ in range(2):
         Message.objects.claim("jobs", worker="gone")
@@ -369,11 +369,11 @@ def test_suspect_stops_one_worker_and_is_recalled_when_that_is_empty(start_one, 
 
     consumer.poll()
     consumer.poll()
-    assert (state_of(suspect), state_of(later)) == ("scheduled", "active")
+    assert (state_of(candidate), state_of(later)) == ("scheduled", "active")
 
     pool.end(other)
     poll_until_idle(consumer)
-    assert [(message.pk, message.delivery_count) for message in pool.running] == [(suspect.pk, 3)]
+    assert [(message.pk, message.delivery_count) for message in pool.running] == [(candidate.pk, 3)]
 
     pool.end(pool.running[0])
     poll_until_idle(consumer)
@@ -564,9 +564,9 @@ def reads(monkeypatch):
     """The reads of claimable queues."""
     reads, read = [], MessageManager.claimable_limits
 
-    def counted(manager, *lanes):
+    def counted(manager, *ranges):
         reads.append(manager)
-        return read(manager, *lanes)
+        return read(manager, *ranges)
 
     monkeypatch.setattr(MessageManager, "claimable_limits", counted)
     return reads
@@ -721,7 +721,7 @@ def test_only_a_backlog_of_the_first_queue_saves_the_query(
 
 
 @pytest.mark.rule("10.8")
-def test_waiting_suspect_is_given_back_before_another_starts(make_consumer, pool, queue):
+def test_waiting_poison_candidate_is_given_back_before_another_starts(make_consumer, pool, queue):
     messages = enqueue(queue, 2)
     Queue.objects.configure("jobs", backoff_base=0)
     for _ in range(2):

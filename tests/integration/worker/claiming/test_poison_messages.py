@@ -7,7 +7,11 @@ import pytest
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.worker.claiming import poison_messages
-from django_mqlite.worker.claiming.poison_messages import MAX_WAIT, PoisonMessages, is_suspect
+from django_mqlite.worker.claiming.poison_messages import (
+    MAX_WAIT,
+    PoisonMessages,
+    is_poison_candidate,
+)
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.support.operations import reap
 
@@ -56,17 +60,17 @@ def seconds(monkeypatch):
         ("died died failed", False),
     ],
 )
-def test_message_is_a_suspect_after_two_deaths_in_a_row(after, ends, expected):
-    assert is_suspect(after(*ends.split())) is expected
+def test_message_is_a_poison_candidate_after_two_deaths_in_a_row(after, ends, expected):
+    assert is_poison_candidate(after(*ends.split())) is expected
 
 
-def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
+def test_poison_candidates_run_one_after_another_and_nothing_beside_them(after, seconds):
     first, second, worker = after("died", "died"), after("died", "died"), PoisonMessages()
 
     assert worker.set_aside([first, second], is_busy=False) == [second]
     assert worker.blocks_claims(is_busy=True)
     assert worker.blocks_claims(is_busy=False)
-    assert worker.next_suspect() is second
+    assert worker.next_candidate() is second
     assert worker.set_aside([second], is_busy=False) == []
     seconds.at += 10 * MAX_WAIT
     assert worker.blocks_claims(is_busy=True)
@@ -74,11 +78,11 @@ def test_suspects_run_one_after_another_and_nothing_beside_them(after, seconds):
 
 
 def test_long_handler_delays_its_worker_only_for_a_limited_time(after, seconds):
-    suspect, worker = after("died", "died"), PoisonMessages()
-    assert worker.set_aside([suspect], is_busy=True) == [suspect]
+    candidate, worker = after("died", "died"), PoisonMessages()
+    assert worker.set_aside([candidate], is_busy=True) == [candidate]
 
     seconds.at += MAX_WAIT
 
     assert not worker.blocks_claims(is_busy=True)
-    assert worker.set_aside([suspect], is_busy=True) == []
-    assert worker.set_aside([suspect], is_busy=True) == [suspect]
+    assert worker.set_aside([candidate], is_busy=True) == []
+    assert worker.set_aside([candidate], is_busy=True) == [candidate]

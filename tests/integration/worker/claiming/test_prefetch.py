@@ -313,9 +313,9 @@ def test_prefetched_messages_occupy_no_slots_in_monitoring(start, queue):
 
 
 def test_only_the_head_of_each_group_is_prefetched(start, group_queue, handled, clock):
-    for place in range(3):
+    for index in range(3):
         for group in "abcde":
-            enqueue("groups", f"{group}{place}", group_id=group)
+            enqueue("groups", f"{group}{index}", group_id=group)
     worker = start("groups")
     worker.step()
     assert locked() == ["c0", "d0", "e0", "a1", "b1"]
@@ -350,10 +350,10 @@ def test_crash_costs_a_waiting_message_one_attempt_at_most(start, make_queue):
     assert [message_with(data).state for data in (6, 7)] == ["active", "active"]
 
 
-def test_suspect_runs_without_prefetched_messages_beside_it(start, queue, handled):
-    _, suspect, *_ = enqueue_many("jobs", range(9))
+def test_poison_candidate_runs_without_prefetched_messages_beside_it(start, queue, handled):
+    _, candidate, *_ = enqueue_many("jobs", range(9))
     deaths = [{"class": "django_mqlite.exceptions.WorkerDied"}] * 2
-    overwrite(Message.objects.filter(pk=suspect.pk), delivery_count=2, errors=deaths)
+    overwrite(Message.objects.filter(pk=candidate.pk), delivery_count=2, errors=deaths)
     worker = start("jobs", threads=1)
 
     worker.step()

@@ -216,9 +216,9 @@ def test_project_with_a_thread_of_its_own_gets_spawned_children(database):
     worker.stop()
 
 
-def test_suspect_gets_its_own_child_without_waiting_for_other_handlers(database):
+def test_poison_candidate_gets_its_own_child_without_waiting(database):
     database.queue("jobs", lock_duration=HOUR, backoff_base=0, max_delivery_count=5)
-    suspect = database.enqueue("jobs", {"kill": True})
+    candidate = database.enqueue("jobs", {"kill": True})
     for _ in range(2):
         database.claim("jobs", worker="dead")
         database.release_worker("dead")
@@ -226,10 +226,10 @@ def test_suspect_gets_its_own_child_without_waiting_for_other_handlers(database)
 
     database.start(*THREADED)
 
-    database.wait_state(suspect, "dead_lettered")
+    database.wait_state(candidate, "dead_lettered")
     database.go_on()
     database.wait_gone(*healthy)
-    healthy_effects = [row for row in database.effects() if row[0] != suspect.pk]
+    healthy_effects = [row for row in database.effects() if row[0] != candidate.pk]
     assert [delivery for _, delivery, _ in healthy_effects] == [1] * 3
 
 

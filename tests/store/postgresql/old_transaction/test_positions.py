@@ -8,9 +8,9 @@ from django.db import connection
 from django_mqlite import Retry, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import scan_positions
-from django_mqlite.queue.delivery.scan_positions import MAX_LANES, MAX_SECONDS, ScanPositions
+from django_mqlite.queue.delivery.scan_positions import MAX_RANGES, MAX_SECONDS, ScanPositions
 from django_mqlite.queue.upkeep.sweeps import release_expired_leases
-from django_mqlite.store.round_trip import Lane, RoundTripResult
+from django_mqlite.store.round_trip import RoundTripResult, ScanRange
 from tests.store.postgresql.old_transaction.workers import DEAD, RESCAN, pass_messages
 from tests.support.engines import execute
 from tests.support.reads import reads
@@ -206,17 +206,17 @@ def test_backlog_of_each_priority_keeps_its_position(worker):
     assert max(read.rows for read in statements) < DEAD / 2
 
 
-def test_lanes_are_limited_and_include_every_priority():
-    whole, known = Lane("jobs"), ScanPositions()
+def test_scan_ranges_are_limited_and_include_every_priority():
+    whole, known = ScanRange("jobs"), ScanPositions()
     priorities = [whole.highest_priority, whole.lowest_priority, *range(0, 100, 2)]
     rows = [SimpleNamespace(queue="jobs", priority=priority, id=1) for priority in priorities]
 
     known.advance(RoundTripResult(rows, 0, 10**9, [], None))
 
-    lanes = known.lanes(["jobs"])
-    tops = [lane.highest_priority for lane in lanes] + [whole.lowest_priority - 1]
-    assert 30 < len(lanes) <= MAX_LANES
-    assert tops == [whole.highest_priority] + [lane.lowest_priority - 1 for lane in lanes]
+    ranges = known.ranges(["jobs"])
+    tops = [scan.highest_priority for scan in ranges] + [whole.lowest_priority - 1]
+    assert 30 < len(ranges) <= MAX_RANGES
+    assert tops == [whole.highest_priority] + [scan.lowest_priority - 1 for scan in ranges]
 
 
 def test_resumed_queue_delivers_its_backlog_after_a_rescan(make_worker, make_queue, queue, clock):

@@ -1,4 +1,4 @@
-"""The home of a database: where it is, and a digest of the SECRET_KEY that is used with it."""
+"""The database fingerprint: its location, and a digest of the SECRET_KEY that is used with it."""
 
 import json
 import secrets
@@ -61,7 +61,7 @@ def location_of(using: str) -> Location:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Home:
+class Fingerprint:
     """The stored record. Its `salt` stays the same while it follows a move or a new key."""
 
     location: Location
@@ -71,8 +71,8 @@ class Home:
     @classmethod
     def new(cls, location: Location) -> Self:
         """Return a record of this location and the current key."""
-        home = cls(location=location)
-        return replace(home, digest=home._digest_of(_secret_key()))
+        fingerprint = cls(location=location)
+        return replace(fingerprint, digest=fingerprint._digest_of(_secret_key()))
 
     @classmethod
     def parse(cls, text: str | None) -> Self | None:
