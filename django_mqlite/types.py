@@ -254,7 +254,7 @@ Outcome = Completion | Abandonment | Rejection | Deferral
 """The outcome of a delivery, which determines the operation that settles it."""
 
 
-Tallies = Mapping[str, Mapping[str, Sequence[Sequence[int]]]]
+Counters = Mapping[str, Mapping[str, Sequence[Sequence[int]]]]
 """Per series and queue: rows of a period, counted from the epoch, a label and a count."""
 
 

@@ -27,7 +27,7 @@ from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
 from .callers import as_broker
-from .envelope import CONTINUATION_FACTOR, as_text
+from .envelope import PASSED_RESULTS_FACTOR, as_text
 from .exceptions import NotSupported
 from .results import chords
 from .results.storage import forget, put, stored_group, stored_results
@@ -86,7 +86,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         is_large = len(value.encode()) > limit
         run = current_run.get()
         if is_large and run is not None and len(run.message.body) > limit:
-            limit *= CONTINUATION_FACTOR  # the body of a chord may return what it has received
+            limit *= PASSED_RESULTS_FACTOR  # the body of a chord may return what it has received
         has_value = state not in states.EXCEPTION_STATES
         if is_large and has_value and (size := len(as_text(self, result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))

@@ -38,10 +38,10 @@ TIME_LIMITS = ("time_limit", "soft_time_limit")
 TASK_LIMITS = "mqlite.task_limits"
 """The property that names the time limits which the worker reads from its own code."""
 
-CONTINUATION_FACTOR = 64
+PASSED_RESULTS_FACTOR = 64
 """The size limit for passing on results, such as those of a chord, in units of MAX_BODY_BYTES."""
 
-CONTINUATIONS = ("chain", "callbacks", "chord")
+CANVAS_KEYS = ("chain", "callbacks", "chord")
 
 MAX_KEPT_WHOLE = 4_096
 """The size in bytes up to which a completed task keeps the signatures of the tasks after it."""
@@ -166,7 +166,7 @@ def encode(envelope: dict[str, Any]) -> bytes:
     return text.encode(errors="backslashreplace")  # a lone surrogate stays escaped
 
 
-def without_continuations(body: bytes) -> bytes | None:
+def without_canvas(body: bytes) -> bytes | None:
     """Return the shorter body that a completed task keeps, or None to keep it as it is.
 
     Each link carries the rest of its chain, so whole bodies would need quadratic space.
@@ -174,9 +174,9 @@ def without_continuations(body: bytes) -> bytes | None:
     if len(body) <= MAX_KEPT_WHOLE:
         return None
     envelope = json.loads(body)
-    if not any(map(envelope["embed"].get, CONTINUATIONS)):
+    if not any(map(envelope["embed"].get, CANVAS_KEYS)):
         return None
-    envelope["embed"] |= dict.fromkeys(CONTINUATIONS)
+    envelope["embed"] |= dict.fromkeys(CANVAS_KEYS)
     return encode(envelope)
 
 

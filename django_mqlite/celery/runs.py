@@ -35,11 +35,11 @@ from ..transactions.own_connections import past_wrappers
 from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
 from .callers import as_broker, reconnecting
-from .envelope import without_continuations
+from .envelope import without_canvas
 from .project import celery_app, sends_on_rollback
 from .results.live_states import LiveStates
 from .sending.groups import collecting_group
-from .sending.writes import Send, Write, hand_over, is_making_writes, make_writes
+from .sending.writes import Send, Write, as_continuation, is_making_writes, make_writes
 from .store import Records
 
 T = TypeVar("T")
@@ -118,8 +118,8 @@ class TaskRun:
         if self.failure is not None:
             raise self.failure
         if writes and type(self.outcome) is Completion:
-            body = without_continuations(bytes(self.message.body))
-            self.outcome, writes = hand_over(self.outcome, writes, body)
+            body = without_canvas(bytes(self.message.body))
+            self.outcome, writes = as_continuation(self.outcome, writes, body)
         return writes
 
     def _commit(self, writes: list[Write]) -> None:

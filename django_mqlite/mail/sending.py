@@ -14,7 +14,7 @@ from django.core.validators import validate_email
 from ..exceptions import Reject
 from ..message.mail import MAIL_QUEUE, is_mail_queue, read_envelope
 from ..models import Message
-from ..queue.delivery.hand_overs import replacing_completion
+from ..queue.delivery.continuations import replacing_completion
 from ..types import Abandonment, Completion, HandlerResult, Rejection
 from ..utils.error_text import RedactedError, is_interruption, stored_failures
 from ..utils.foreign_code import get_logger

@@ -23,13 +23,13 @@ from ..handlers.retries import LONGEST_POSTPONEMENT_MS
 from ..queue.workers import parse_object
 from ..store.base.rows import Released
 from ..timing import epoch_ms
-from ..types import Death, Outcome, Rejection, State, Tallies, WorkerRecord
+from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
 from ..utils.error_text import DEATHS, stored_failures
 from ..utils.process_identity import resident_memory
 from .health.announcements import Alerts
 from .inspection.shown_calls import is_call
 from .statistics.deaths import record_dead_worker, record_deaths, record_lost_runs
-from .statistics.delivery_stats import Tally, checked_tallies, keep_tallies, negated
+from .statistics.delivery_stats import DeliveryCounter, checked_counters, keep_counters, negated
 from .statistics.task_counter import TaskCounter
 from .store.health import health_store
 from .store.statistics import statistics_store
@@ -46,7 +46,7 @@ the process for lack of memory, the report of its death shows a recent figure.""
 
 MAX_UNKNOWN_TASKS = 50
 
-TALLY_BATCH = 128
+COUNT_BATCH = 128
 """Deliveries that are added to the counts together, which is faster than one by one."""
 
 TaskMessage = tuple[str | None, int]
@@ -76,8 +76,8 @@ class WorkerMonitor(Observer):
         """The time of the last postponement of each task."""
         self._succeeded_at: dict[str, int] = {}
         self._retry_errors: dict[str, str] = {}
-        self._tally = Tally()
-        self._written: Tallies = {}
+        self._counter = DeliveryCounter()
+        self._written: Counters = {}
         self._tasks = TaskCounter()
         self._ended: list[tuple[str, str, datetime | None, int, int, TaskMessage | None]] = []
 
@@ -95,7 +95,7 @@ class WorkerMonitor(Observer):
         if message.delivery.is_suspended:
             return
         if message.state == State.DEAD_LETTERED and _only_reports_death(message, outcome):
-            self._tally.add_outcome(message.queue, message.state)
+            self._counter.add_outcome(message.queue, message.state)
             return
         task = (message.subject, message.id) if extension_for(message.content_type) else None
         now = ended_ms or timing.now_ms()
@@ -105,7 +105,7 @@ class WorkerMonitor(Observer):
             self._retry_errors[message.subject or ""] = message.delivery.retry_error
         started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms
         self._ended.append((message.queue, state, message.visible_at, started_ms, now, task))
-        if len(self._ended) >= TALLY_BATCH:
+        if len(self._ended) >= COUNT_BATCH:
             self._add_ended()
 
     def unknown_task_postponed(self, message: "Message") -> None:
@@ -121,16 +121,16 @@ class WorkerMonitor(Observer):
         for queue, state, due_at, started_ms, now, task in self._ended:
             waited_ms = started_ms - _epoch_ms(due_at) if due_at else 0
             ran_ms = now - started_ms
-            self._tally.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
+            self._counter.add(queue, state, waited_ms=waited_ms, ran_ms=ran_ms, now=now)
             if state == "completed":
                 self._succeeded_at[queue] = now
             if task:
                 self._tasks.add(task[0] or "", queue, (now, task[1], state, waited_ms, ran_ms))
         self._ended.clear()
 
-    def _recent(self) -> Tallies:
+    def _recent(self) -> Counters:
         self._add_ended()
-        return self._tally.recent(now=timing.now_ms())
+        return self._counter.recent(now=timing.now_ms())
 
     def needs_heartbeat(self, *, is_busy: bool = False, is_last: bool = False) -> bool:
         """Return True for a new unknown task, a child's death, or memory that has grown much."""
@@ -178,10 +178,10 @@ class WorkerMonitor(Observer):
             store = statistics_store(connection)
             # If the worker was taken for dead, its counts were added to those of unregistered
             # workers. Subtract them there, or they would count twice.
-            if self._written and not store.take_tallies(record.worker):
-                keep_tallies(connection, negated(self._written), now=now)
+            if self._written and not store.take_counters(record.worker):
+                keep_counters(connection, negated(self._written), now=now)
             if deliveries:  # in a row of their own: they are long, and the record is read often
-                store.write_tallies(record.worker, json.dumps(deliveries), now=now)
+                store.write_counters(record.worker, json.dumps(deliveries), now=now)
             if stacks:
                 document = json.dumps({"sampled_at": sampled_at, "stacks": stacks})
                 store.write_stacks(record.worker, document, now=now)
@@ -207,14 +207,14 @@ class WorkerMonitor(Observer):
     ) -> None:
         """Record how the worker has ended, and keep its counts for the queues that still exist."""
         connection = connections[self._using]
-        text = statistics_store(connection).take_tallies(worker)
+        text = statistics_store(connection).take_counters(worker)
         statistics_store(connection).delete_stacks(worker)
         if row and died:
             record_dead_worker(connection, worker, row, now=now)
         elif row:
             health_store(connection).write_stop(now=now)
-        if tallies := checked_tallies(parse_object(text)):
-            keep_tallies(connection, tallies, now=now)
+        if counters := checked_counters(parse_object(text)):
+            keep_counters(connection, counters, now=now)
 
     def runs_lost(self, released: Sequence[Released]) -> None:
         record_lost_runs(self._using, released)

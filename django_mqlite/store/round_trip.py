@@ -23,7 +23,7 @@ from .base.rules import IS_LARGE
 from .base.statement import Connection, Statement
 from .base.subject import Subject
 from .claim.common import Claim
-from .settle.hand_overs import HandOver
+from .settle.continuations import Continuation
 
 
 class ScanRange(NamedTuple):
@@ -177,13 +177,13 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
 def _encoded(completions: Mapping[Lease, Completion]) -> str:
     """Return the argument `leases` of mqlite_complete(), a JSON object.
 
-    It maps each id to [token, retention, result, queue]. The ids of hand-overs are under the key
+    It maps each id to [token, retention, result, queue]. The ids of continuations are under the key
     "hand_overs" and also have the new body, and the messages to store are under "successors".
     """
     leases: dict[int | str, Any] = {}
     for lease, outcome in completions.items():
         values = (lease.lock_token, outcome.retain_ms, outcome.result, lease.queue)
-        if isinstance(outcome, HandOver):
+        if isinstance(outcome, Continuation):
             leases.setdefault("hand_overs", {})[lease.id] = (*values, _base64(outcome.body))
             leases.setdefault("successors", []).extend(
                 {**new._asdict(), "body": _base64(new.body)} for new in outcome.successors

@@ -18,7 +18,7 @@ from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue
 from django_mqlite.queue.workers import registered_workers, unregister
 from django_mqlite.types import WorkerRecord
 from example_project.processes import Child, Processes
-from tests.support.operations import register_counted, tallies
+from tests.support.operations import counters, register_counted
 from tests.support.waiting import wait_until
 
 ALIAS = "shop"
@@ -104,7 +104,7 @@ class Site:
             in_flight=0,
             started_at=0,
         )
-        register_counted(ALIAS, record, tallies(QUEUE, *minutes))
+        register_counted(ALIAS, record, counters(QUEUE, *minutes))
         unregister(ALIAS, record.worker)
 
     def claim(self, **options: Any) -> Message:

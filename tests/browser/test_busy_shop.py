@@ -7,7 +7,7 @@ import pytest
 from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue, Task
-from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.monitoring.statistics.task_counter import TaskCounter
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.testing import FakeClock
@@ -50,7 +50,7 @@ STACK = """\
 
 
 def count_a_day():
-    random, now, tasks, deliveries = Random(1), timing.now_ms(), TaskCounter(), Tally()
+    random, now, tasks, deliveries = Random(1), timing.now_ms(), TaskCounter(), DeliveryCounter()
     for task, (queue, usual_ms, runs) in TASKS.items():
         for ago in sorted((int(86_400_000 * random.random()) for _ in range(runs)), reverse=True):
             has_failed = queue == "invoices" and 1_200_000 < ago < 1_900_000

@@ -25,11 +25,13 @@ PAGE = f"{TASKS}{PLANTED}/change/"
 def shop(site, log_in):
     """A day of six tasks, of which one has been slow and failing for 20 minutes."""
     log_in(site.make_superuser())
-    random, tally, now = Random(1), TaskCounter(), timing.now_ms()
+    random, counter, now = Random(1), TaskCounter(), timing.now_ms()
 
     def count(task, ago, usual_ms, *, id=0, failed=False):
         waited, ran = (round(ms * random.lognormvariate(0, 0.4)) for ms in (12, usual_ms))
-        tally.add(task, QUEUE, (now - ago, id, "scheduled" if failed else "completed", waited, ran))
+        counter.add(
+            task, QUEUE, (now - ago, id, "scheduled" if failed else "completed", waited, ran)
+        )
 
     for task, usual_ms in zip(SIX_TASKS, (240, 35, 60, 1_400, 9_000, 2), strict=True):
         for ago in sorted(random.sample(range(60_000, 86_400_000), random.randint(300, 3_000)))[
@@ -39,7 +41,7 @@ def shop(site, log_in):
                 count(task, ago, usual_ms)
     for n in range(40):
         count(PLANTED, (40 - n) * 30_000, 2_400, id=settled(site, n), failed=n % 10 in (1, 4, 8))
-    write(tally, using=ALIAS)
+    write(counter, using=ALIAS)
     yield
     Task.objects.using(ALIAS).delete()
 

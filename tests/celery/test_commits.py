@@ -32,7 +32,7 @@ def no_pause(monkeypatch):
 
 @pytest.fixture(autouse=True)
 def observed():
-    """Make each run commit in its own thread. test_hand_overs.py covers the worker's batches."""
+    """Make each run commit in its own thread. test_continuations.py covers the worker's batches."""
     receiver = signals.task_success.connect(lambda **_: None, weak=False)
     yield receiver
     signals.task_success.disconnect(receiver)

@@ -95,7 +95,7 @@ def row_of(message: Message) -> dict[str, Any]:
     return Message.objects.filter(pk=message.pk).values().get()
 
 
-def tallies(queue: str, *minutes: tuple[int, int, int]) -> dict[str, Any]:
+def counters(queue: str, *minutes: tuple[int, int, int]) -> dict[str, Any]:
     """Return a worker's counts: rows of minute, completed and failed deliveries."""
     rows = [(minute, label, counts[label]) for minute, *counts in minutes for label in (0, 1)]
     return {"minutes": {queue: rows}}

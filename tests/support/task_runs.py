@@ -45,21 +45,21 @@ def deliver(
     return message
 
 
-def write(tally: TaskCounter, *, using: str = "default", is_last: bool = True) -> None:
+def write(counter: TaskCounter, *, using: str = "default", is_last: bool = True) -> None:
     with write_transaction(using) as (connection, _now):
-        tally.write(connection, now=timing.now_ms(), is_last=is_last)
+        counter.write(connection, now=timing.now_ms(), is_last=is_last)
 
 
 def record(
     task: str, runs: Iterable[tuple[int, int, bool]], *, queue: str = "jobs", using: str = "default"
 ) -> None:
     """Count runs without messages. A run is: minutes ago, milliseconds, and whether it failed."""
-    tally, now = TaskCounter(), timing.now_ms()
+    counter, now = TaskCounter(), timing.now_ms()
     for ago, ms, failed in runs:
-        tally.add(
+        counter.add(
             task, queue, (now - ago * 60_000, 0, "scheduled" if failed else "completed", 5, ms)
         )
-    write(tally, using=using)
+    write(counter, using=using)
 
 
 def record_jump(task: str = PLANTED, **options: str) -> None:

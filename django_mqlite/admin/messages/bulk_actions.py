@@ -261,7 +261,7 @@ def _run_on_many(
         return None
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
-        return _continuation(model_admin, request, action, options, progress)
+        return _progress_page(model_admin, request, action, options, progress)
     count = BulkCount(progress.done, kept.referenced, kept.duplicates, kept.moved_on)
     report(model_admin, request, action, count, action.done % {"count": count})
     _warn_of_skipped(model_admin, request, action, progress)
@@ -365,7 +365,7 @@ def _noun(model_admin: BaseAdmin) -> str:
     return "dead letters" if model_admin.model is DeadLetter else "messages"
 
 
-def _continuation(
+def _progress_page(
     model_admin: BaseAdmin,
     request: HttpRequest,
     action: Action,

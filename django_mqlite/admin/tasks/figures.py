@@ -49,7 +49,7 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
         "run_level": ALARM if is_slow else PLAIN,
         "wait": _percentiles(total.wait),
         "last_failure": failure and age(moment(failure.ended_at)),
-        "runs_trend": trend and sparkline(_tallies(trend)),
+        "runs_trend": trend and sparkline(_period_counts(trend)),
         "time_trend": trend and _time_trend(trend),
     }
 
@@ -76,7 +76,7 @@ def _percentiles(times: DeliveryTimes | None) -> dict[str, str] | None:
     }
 
 
-def _tallies(trend: Sequence[Period]) -> list[PeriodTally]:
+def _period_counts(trend: Sequence[Period]) -> list[PeriodTally]:
     return [
         PeriodTally(began_ms=period.began_ms, completed=period.completed, failed=period.failed)
         for period in trend
@@ -101,7 +101,7 @@ def charts_of(task: TaskStats, window: Window, *, now: int) -> dict[str, str]:
     unit = gettext("Runs per 5 minutes") if window == HOUR else gettext("Runs per hour")
     ticks = 10 if window == HOUR else 180
     return {
-        "runs": chart(_tallies(trend), unit=unit, tick_minutes=ticks),
+        "runs": chart(_period_counts(trend), unit=unit, tick_minutes=ticks),
         "times": duration_chart(
             list(map(_time_bar, trend)), unit=gettext("Run time"), tick_minutes=ticks
         ),

@@ -131,7 +131,7 @@ def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Re
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
     is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
-    may_be_marked = is_later and not message.delivery.is_handed_over  # see migration 0003
+    may_be_marked = is_later and not message.delivery.is_successor  # see migration 0003
     if may_be_marked and read(lambda: records().get("revoked", request["id"])) is not None:
         return Rejection(reason="Discarded", description="the task was revoked")
     return None

@@ -141,7 +141,7 @@ def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Wr
     """Validate the message and run the middleware now; return the function that stores it."""
     run, limit = current_run.get(), get_settings().max_body_bytes
     if run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock"):
-        limit *= envelope.CONTINUATION_FACTOR
+        limit *= envelope.PASSED_RESULTS_FACTOR
     checked = new_message(queue, body, max_body_bytes=limit, **options)
     (new,) = new_messages_of(queue, [checked], {}, middleware=True)
     if new.reply_to and run and queue != run.message.queue:

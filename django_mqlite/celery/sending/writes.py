@@ -10,7 +10,7 @@ from django.db import connections
 from ...exceptions import QueueNotFound
 from ...handlers.middleware import without_middleware
 from ...models import Message
-from ...store.settle.hand_overs import BatchedWrite, HandOver
+from ...store.settle.continuations import BatchedWrite, Continuation
 from ...transactions import write_transaction
 from ...transactions.outages import LARGE_WRITE
 from ...types import Completion, NewMessage
@@ -19,8 +19,8 @@ from ..store import ChordPart, add_parts
 
 Write = Callable[[], object]
 
-MAX_HANDED_OVER = 16
-"""Maximum writes of a hand-over. A worker's main loop stores its successors one by one."""
+MAX_WRITES = 16
+"""Maximum writes of a continuation. A worker's main loop stores its successors one by one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +97,9 @@ def make_writes(writes: Iterable[Write]) -> None:
         is_making_writes.reset(token)
 
 
-def hand_over(
+def as_continuation(
     completion: Completion, writes: list[Write], body: bytes | None
-) -> tuple[HandOver, list[Write]]:
+) -> tuple[Continuation, list[Write]]:
     """Return the completion with its new body and, if they are few and plain, with the writes.
 
     Also returns the writes that are left. Only a task with `reply_to` is known to have a queue.
@@ -107,11 +107,11 @@ def hand_over(
     sends = [write for write in writes if isinstance(write, Send) and write.new.reply_to]
     counts = [write for write in writes if isinstance(write, CountMember)]
     size = sum(send.size for send in sends) + sum(count.size for count in counts) + len(body or b"")
-    if len(sends) + len(counts) == len(writes) <= MAX_HANDED_OVER and size <= LARGE_WRITE:
+    if len(sends) + len(counts) == len(writes) <= MAX_WRITES and size <= LARGE_WRITE:
         writes = []
     else:
         sends, counts = [], []
-    outcome = HandOver(
+    outcome = Continuation(
         result=completion.result,
         retain_ms=completion.retain_ms,
         successors=[send.new for send in sends],

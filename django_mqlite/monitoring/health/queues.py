@@ -217,7 +217,7 @@ def outlasts_its_queue(survey: Survey, call: RunningMessage) -> bool:
     held = leases_in_slots(survey.using, call.queue, survey.serving(call.queue))
     if not any(lease.lease.id == call.id for lease in held):
         return False
-    classes = delivery_totals(survey.tallies, call.queue).run.classes
+    classes = delivery_totals(survey.counters, call.queue).run.classes
     longest_ms = middle_of_class(max((label for label in classes if classes[label]), default=0))
     since = max(call.locked_at, _progress_at(survey, call.id))
     return survey.is_old(since + LONGER_BY_FACTOR * longest_ms + survey.max_age_ms // 2)
@@ -251,7 +251,7 @@ def _hung(survey: Survey) -> Iterator[Problem]:
 
 
 def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
-    totals = delivery_totals(survey.tallies, queue)
+    totals = delivery_totals(survey.counters, queue)
     classes = [totals.run.classes.get(label, 0) for label in range(CLASSES)]
     return TaskCounts(outcomes=list(totals.outcomes.values()), run_classes=classes)
 

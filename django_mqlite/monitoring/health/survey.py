@@ -7,7 +7,7 @@ from django.db import connections, transaction
 
 from ... import timing
 from ...queue.workers import registered_workers, split_by_life
-from ...types import Tallies, WorkerRecord
+from ...types import Counters, WorkerRecord
 from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import longest_running
@@ -81,7 +81,7 @@ class Survey:
         return longest_running(self.using) if has_leases else []
 
     @cached_property
-    def tallies(self) -> Tallies:
+    def counters(self) -> Counters:
         return counted_deliveries(self.using)
 
     def is_counted(self, queue: str, task: str | None) -> bool:
@@ -103,8 +103,8 @@ class Survey:
             return counts.last_success_ms
         known = max((worker.succeeded_at.get(queue, 0) for worker in self.workers), default=0)
         for name in ("minutes", "half_hours"):
-            tallies = periods(self.tallies, name, queue, now=self.now)
-            if starts := [period.began_ms for period in tallies if period.completed]:
+            recent = periods(self.counters, name, queue, now=self.now)
+            if starts := [period.began_ms for period in recent if period.completed]:
                 return known if known >= starts[-1] else starts[-1] + SERIES[name].period_ms
         return known
 

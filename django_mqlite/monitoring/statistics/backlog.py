@@ -18,7 +18,7 @@ from django.utils.translation import gettext
 from ... import timing
 from ...queue.workers import live_workers
 from ...store.base.rows import MessageStatus
-from ...types import Tallies
+from ...types import Counters
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
 from ..store.calls import Backlog, calls_store
@@ -110,28 +110,28 @@ def trends(using: str, queues: Collection[str], *, limit: int = MAX_INTEGER) -> 
     """Return the trends of those queues whose messages go to workers; others are not counted."""
     if not queues:
         return {}
-    now, tallies = timing.now_ms(), counted_deliveries(using)
+    now, counters = timing.now_ms(), counted_deliveries(using)
     served = {queue for worker in live_workers(using) for queue in worker.queues}
-    counted = {queue for queue in queues if _is_counted(tallies, queue, is_served=queue in served)}
+    counted = {queue for queue in queues if _is_counted(counters, queue, is_served=queue in served)}
     if not counted:
         return {}
     backlogs = calls_store(connections[using]).backlogs(
         counted, since=SERIES["minutes"].oldest(now) * MINUTE, period_ms=FLOW.period_ms, limit=limit
     )
     return {
-        backlog.queue: _trend(backlog, tallies, is_served=backlog.queue in served, now=now)
+        backlog.queue: _trend(backlog, counters, is_served=backlog.queue in served, now=now)
         for backlog in backlogs
     }
 
 
-def _is_counted(tallies: Tallies, queue: str, *, is_served: bool) -> bool:
-    totals = delivery_totals(tallies, queue)
+def _is_counted(counters: Counters, queue: str, *, is_served: bool) -> bool:
+    totals = delivery_totals(counters, queue)
     return not totals.completed_by_clients and (is_served or any(totals.outcomes.values()))
 
 
-def _trend(backlog: Backlog, tallies: Tallies, *, is_served: bool, now: int) -> Trend:
-    by_minute = counts_by_period(tallies, "minutes", backlog.queue)
-    flow = counts_by_period(tallies, "flow", backlog.queue)
+def _trend(backlog: Backlog, counters: Counters, *, is_served: bool, now: int) -> Trend:
+    by_minute = counts_by_period(counters, "minutes", backlog.queue)
+    flow = counts_by_period(counters, "flow", backlog.queue)
     for period, count in backlog.arrivals.items():
         by_minute[min(period // PERIODS_PER_MINUTE, now // MINUTE), ARRIVED] += count
         flow[period, ARRIVED] += count

@@ -14,7 +14,7 @@ from ... import timing
 from ...exceptions import MqliteError
 from ...transactions import in_callers_transaction, write_transaction
 from ...utils.foreign_code import get_logger
-from .delivery_stats import client_tallies, keep_tallies
+from .delivery_stats import client_counters, keep_counters
 
 logger = get_logger("django_mqlite.http")
 
@@ -53,7 +53,7 @@ class ClientCounts:
             return
         try:
             with write_transaction(using) as (connection, now):
-                keep_tallies(connection, client_tallies(counts), now=now)
+                keep_counters(connection, client_counters(counts), now=now)
         except (Error, MqliteError) as error:
             logger.warning("the completions of clients were not counted yet: %s", error)
             with self._lock:

@@ -23,7 +23,7 @@ from ...transactions import is_lock_conflict, write_transaction
 from ...types import Death, LostRun, State, WorkerRecord
 from ...utils.foreign_code import get_logger
 from ..store.statistics import statistics_store
-from .delivery_stats import Tally, keep_tallies
+from .delivery_stats import DeliveryCounter, keep_counters
 from .task_counter import TaskCounter
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def record_lost_runs(using: str, released: Sequence[Released]) -> None:
 
 
 def _record(connection: BaseDatabaseWrapper, released: Mapping[int, Released], *, now: int) -> None:
-    tally, tasks = Tally(), TaskCounter()
+    counter, tasks = DeliveryCounter(), TaskCounter()
     runs: dict[str, list[LostRun]] = defaultdict(list)
     for started_ms, id, worker in statistics_store(connection).last_failures(released):
         message = released[id]
@@ -68,13 +68,13 @@ def _record(connection: BaseDatabaseWrapper, released: Mapping[int, Released], *
         due_ms = min(message.visible_at, started_ms)
         # A message that is active again keeps its old due time, and so its first arrival.
         arrived_ms = now if message.state == State.ACTIVE else due_ms
-        tally.add_lost(run.queue, message.state, arrived_ms=arrived_ms, now=now)
+        counter.add_lost(run.queue, message.state, arrived_ms=arrived_ms, now=now)
         if run.task is not None:
             ended = (now, id, message.state, started_ms - due_ms, now - started_ms)
             tasks.add_lost(run.task, run.queue, ended)
     deaths = [Death(worker=worker, at=now, runs=tuple(runs[worker])) for worker in runs]
     _store(connection, deaths, now=now)
-    keep_tallies(connection, tally.recent(now=now), now=now)
+    keep_counters(connection, counter.recent(now=now), now=now)
     if tasks:
         tasks.write(connection, now=now, is_last=True)
 

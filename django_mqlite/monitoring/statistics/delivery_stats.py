@@ -17,7 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ... import timing
 from ...queue.workers import parse_object
 from ...store import for_connection
-from ...types import DeliveryTimes, PeriodTally, State, Tallies
+from ...types import Counters, DeliveryTimes, PeriodTally, State
 from ..store.statistics import statistics_store
 
 COMPLETED, FAILED = 0, 1
@@ -68,7 +68,7 @@ CLASSES_PER_DOUBLING = 4
 """A duration is known to about 9 %, which is enough for a median."""
 
 
-class Tally:
+class DeliveryCounter:
     """Count the deliveries of one worker, per queue and period."""
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ class Tally:
                 self._counts[name][queue, ended_ms // SERIES[name].period_ms, label] += amount
         self._added.clear()
 
-    def recent(self, *, now: int) -> Tallies:
+    def recent(self, *, now: int) -> Counters:
         """Return the counts of the periods that are kept, and drop the older ones."""
         self._add_to_series()
         for name, counts in self._counts.items():
@@ -136,11 +136,11 @@ class Tally:
         return _by_queue(self._counts)
 
 
-def merge_tallies(all_tallies: Iterable[Tallies], *, now: int) -> Tallies:
+def merge_counters(all_counters: Iterable[Counters], *, now: int) -> Counters:
     """Return the sums of several workers' counts for the periods that are kept."""
     sums: dict[str, Counter[tuple[str, int, int]]] = defaultdict(Counter)
-    for tallies in all_tallies:
-        for name, queues in tallies.items():
+    for counters in all_counters:
+        for name, queues in counters.items():
             oldest = SERIES[name].oldest(now)
             for queue, rows in queues.items():
                 for period, label, count in rows:
@@ -149,41 +149,41 @@ def merge_tallies(all_tallies: Iterable[Tallies], *, now: int) -> Tallies:
     return _by_queue(sums)
 
 
-def negated(tallies: Tallies) -> Tallies:
-    """Return the counts that cancel these in merge_tallies()."""
+def negated(counters: Counters) -> Counters:
+    """Return the counts that cancel these in merge_counters()."""
     return {
         name: {
             queue: [(period, label, -count) for period, label, count in rows]
             for queue, rows in queues.items()
         }
-        for name, queues in tallies.items()
+        for name, queues in counters.items()
     }
 
 
-def client_tallies(completed: Mapping[str, int]) -> Tallies:
+def client_counters(completed: Mapping[str, int]) -> Counters:
     """Return the totals for the messages that clients of a broker have completed, by queue."""
     return {"outcomes": {queue: [(0, COMPLETED_BY_CLIENTS, n)] for queue, n in completed.items()}}
 
 
-def of_queues(tallies: Tallies, queues: Iterable[str]) -> Tallies:
+def of_queues(counters: Counters, queues: Iterable[str]) -> Counters:
     """Return the counts of these queues."""
     kept = set(queues)
     return {
         name: {queue: rows for queue, rows in counts.items() if queue in kept}
-        for name, counts in tallies.items()
+        for name, counts in counters.items()
     }
 
 
-def _by_queue(sums: dict[str, Counter[tuple[str, int, int]]]) -> Tallies:
-    tallies: dict[str, dict[str, list[Sequence[int]]]] = {}
+def _by_queue(sums: dict[str, Counter[tuple[str, int, int]]]) -> Counters:
+    counters: dict[str, dict[str, list[Sequence[int]]]] = {}
     for name, counts in sums.items():
         for (queue, period, label), count in counts.items():
-            rows = tallies.setdefault(name, {}).setdefault(queue, [])
+            rows = counters.setdefault(name, {}).setdefault(queue, [])
             rows.append((period, label, count))
-    return tallies
+    return counters
 
 
-def checked_tallies(tallies: Any) -> Tallies:
+def checked_counters(counters: Any) -> Counters:
     """Return the counts, or none if another program has damaged them.
 
     Series of another release are left out.
@@ -194,21 +194,21 @@ def checked_tallies(tallies: Any) -> Tallies:
                 queue: [(int(period), int(label), int(count)) for period, label, count in rows]
                 for queue, rows in queues.items()
             }
-            for name, queues in tallies.items()
+            for name, queues in counters.items()
             if name in SERIES
         }
     except (AttributeError, TypeError, ValueError):
         return {}
 
 
-def counts_by_period(tallies: Tallies, name: str, queue: str) -> Counter[tuple[int, int]]:
+def counts_by_period(counters: Counters, name: str, queue: str) -> Counter[tuple[int, int]]:
     """Return the queue's counts in a series, by period and label."""
-    return Counter({(period, label): n for period, label, n in _rows(tallies, name, queue)})
+    return Counter({(period, label): n for period, label, n in _rows(counters, name, queue)})
 
 
-def periods(tallies: Tallies, name: str, queue: str, *, now: int) -> tuple[PeriodTally, ...]:
+def periods(counters: Counters, name: str, queue: str, *, now: int) -> tuple[PeriodTally, ...]:
     """Return the queue's counts in each period of a series, the current period last."""
-    counts = counts_by_period(tallies, name, queue)
+    counts = counts_by_period(counters, name, queue)
     series = SERIES[name]
     oldest = series.oldest(now)
     return tuple(
@@ -221,10 +221,10 @@ def periods(tallies: Tallies, name: str, queue: str, *, now: int) -> tuple[Perio
     )
 
 
-def delivery_times(tallies: Tallies, name: str, queue: str) -> DeliveryTimes | None:
+def delivery_times(counters: Counters, name: str, queue: str) -> DeliveryTimes | None:
     """Return the median and the 95th percentile of waits or runs; None without a delivery."""
     counts: Counter[int] = Counter()
-    for _period, label, count in _rows(tallies, name, queue):
+    for _period, label, count in _rows(counters, name, queue):
         counts[label] += count
     if not counts.total():
         return None
@@ -259,32 +259,32 @@ class DeliveryTotals:
     run: DurationTotals
 
 
-def delivery_totals(tallies: Tallies, queue: str) -> DeliveryTotals:
+def delivery_totals(counters: Counters, queue: str) -> DeliveryTotals:
     """Return the totals of a queue's deliveries."""
-    outcomes = _totals(tallies, "outcomes", queue)
+    outcomes = _totals(counters, "outcomes", queue)
     return DeliveryTotals(
         outcomes={outcome: outcomes[label] for label, outcome in enumerate(OUTCOMES)},
         completed_by_clients=outcomes[COMPLETED_BY_CLIENTS],
         wait=DurationTotals(
-            sum_ms=_totals(tallies, "wait_ms", queue)[0],
-            classes=_totals(tallies, "wait_classes", queue),
+            sum_ms=_totals(counters, "wait_ms", queue)[0],
+            classes=_totals(counters, "wait_classes", queue),
         ),
         run=DurationTotals(
-            sum_ms=_totals(tallies, "run_ms", queue)[0],
-            classes=_totals(tallies, "run_classes", queue),
+            sum_ms=_totals(counters, "run_ms", queue)[0],
+            classes=_totals(counters, "run_classes", queue),
         ),
     )
 
 
-def _totals(tallies: Tallies, name: str, queue: str) -> Counter[int]:
+def _totals(counters: Counters, name: str, queue: str) -> Counter[int]:
     totals: Counter[int] = Counter()
-    for _period, label, count in _rows(tallies, name, queue):
+    for _period, label, count in _rows(counters, name, queue):
         totals[label] += count
     return totals
 
 
-def _rows(tallies: Tallies, name: str, queue: str) -> Sequence[Sequence[int]]:
-    return tallies.get(name, {}).get(queue, ())
+def _rows(counters: Counters, name: str, queue: str) -> Sequence[Sequence[int]]:
+    return counters.get(name, {}).get(queue, ())
 
 
 def _percentile(counts: Counter[int], fraction: float) -> int:
@@ -307,22 +307,22 @@ def middle_of_class(label: int) -> int:
     return 0 if label < 1 else round(2 ** ((label - 0.5) / CLASSES_PER_DOUBLING))
 
 
-def keep_tallies(connection: BaseDatabaseWrapper, tallies: Tallies, *, now: int) -> None:
+def keep_counters(connection: BaseDatabaseWrapper, counters: Counters, *, now: int) -> None:
     """Add counts to those of unregistered workers, inside a write transaction."""
     store = for_connection(connection)
     statistics_store(connection).lock_totals()
-    earlier = checked_tallies(parse_object(statistics_store(connection).unregistered_tallies()))
-    tallies = merge_tallies([earlier, tallies], now=now)
-    tallies = of_queues(tallies, store.queues.queue_names())
-    statistics_store(connection).write_unregistered_tallies(json.dumps(tallies), now=now)
+    earlier = checked_counters(parse_object(statistics_store(connection).unregistered_counters()))
+    counters = merge_counters([earlier, counters], now=now)
+    counters = of_queues(counters, store.queues.queue_names())
+    statistics_store(connection).write_unregistered_counters(json.dumps(counters), now=now)
 
 
-def counted_deliveries(using: str) -> Tallies:
+def counted_deliveries(using: str) -> Counters:
     """Return the deliveries of all workers, including those that have unregistered. Reads only.
 
     One statement reads them, so a worker that unregisters meanwhile is neither missed nor counted
     twice, and totals never decrease.
     """
-    texts = statistics_store(connections[using]).all_tallies()
-    tallies = [checked_tallies(parse_object(text)) for text in texts]
-    return merge_tallies(tallies, now=timing.now_ms())
+    texts = statistics_store(connections[using]).all_counters()
+    counters = [checked_counters(parse_object(text)) for text in texts]
+    return merge_counters(counters, now=timing.now_ms())

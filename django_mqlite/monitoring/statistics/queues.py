@@ -93,7 +93,7 @@ class QueueStatsOperations(Operations[M]):
         ):
             raise TypeError(f"workers must be a sequence of WorkerRecord, not {safe_repr(workers)}")
         now = timing.now_ms()
-        tallies = counted_deliveries(self.database)
+        counters = counted_deliveries(self.database)
         workers = live_workers(self.database) if workers is None else workers
         busy = BusySlots(self.database, workers)
         all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
@@ -108,10 +108,10 @@ class QueueStatsOperations(Operations[M]):
                     slots=slots_for(stats.queue, serving),
                     busy=busy.of(stats.queue, serving),
                     head=heads.get(stats.oldest_blocked or 0),
-                    minutes=periods(tallies, "minutes", stats.queue, now=now),
-                    half_hours=periods(tallies, "half_hours", stats.queue, now=now),
-                    wait=delivery_times(tallies, "waits", stats.queue),
-                    run=delivery_times(tallies, "runs", stats.queue),
+                    minutes=periods(counters, "minutes", stats.queue, now=now),
+                    half_hours=periods(counters, "half_hours", stats.queue, now=now),
+                    wait=delivery_times(counters, "waits", stats.queue),
+                    run=delivery_times(counters, "runs", stats.queue),
                 )
             )
         return overviews

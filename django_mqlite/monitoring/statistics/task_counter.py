@@ -120,7 +120,7 @@ def _as_run(ended: Ended) -> EndedAttempt:
 
 
 class TaskCounter:
-    """The runs of one worker that it has yet to write. The tally is truthy if there are any."""
+    """The runs of one worker that it has yet to write. The counter is truthy if there are any."""
 
     def __init__(self) -> None:
         self._unwritten: dict[Key, _Unwritten] = {}

@@ -49,26 +49,26 @@ class Statistics(MetaRows, Protocol):
          WHERE key = 'settled' OR (key > 'deliveries:' AND key < 'deliveries;')
     """)
 
-    def all_tallies(self) -> list[str]:
+    def all_counters(self) -> list[str]:
         """Return the delivery counts of each worker and of the unregistered ones, as JSON."""
-        return [tallies for (tallies,) in self.DELIVERIES.all(self.connection)]
+        return [counters for (counters,) in self.DELIVERIES.all(self.connection)]
 
-    def write_tallies(self, worker: str, tallies: str, *, now: int) -> None:
+    def write_counters(self, worker: str, counters: str, *, now: int) -> None:
         """Replace the delivery counts of the worker."""
-        self._write(f"deliveries:{worker}", tallies, now=now)
+        self._write(f"deliveries:{worker}", counters, now=now)
 
-    def take_tallies(self, worker: str) -> str | None:
+    def take_counters(self, worker: str) -> str | None:
         """Delete the delivery counts of the worker, and return them."""
         row = self._take(f"deliveries:{worker}")
         return row[0] if row else None
 
-    def unregistered_tallies(self) -> str | None:
+    def unregistered_counters(self) -> str | None:
         """Return the delivery counts of unregistered workers, as JSON."""
         return self._read("settled")
 
-    def write_unregistered_tallies(self, tallies: str, *, now: int) -> None:
+    def write_unregistered_counters(self, counters: str, *, now: int) -> None:
         """Replace the counts of unregistered workers; read them after lock_totals()."""
-        self._write("settled", tallies, now=now)
+        self._write("settled", counters, now=now)
 
     # A key is 'task:', the task, a space and the queue, whose name has no space.
     TASK_COUNTS: Statement = Statement("""
@@ -152,10 +152,10 @@ class SQLiteStatistics(SQLite, Statistics):
 class PostgreSQLStatistics(PostgreSQL, Statistics):
     # The second of two workers that unregister waits here, and then adds to what the first one
     # wrote. The row may not exist, so a lock on it would not do.
-    LOCK_TALLIES = Statement("SELECT pg_advisory_xact_lock(hashtextextended('mqlite:tallies', 0))")
+    LOCK_COUNTERS = Statement("SELECT pg_advisory_xact_lock(hashtextextended('mqlite:tallies', 0))")
 
     def lock_totals(self) -> None:
-        self.LOCK_TALLIES.all(self.connection)
+        self.LOCK_COUNTERS.all(self.connection)
 
     # The last lock of a registration. One lock for all tasks keeps their number within its limit.
     LOCK_TASKS = Statement("SELECT pg_advisory_xact_lock(hashtextextended('mqlite:tasks', 0))")

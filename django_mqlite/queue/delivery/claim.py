@@ -34,7 +34,7 @@ from .claim_rows import (
     most_per_statement,
     prefetch_rows,
 )
-from .round_trip import claim_from_positions, complete_and_claim, mark_handed_over
+from .round_trip import claim_from_positions, complete_and_claim, mark_successors
 from .scan_positions import ScanPositions
 from .settle import Settlement, SettleOperations, restoring_states, settle_or_postpone
 
@@ -292,7 +292,7 @@ class ClaimOperations(SettleOperations[MessageT]):
             rows = complete_and_claim(connection, settlements, request, positions, claim)
             if rows is not None:
                 messages = self._readable(connection, Claimed(rows))
-                mark_handed_over(messages, settlements)
+                mark_successors(messages, settlements)
                 return [True] * len(settlements), messages
         with restoring_states(settlements), write_transaction(self.database) as (_, now):
             held = settle_or_postpone(connection, settlements, now=now)

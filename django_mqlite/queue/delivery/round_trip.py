@@ -11,14 +11,14 @@ from ... import timing
 from ...store import for_connection
 from ...store.base.rows import MessageRow
 from ...store.round_trip import ClaimRequest, Declined, RoundTripResult
-from ...store.settle.hand_overs import successors_of, writes_of
+from ...store.settle.continuations import successors_of, writes_of
 from ...transactions import one_statement, service_timeouts, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
 from .cancellation_leases import without_followers
 from .claim_rows import Claim, prefetch_rows
-from .hand_overs import make_batched_writes
+from .continuations import make_batched_writes
 from .progress import has_unwritten
 from .scan_positions import ScanPositions
 from .settle import Settlement, notify_for_settled, report_completed, restoring_states
@@ -84,11 +84,11 @@ def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> b
     return complete_and_claim(connection, [settlement], nothing, ScanPositions()) is not None
 
 
-def mark_handed_over(claimed: Sequence["Message"], settlements: Sequence[Settlement]) -> None:
+def mark_successors(claimed: Sequence["Message"], settlements: Sequence[Settlement]) -> None:
     """Mark the messages that one round trip has both stored and claimed."""
     if bodies := {new.body for new in successors_of(s.outcome for s in settlements)}:
         for message in claimed:
-            message.delivery.is_handed_over = message.errors is None and message.body in bodies
+            message.delivery.is_successor = message.errors is None and message.body in bodies
 
 
 def claim_from_positions(

@@ -15,7 +15,7 @@ from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
 from ...store.base.rows import SettleResult
-from ...store.settle.hand_overs import HandOver, successors_of
+from ...store.settle.continuations import Continuation, successors_of
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.notifier import notify_after_commit, notify_results_after_commit
@@ -24,8 +24,8 @@ from ...utils.error_text import ErrorDetails, describe_error, details_json, is_e
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, operation
 from .arguments import check_outcome, checked_leases
+from .continuations import store_continuations
 from .failure_logs import traceback_if_new, traceback_of_dead_letter
-from .hand_overs import store_hand_overs
 from .leases import LeaseOperations, refuse_iterator, renew_free
 from .lines import end_without_waiting
 from .progress import keep_newest_progress
@@ -190,12 +190,12 @@ def _complete(
 ) -> dict[Lease, SettleResult]:
     completions: dict[Lease, Any] = {lease: s.outcome for lease, s in settlements.items()}
     results = for_connection(connection).settle.complete(completions, now=now)
-    if hand_overs := {
+    if continuations := {
         lease.id: outcome
         for lease, outcome in completions.items()
-        if isinstance(outcome, HandOver) and lease in results and not results[lease].repeated
+        if isinstance(outcome, Continuation) and lease in results and not results[lease].repeated
     }:
-        store_hand_overs(connection, hand_overs, now=now)
+        store_continuations(connection, continuations, now=now)
     new = [
         settlements[lease].message
         for lease, result in results.items()

@@ -55,7 +55,7 @@ class Delivery:
     in_flight_limited = False
     """True if the message counts towards a limit on leases, so that a settle wakes workers."""
 
-    is_handed_over = False
+    is_successor = False
     """True if the statement that stored the message has also claimed it."""
 
     queued_ms = 0

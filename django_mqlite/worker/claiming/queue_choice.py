@@ -24,7 +24,7 @@ from ...queue.delivery.scan_positions import ScanPositions
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.turns import queues_waiting_for_keys
 from ...store import for_connection
-from ...store.settle.hand_overs import successors_of
+from ...store.settle.continuations import successors_of
 from ...types import Completion
 from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL

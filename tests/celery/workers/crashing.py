@@ -8,7 +8,7 @@ from django_mqlite.celery import runs
 from django_mqlite.celery.results import sweep
 from django_mqlite.managers import MessageManager
 from django_mqlite.queue.delivery.under_lease import settle_in_transaction
-from django_mqlite.store.settle.hand_overs import HandOver
+from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.transactions import write_transaction
 from tests.support.waiting import wait_until
 
@@ -71,8 +71,8 @@ def _commit_with_points(settlement, write, commit=runs.commit):
 
 
 def _settle_with_points(manager, settlements, *args, call=MessageManager.settle_and_claim, **kw):
-    """Claim nothing with a hand-over, so that the kill hits only the task under test."""
-    messages = [s.message for s in settlements if isinstance(s.outcome, HandOver)]
+    """Claim nothing with a continuation, so that the kill hits only the task under test."""
+    messages = [s.message for s in settlements if isinstance(s.outcome, Continuation)]
     if not messages:
         return call(manager, settlements, *args, **kw)
 

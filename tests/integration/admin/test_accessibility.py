@@ -8,7 +8,7 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Subscription
-from tests.support.operations import record, register_counted, tallies
+from tests.support.operations import counters, record, register_counted
 
 from .conftest import PERMISSIONS, VIEW
 from .pages import DEAD_LETTERS, LISTS, MAKERS, QUEUES, act, page_of, text_of
@@ -83,7 +83,7 @@ def outlines(make_staff, queue):
     messages = {state: make() for state, make in MAKERS.items()}
     Subscription.objects.subscribe("orders", "stock")
     minute = timing.now_ms() // 60_000
-    register_counted("default", record(), tallies("jobs", (minute, 3, 1)))
+    register_counted("default", record(), counters("jobs", (minute, 3, 1)))
     urls = [
         *LISTS,
         *map(page_of, messages.values()),

@@ -20,7 +20,7 @@ from django_mqlite.handlers.periodic import periodic
 from django_mqlite.http import metrics as module
 from django_mqlite.http.metrics import metrics, render, serve
 from django_mqlite.models import AccessKey, Message, Queue
-from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.queue.workers import unregister
 from django_mqlite.types import WorkerRecord
 from tests.support.operations import dead_letter, deferred, register_counted
@@ -58,9 +58,9 @@ def samples():
 
 def worker(name, clock, *deliveries, queues=("jobs",), slots=4):
     """Register a live worker that has counted these deliveries: state, wait and run in ms."""
-    tally = Tally()
+    counter = DeliveryCounter()
     for state, waited_ms, ran_ms in deliveries:
-        tally.add("jobs", state, waited_ms=waited_ms, ran_ms=ran_ms, now=clock.now_ms())
+        counter.add("jobs", state, waited_ms=waited_ms, ran_ms=ran_ms, now=clock.now_ms())
     register_counted(
         "default",
         WorkerRecord(
@@ -75,7 +75,7 @@ def worker(name, clock, *deliveries, queues=("jobs",), slots=4):
             in_flight=0,
             started_at=0,
         ),
-        tally.recent(now=clock.now_ms()),
+        counter.recent(now=clock.now_ms()),
     )
 
 

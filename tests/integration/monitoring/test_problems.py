@@ -37,10 +37,10 @@ from tests.support import postgresql, task_runs
 from tests.support.operations import (
     activate,
     claim_one,
+    counters,
     overwrite,
     record,
     register_counted,
-    tallies,
 )
 from tests.support.task_runs import enqueue_call
 from tests.workflows.test_admin import in_doubt
@@ -181,7 +181,7 @@ def test_handler_is_judged_only_if_workers_count_its_successes(clock):
     assert find_problems("default") == []
     assert codes() == ["task_fails"]
 
-    register_counted("default", record(), tallies("jobs", (clock.now_ms() // 60_000, 1, 0)))
+    register_counted("default", record(), counters("jobs", (clock.now_ms() // 60_000, 1, 0)))
 
     assert codes() == []
 

@@ -6,7 +6,7 @@ import pytest
 from rich.cells import cell_len
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from tests.support.bulk import restart_ids
 from tests.support.operations import register_counted
 
@@ -91,10 +91,10 @@ def test_stats_at_80_columns_are_two_aligned_tables(shop, on_terminal):
 
 
 def test_stats_with_every_column_are_tables_at_80_columns(shop, clock, on_terminal):
-    tally = Tally()
-    tally.add("emails", "completed", waited_ms=200_000, ran_ms=1_234, now=clock.now_ms())
+    counter = DeliveryCounter()
+    counter.add("emails", "completed", waited_ms=200_000, ran_ms=1_234, now=clock.now_ms())
     register_counted(
-        "default", worker("web-3:1:ef56", ("emails",)), tally.recent(now=clock.now_ms())
+        "default", worker("web-3:1:ef56", ("emails",)), counter.recent(now=clock.now_ms())
     )
 
     lines = on_terminal("stats", 80)

@@ -53,17 +53,17 @@ def test_task_that_kills_its_process_has_failed_runs(database, option, starts, e
 
 @pytest.mark.postgresql_only("SQLite has one lock for all writers")
 def test_worker_keeps_its_runs_while_another_one_writes(database):
-    tally = TaskCounter()
-    tally.add("shop.mail", "default", (0, 1, "completed", 0, 1))
+    counter = TaskCounter()
+    counter.add("shop.mail", "default", (0, 1, "completed", 0, 1))
 
     with database.other_program() as other:
         other.execute("SELECT pg_advisory_lock(hashtextextended('mqlite:tasks', 0))")
-        write(tally, using=ALIAS, is_last=False)
-        assert tally
+        write(counter, using=ALIAS, is_last=False)
+        assert counter
         other.execute("SELECT pg_advisory_unlock_all()")
-    write(tally, using=ALIAS, is_last=False)
+    write(counter, using=ALIAS, is_last=False)
 
-    assert not tally
+    assert not counter
 
 
 @pytest.mark.exhaustive

@@ -12,12 +12,12 @@ from django_mqlite.monitoring.inspection.explain import waiting
 from django_mqlite.monitoring.inspection.explain.message import explain as why
 from django_mqlite.monitoring.statistics import backlog
 from django_mqlite.monitoring.statistics.backlog import majority_of, trend_of
-from django_mqlite.monitoring.statistics.delivery_stats import client_tallies, keep_tallies
+from django_mqlite.monitoring.statistics.delivery_stats import client_counters, keep_counters
 from django_mqlite.monitoring.store import calls, explain
 from django_mqlite.queue.workers import register
 from django_mqlite.transactions import write_transaction
 from tests.support.backlogs import Traffic, arrive, mqlite_output
-from tests.support.operations import claim_as_worker, record, register_counted, tallies
+from tests.support.operations import claim_as_worker, counters, record, register_counted
 from tests.support.task_runs import json_call
 
 pytestmark = pytest.mark.usefixtures("db", "queue")
@@ -168,7 +168,7 @@ def test_queue_of_other_consumers_has_no_trend(clock):
     assert trend() is not None
 
     with write_transaction("default") as (writer, now):
-        keep_tallies(writer, client_tallies({"jobs": 1}), now=now)
+        keep_counters(writer, client_counters({"jobs": 1}), now=now)
     assert trend() is None
 
 
@@ -176,7 +176,7 @@ def test_history_begins_after_the_deliveries_of_an_earlier_release(traffic, cloc
     arrive(100)
     traffic.run(minutes=3, completions=12)
 
-    register_counted("default", record("old"), tallies("jobs", (clock.ms // 60_000 - 2, 5, 0)))
+    register_counted("default", record("old"), counters("jobs", (clock.ms // 60_000 - 2, 5, 0)))
 
     assert (len(trend().minutes), trend().rates, trend().forecast) == (2, None, "")
 

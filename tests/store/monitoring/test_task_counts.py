@@ -30,11 +30,11 @@ def totals():
     return {key: sum(counts.outcomes) for key, counts in counted.items()}
 
 
-def tally_of(clock, *tasks):
-    tally = TaskCounter()
+def counter_of(clock, *tasks):
+    counter = TaskCounter()
     for task in tasks:
-        tally.add(task, "jobs", (clock.now_ms(), 1, "completed", 0, 1))
-    return tally
+        counter.add(task, "jobs", (clock.now_ms(), 1, "completed", 0, 1))
+    return counter
 
 
 def test_workers_add_up_runs_by_task(clock):
@@ -111,13 +111,13 @@ def test_deferral_counts_in_the_totals_only(clock):
 
 
 def test_runs_stay_in_memory_if_the_write_fails(clock):
-    tally = tally_of(clock, "shop.mail")
+    counter = counter_of(clock, "shop.mail")
 
     with pytest.raises(Exception, match=r"read.?only"), read_only():
-        write(tally)
-    write(tally)
+        write(counter)
+    write(counter)
 
-    assert (totals(), bool(tally)) == ({("shop.mail", "jobs"): 1}, False)
+    assert (totals(), bool(counter)) == ({("shop.mail", "jobs"): 1}, False)
 
 
 def test_periods_age_while_totals_and_last_runs_stay(clock):
@@ -149,11 +149,11 @@ def test_jump_ends_when_its_day_has_passed(clock):
 
 def test_jump_within_one_minute_shows_and_outlasts_the_merging_of_periods(clock):
     clock.advance(3_600 - clock.now_ms() % 3_600_000 / 1000)
-    tally, now = TaskCounter(), clock.now_ms()
+    counter, now = TaskCounter(), clock.now_ms()
     for at, ms in [(now, 20)] * 30 + [(now + 2_000, 800)] * 60:
-        tally.add("shop.mail", "jobs", (at, 1, "completed", 0, ms))
+        counter.add("shop.mail", "jobs", (at, 1, "completed", 0, ms))
     clock.advance(15)
-    write(tally)
+    write(counter)
 
     for seconds in (0, 60, 600, 7_200):
         clock.advance(seconds)
@@ -187,37 +187,37 @@ def test_row_of_a_busy_task_stays_small():
 
 def test_write_is_bounded_and_tasks_take_turns(clock, monkeypatch):
     monkeypatch.setattr(task_counter, "ROWS_PER_WRITE", 2)
-    tally = tally_of(clock, *"abcd")
+    counter = counter_of(clock, *"abcd")
 
-    write(tally, is_last=False)
-    tally.add("a", "jobs", (clock.now_ms(), 1, "completed", 0, 1))
-    write(tally, is_last=False)
+    write(counter, is_last=False)
+    counter.add("a", "jobs", (clock.now_ms(), 1, "completed", 0, 1))
+    write(counter, is_last=False)
 
     assert totals() == {(task, "jobs"): 1 for task in "abcd"}
-    assert tally
+    assert counter
 
 
 def test_tasks_beyond_the_limit_are_counted_together(clock, monkeypatch):
     monkeypatch.setattr(task_counter, "MAX_TASKS", 2)
 
-    write(tally_of(clock, "a", "b", "c", "a"))
-    write(tally_of(clock, "d", "b"))
+    write(counter_of(clock, "a", "b", "c", "a"))
+    write(counter_of(clock, "d", "b"))
 
     assert totals() == {("a", "jobs"): 2, ("b", "jobs"): 2, OTHER: 2}
 
 
 def test_task_that_was_idle_for_a_day_makes_room(clock, monkeypatch):
     monkeypatch.setattr(task_counter, "MAX_TASKS", 2)
-    write(tally_of(clock, "a", "b"))
+    write(counter_of(clock, "a", "b"))
     clock.advance(86_400)
 
-    write(tally_of(clock, "a", "c"))
+    write(counter_of(clock, "a", "c"))
 
     assert totals() == {("a", "jobs"): 2, ("c", "jobs"): 1}
 
 
 def test_odd_names_are_kept_or_counted_together(clock):
-    write(tally_of(clock, "", "x" * 256, "with a space", "größe"))
+    write(counter_of(clock, "", "x" * 256, "with a space", "größe"))
 
     assert totals() == {OTHER: 2, ("with a space", "jobs"): 1, ("größe", "jobs"): 1}
 

@@ -8,10 +8,10 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Queue
 from django_mqlite.monitoring.statistics.delivery_stats import (
-    Tally,
+    DeliveryCounter,
     delivery_times,
     duration_class,
-    merge_tallies,
+    merge_counters,
     periods,
 )
 from django_mqlite.queue.workers import register, registered_workers, unregister
@@ -20,10 +20,10 @@ from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.operations import (
     activate,
     claim_one,
+    counters,
     enqueue_and_claim,
     record,
     register_counted,
-    tallies,
 )
 
 pytestmark = pytest.mark.django_db
@@ -48,7 +48,7 @@ def test_overview_counts_messages_workers_and_slots(queue, make_queue, clock):
 
 def test_overview_has_sixty_minutes_and_the_current_one_last(queue, clock):
     minute = clock.ms // MINUTE
-    counts = tallies("jobs", (minute, 5, 1), (minute - 59, 7, 0), (minute - 60, 99, 99))
+    counts = counters("jobs", (minute, 5, 1), (minute - 59, 7, 0), (minute - 60, 99, 99))
     register_counted("default", record(), counts)
 
     entry = overview()
@@ -62,7 +62,7 @@ def test_overview_has_sixty_minutes_and_the_current_one_last(queue, clock):
 def test_overview_adds_up_running_and_former_workers(queue, clock):
     minute = clock.ms // MINUTE
     for worker in ("w1", "w2", "w3"):
-        register_counted("default", record(worker), tallies("jobs", (minute, 2, 1)))
+        register_counted("default", record(worker), counters("jobs", (minute, 2, 1)))
 
     unregister("default", "w1")
     unregister("default", "w2")
@@ -73,10 +73,10 @@ def test_overview_adds_up_running_and_former_workers(queue, clock):
 
 def test_counts_of_former_workers_are_kept_for_an_hour(queue, clock):
     minute = clock.ms // MINUTE
-    register_counted("default", record("w1"), tallies("jobs", (minute, 2, 1)))
+    register_counted("default", record("w1"), counters("jobs", (minute, 2, 1)))
     unregister("default", "w1")
     clock.advance(3_600)
-    register_counted("default", record("w2"), tallies("jobs", (minute + 60, 3, 0)))
+    register_counted("default", record("w2"), counters("jobs", (minute + 60, 3, 0)))
     unregister("default", "w2")
 
     with connection.cursor() as cursor:
@@ -98,14 +98,14 @@ def test_counts_of_former_workers_are_kept_for_an_hour(queue, clock):
     ids=["complete", "abandon", "back off", "reject", "defer"],
 )
 def test_delivery_is_counted_by_its_outcome(queue, clock, end, expected):
-    tally = Tally()
+    counter = DeliveryCounter()
     message = enqueue_and_claim("jobs")
     end(message)
 
-    tally.add("jobs", message.state, waited_ms=0, ran_ms=0, now=clock.ms)
+    counter.add("jobs", message.state, waited_ms=0, ran_ms=0, now=clock.ms)
 
     for series in ("minutes", "half_hours"):
-        period = periods(tally.recent(now=clock.ms), series, "jobs", now=clock.ms)[-1]
+        period = periods(counter.recent(now=clock.ms), series, "jobs", now=clock.ms)[-1]
         assert (period.completed, period.failed) == expected
 
 
@@ -113,23 +113,23 @@ def test_delivery_is_counted_by_its_outcome(queue, clock, end, expected):
     ("series", "seconds"),
     [("minutes", 3_600), ("half_hours", 86_400), ("waits", 3_600), ("runs", 3_600)],
 )
-def test_tally_drops_counts_that_are_too_old(clock, series, seconds):
-    tally = Tally()
-    tally.add("jobs", "completed", waited_ms=1, ran_ms=1, now=clock.ms)
-    before = tally.recent(now=clock.ms + seconds * 1_000 - 1_800_000)
+def test_counter_drops_counts_that_are_too_old(clock, series, seconds):
+    counter = DeliveryCounter()
+    counter.add("jobs", "completed", waited_ms=1, ran_ms=1, now=clock.ms)
+    before = counter.recent(now=clock.ms + seconds * 1_000 - 1_800_000)
 
     assert "jobs" in before[series]
-    assert series not in tally.recent(now=clock.ms + seconds * 1_000)
-    assert series not in merge_tallies([before], now=clock.ms + seconds * 1_000)
+    assert series not in counter.recent(now=clock.ms + seconds * 1_000)
+    assert series not in merge_counters([before], now=clock.ms + seconds * 1_000)
     assert {period.completed for period in periods({}, series, "jobs", now=clock.ms)} == {0}
 
 
 @pytest.mark.parametrize("ms", [1, 2, 7, 90, 1_000, 12_345, 3_600_000, 10**10])
 def test_duration_is_known_to_nine_percent(ms):
-    tally = Tally()
-    tally.add("jobs", "completed", waited_ms=ms, ran_ms=0, now=0)
+    counter = DeliveryCounter()
+    counter.add("jobs", "completed", waited_ms=ms, ran_ms=0, now=0)
 
-    times = delivery_times(tally.recent(now=0), "waits", "jobs")
+    times = delivery_times(counter.recent(now=0), "waits", "jobs")
 
     assert times.median_ms == times.p95_ms == pytest.approx(ms, rel=0.095, abs=0.5)
     assert duration_class(0) == duration_class(-5) == 0
@@ -137,10 +137,10 @@ def test_duration_is_known_to_nine_percent(ms):
 
 def test_median_and_95th_percentile_are_those_of_all_workers(queue, clock):
     for worker in ("w1", "w2"):
-        tally = Tally()
+        counter = DeliveryCounter()
         for waited_ms in [10] * 5 + [1_000] * 4 + [60_000]:
-            tally.add("jobs", "completed", waited_ms=waited_ms, ran_ms=200, now=clock.ms)
-        register_counted("default", record(worker), tally.recent(now=clock.ms))
+            counter.add("jobs", "completed", waited_ms=waited_ms, ran_ms=200, now=clock.ms)
+        register_counted("default", record(worker), counter.recent(now=clock.ms))
     unregister("default", "w1")
 
     wait, run = overview().wait, overview().run

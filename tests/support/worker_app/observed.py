@@ -16,7 +16,7 @@ from django.dispatch import receiver
 from django_mqlite import handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed, message_dead_lettered
-from django_mqlite.store.settle.hand_overs import BatchedWrite, HandOver
+from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.types import HandlerResult
 from django_mqlite.worker.running.pool import Pool
@@ -62,7 +62,7 @@ def behave(message):
         Path(message.data["lock"]).touch()
         time.sleep(LONGEST_WAIT)
     if "unsendable" in message.data:
-        return HandlerResult(outcome=HandOver(writes=[BatchedWrite(lambda *_: [], None)]))
+        return HandlerResult(outcome=Continuation(writes=[BatchedWrite(lambda *_: [], None)]))
     for fraction in message.data.get("progress", ()):
         message.set_progress(fraction)
     wait_for(Path(message.data["wait_for"]))

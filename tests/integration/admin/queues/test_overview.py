@@ -15,7 +15,7 @@ from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.monitoring.health import storage as storage_rules
 from django_mqlite.monitoring.health.storage import LARGE_WAL, LOW_DISK
 from django_mqlite.monitoring.statistics.deaths import record_deaths
-from django_mqlite.monitoring.statistics.delivery_stats import Tally
+from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.types import Death, LostRun
@@ -31,11 +31,11 @@ from tests.support.backlogs import Traffic, arrive
 from tests.support.operations import (
     claim_as_worker,
     claim_one,
+    counters,
     dead_letter,
     enqueue_and_claim,
     record,
     register_counted,
-    tallies,
 )
 from tests.support.task_runs import enqueue_call
 
@@ -248,11 +248,11 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
 
 
 def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
-    tally = Tally()
+    counter = DeliveryCounter()
     for _ in range(3):
-        tally.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms)
-    tally.add("jobs", "active", waited_ms=100, ran_ms=5_000, now=clock.ms - 60_000)
-    register_counted("default", record(), tally.recent(now=clock.ms))
+        counter.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms)
+    counter.add("jobs", "active", waited_ms=100, ran_ms=5_000, now=clock.ms - 60_000)
+    register_counted("default", record(), counter.recent(now=clock.ms))
 
     page = text_of(viewer.get(QUEUES))
 
@@ -264,12 +264,12 @@ def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
 def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, settings):
     settings.TIME_ZONE = "UTC"
     minute = clock.ms // 60_000
-    counts = tallies("jobs", (minute, 12, 3), (minute - 1, 4, 0))
-    tally = Tally()
-    tally.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms - 7_200_000)
+    counts = counters("jobs", (minute, 12, 3), (minute - 1, 4, 0))
+    counter = DeliveryCounter()
+    counter.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms - 7_200_000)
     for waited_ms in [10] * 18 + [60_000] * 2:
-        tally.add("jobs", "completed", waited_ms=waited_ms, ran_ms=5_000, now=clock.ms)
-    register_counted("default", record("w2"), {**tally.recent(now=clock.ms), **counts})
+        counter.add("jobs", "completed", waited_ms=waited_ms, ran_ms=5_000, now=clock.ms)
+    register_counted("default", record("w2"), {**counter.recent(now=clock.ms), **counts})
     dead_letter("jobs")
 
     page = text_of(viewer.get(JOBS))
@@ -509,7 +509,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):
-    chance, tally = random.Random(0), Tally()
+    chance, counter = random.Random(0), DeliveryCounter()
     words = (["orders", "emails", "billing", "search"], ["incoming", "retry", "high", "low"])
     names = ["-".join((*map(chance.choice, words), str(n))) for n in range(200)]
     for name in names:
@@ -519,14 +519,14 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
         for ago in range(60):
             for _ in range(chance.randrange(4)):
                 state = chance.choice(["completed", "completed", "active"])
-                tally.add(
+                counter.add(
                     name,
                     state,
                     waited_ms=chance.randrange(100_000),
                     ran_ms=chance.randrange(3_000),
                     now=clock.ms - ago * 60_000,
                 )
-    register_counted("default", record(queues=tuple(names)), tally.recent(now=clock.ms))
+    register_counted("default", record(queues=tuple(names)), counter.recent(now=clock.ms))
 
     response = operator.get(PART, headers={"accept-encoding": "gzip"})
 
@@ -559,7 +559,7 @@ def test_pausing_a_queue_that_was_deleted_says_so(operator, db):
 
 @pytest.mark.parametrize("url", [QUEUES, JOBS])
 def test_page_has_no_inline_script_or_style(operator, queue, clock, url):
-    register_counted("default", record(), tallies("jobs", (timing.now_ms() // 60_000, 1, 1)))
+    register_counted("default", record(), counters("jobs", (timing.now_ms() // 60_000, 1, 1)))
 
     page = text_of(operator.get(url))
 

@@ -411,7 +411,7 @@ def test_time_in_the_worker_counts_as_waiting_not_as_running(start, queue, clock
 
     clock.advance(0.2)
     worker.step()
-    entry.observer._tally = SimpleNamespace(
+    entry.observer._counter = SimpleNamespace(
         add=lambda *_, **t: times.append((t["waited_ms"], t["ran_ms"]))
     )
     entry.observer._add_ended()

@@ -37,6 +37,6 @@ def measure(servers: Servers, store: str) -> dict[str, float]:
         return servers.run(store, [ENVIRONMENT.python, "-m", *arguments])
 
     if store == "redis":
-        return script("celery_project.hand_overs", store, CELERY)
-    calls = script("flows.hand_overs", "with_mqlite", store, "8", "0")
-    return calls | script("celery_project.hand_overs", store, CELERY)
+        return script("celery_project.continuations", store, CELERY)
+    calls = script("flows.continuations", "with_mqlite", store, "8", "0")
+    return calls | script("celery_project.continuations", store, CELERY)

@@ -124,7 +124,7 @@ def test_statements_of_a_group(add, clock, size):
 
 
 def test_large_group_after_a_link_is_stored_by_its_own_thread(add, make_worker):
-    size = writes.MAX_HANDED_OVER + 1
+    size = writes.MAX_WRITES + 1
     (add.s(1, 1) | group([add.s(n) for n in range(size)])).delay()
 
     make_worker("celery").run_handlers()
@@ -216,7 +216,7 @@ def test_batch_that_gets_no_answer_hands_over_once(
 
 @pytest.mark.rule("28.2")
 @pytest.mark.parametrize("cause", ["lost lease", "deleted queue", "refusing queue"])
-def test_failed_hand_over_spares_the_rest_of_its_batch(note, ran, make_worker, cause):
+def test_failed_continuation_spares_the_rest_of_its_batch(note, ran, make_worker, cause):
     Queue.objects.create_queue("side")
     broken = (note.si("a") | note.si("never").set(queue="side")).delay()
     healthy = (note.si("b") | note.si("c")).delay()
@@ -238,7 +238,7 @@ def test_failed_hand_over_spares_the_rest_of_its_batch(note, ran, make_worker, c
 
 
 @pytest.mark.rule("28.7")
-def test_link_revoked_just_before_its_hand_over_never_runs(note, ran, make_worker):
+def test_link_revoked_just_before_its_continuation_never_runs(note, ran, make_worker):
     result = (note.si("a") | note.si("b")).delay()
     worker = make_worker("celery")
     worker.run_handlers()

@@ -20,7 +20,7 @@ class BatchedWrite(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HandOver(Completion):
+class Continuation(Completion):
     """A completion with writes that happen exactly once, and only if its lease is held.
 
     The `successors` must have no group, unique key or limit key. `body` replaces that of the
@@ -33,10 +33,10 @@ class HandOver(Completion):
 
 
 def successors_of(outcomes: Iterable[object]) -> list[NewMessage]:
-    """Return the successors of the hand-overs among these outcomes."""
-    return [new for item in outcomes if isinstance(item, HandOver) for new in item.successors]
+    """Return the successors of the continuations among these outcomes."""
+    return [new for item in outcomes if isinstance(item, Continuation) for new in item.successors]
 
 
 def writes_of(outcomes: Iterable[object]) -> list[BatchedWrite]:
-    """Return the writes of the hand-overs among these outcomes."""
-    return [write for item in outcomes if isinstance(item, HandOver) for write in item.writes]
+    """Return the writes of the continuations among these outcomes."""
+    return [write for item in outcomes if isinstance(item, Continuation) for write in item.writes]

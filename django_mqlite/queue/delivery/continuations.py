@@ -1,4 +1,4 @@
-"""Store what completed messages hand over, in the transaction that has completed them."""
+"""Store the continuations of messages, in the transaction that has completed them."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -7,7 +7,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...store import for_connection
-from ...store.settle.hand_overs import BatchedWrite, HandOver, successors_of, writes_of
+from ...store.settle.continuations import BatchedWrite, Continuation, successors_of, writes_of
 from ...transactions.notifier import notify_after_commit
 from ...types import Completion, NewMessage
 from ..sending.enqueue_rows import store_one
@@ -17,18 +17,18 @@ SUCCESSOR_REFUSED = (GroupRequired, PriorityRefused, QueueNotFound)
 
 def replacing_completion(body: bytes, successors: Sequence[NewMessage]) -> Completion:
     """Return a completion that enqueues the successors, and leaves this body if it is retained."""
-    return HandOver(body=body, successors=successors)
+    return Continuation(body=body, successors=successors)
 
 
-def store_hand_overs(
-    connection: BaseDatabaseWrapper, hand_overs: Mapping[int, HandOver], *, now: int
+def store_continuations(
+    connection: BaseDatabaseWrapper, continuations: Mapping[int, Continuation], *, now: int
 ) -> None:
     """Make the writes of the messages with these ids. Raises one of SUCCESSOR_REFUSED."""
-    for id, hand_over in hand_overs.items():
-        if hand_over.body is not None:
-            for_connection(connection).settle.replace_body(id, hand_over.body)
-    _enqueue(connection, successors_of(hand_overs.values()), now)
-    make_batched_writes(connection, writes_of(hand_overs.values()), now=now)
+    for id, continuation in continuations.items():
+        if continuation.body is not None:
+            for_connection(connection).settle.replace_body(id, continuation.body)
+    _enqueue(connection, successors_of(continuations.values()), now)
+    make_batched_writes(connection, writes_of(continuations.values()), now=now)
 
 
 def make_batched_writes(
