@@ -54,6 +54,7 @@ class Message(GuardedModel):
         default=State.ACTIVE.value,
     )
     priority = models.BigIntegerField(_("priority"), default=0)
+    # The name of the ordering group, whose messages run one at a time, in order. NULL if unordered.
     line = models.TextField(_("line"), null=True)
     blocked = models.BooleanField(_("blocked"), default=False)
     visible_at = EpochMillisecondsField(_("visible at"))

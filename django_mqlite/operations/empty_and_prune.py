@@ -94,7 +94,7 @@ class DeletionOperations(Operations[M]):
         deletable, kept = _deletable(connection, ids)
         count = deletion_store(self.connection).delete_waiting(deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
-        if count:  # a message that arrived in the meantime may be the head of its line now
+        if count:  # a message that arrived in the meantime may be the head of its group now
             notify_after_commit(self.connection)
         return BulkCount(count, kept)
 

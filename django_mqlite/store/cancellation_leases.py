@@ -72,7 +72,7 @@ class Cancellations(MetaRows, Protocol):
             self.MARK_KEY_DIRTY.run(self.connection, queue=cancellation.queue, key=f"key:{key}")
 
     # The trigger mqlite_line_return ignores a blocked message. On PostgreSQL, it would wait for the
-    # lock of the line, which a sender holds until its transaction ends.
+    # lock of the ordering group, which a sender holds until its transaction ends.
     UNDO_CLAIM: Statement = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'scheduled', visible_at = %(until)s, blocked = line IS NOT NULL,

@@ -1,6 +1,6 @@
 """Debounced messages, which are replaced by each repeat until they are due.
 
-The messages of one key form a *series*. Unless they have a line already, the series is their line,
+The messages of one key form a *series*. It is their ordering group unless they have another,
 so an older one never runs beside or after a newer one. Two kinds of rows in mqlite_dedup extend
 this to redrives: one has the latest id of a series, and the other marks an id as superseded.
 """
@@ -13,12 +13,12 @@ from ..message import TASK
 from ..message.former_names import original_path
 from ..types import NewMessage
 from .base.postgresql import PostgreSQL
-from .base.postgresql_locks import LINES, QUEUE_LOCK
-from .base.rows import MessageRow, QueueLine, Stored
+from .base.postgresql_locks import GROUPS, QUEUE_LOCK
+from .base.rows import MessageRow, OrderingGroup, Stored
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement, Template
 from .base.subject import Subject
-from .lines import Lines
+from .ordering_groups import Groups
 
 SERIES_LIFE_MS = 30 * 24 * 3_600_000
 """The lifetime of both kinds of rows."""
@@ -43,13 +43,13 @@ def series_of(message: NewMessage) -> str:
 
 
 class Debounce(Subject, Protocol):
-    lines: Lines
+    groups: Groups
 
-    def __init__(self, connection: Connection, lines: Lines) -> None:
-        self.connection, self.lines = connection, lines
+    def __init__(self, connection: Connection, groups: Groups) -> None:
+        self.connection, self.groups = connection, groups
 
-    def lock_line(self, message: NewMessage) -> None:
-        """Do nothing: only PostgreSQL has locks of lines."""
+    def lock_group(self, message: NewMessage) -> None:
+        """Do nothing: only PostgreSQL has locks of ordering groups."""
         return
 
     # A redriven message has `errors`, and is never replaced.
@@ -96,7 +96,7 @@ class Debounce(Subject, Protocol):
         """Mark a message that this transaction has stored: repeats may postpone it `until`."""
         self.BEGIN.run(self.connection, id=id, until=until)
 
-    JOIN_LINE: Statement = Statement(
+    JOIN_GROUP: Statement = Statement(
         "UPDATE mqlite_messages SET line = %(series)s, blocked = true WHERE id = %(id)s"
     )
 
@@ -132,9 +132,9 @@ class Debounce(Subject, Protocol):
         series = series_of(message)
         values = {"queue": message.queue, "series": series, "expires_at": now + SERIES_LIFE_MS}
         if stored.line is None:
-            self.JOIN_LINE.run(self.connection, id=stored.id, series=series)
+            self.JOIN_GROUP.run(self.connection, id=stored.id, series=series)
             stored = stored._replace(line=series)
-            if not self.lines.promote_first(QueueLine(message.queue, series), wait=True):
+            if not self.groups.promote_first(OrderingGroup(message.queue, series), wait=True):
                 self.CUT_RETRIES.run(self.connection, due=message.visible_from(now), **values)
         self.SUPERSEDE.run(self.connection, **values)
         self.SET_LATEST.run(self.connection, id=stored.id, **values)
@@ -154,8 +154,8 @@ class SQLiteDebounce(SQLite, Debounce):
 
 
 class PostgreSQLDebounce(PostgreSQL, Debounce):
-    LOCK_LINE = Statement(f"""
-        SELECT mqlite_lock({LINES}, name, line)
+    LOCK_GROUP = Statement(f"""
+        SELECT mqlite_lock({GROUPS}, name, line)
           FROM (SELECT name,
                        CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(line)s END AS line
                   FROM mqlite_queues
@@ -163,7 +163,7 @@ class PostgreSQLDebounce(PostgreSQL, Debounce):
                    FOR KEY SHARE) AS q
     """)
 
-    def lock_line(self, message: NewMessage) -> None:
+    def lock_group(self, message: NewMessage) -> None:
         """Take the locks that storing the message needs, which come before any message's row."""
-        line = message.group_id or series_of(message)
-        self.LOCK_LINE.all(self.connection, queue=message.queue, line=line)
+        group = message.group_id or series_of(message)
+        self.LOCK_GROUP.all(self.connection, queue=message.queue, line=group)

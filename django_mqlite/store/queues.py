@@ -9,7 +9,7 @@ from typing import Protocol
 
 from ..types import QueueConfig
 from .base.postgresql import PostgreSQL
-from .base.postgresql_locks import lock_lines_of
+from .base.postgresql_locks import lock_groups_of
 from .base.sqlite import SQLite
 from .base.statement import Statement, Template
 from .base.subject import Subject
@@ -69,8 +69,8 @@ class Queues(Subject, Protocol):
         row = self.QUEUE_CONFIG.one(self.connection, name=name)
         return QueueConfig(**dict(zip(COLUMNS, row, strict=True))) if row else None
 
-    # Each message stores its line, which depends on whether the queue is strict_fifo. The ordering
-    # mode therefore cannot change while the queue has such messages.
+    # Each message stores its ordering group, which depends on whether the queue is strict_fifo. The
+    # ordering mode therefore cannot change while the queue has such messages.
     ORDERED_MESSAGES: Statement = Statement("""
         SELECT ordering_mode,
                EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = 'active')
@@ -228,6 +228,6 @@ class PostgreSQLQueues(PostgreSQL, Queues):
 
     def empty_queue(self, queue: str, *, limit: int) -> int:
         ids = [id for (id,) in self.IDS_OF_QUEUE.all(self.connection, queue=queue, limit=limit)]
-        lock_lines_of(self.connection, ids)
+        lock_groups_of(self.connection, ids)
         self.EMPTY_QUEUE.run(self.connection, queue=queue, ids=ids)
         return len(ids)

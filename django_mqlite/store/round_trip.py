@@ -84,7 +84,7 @@ class RoundTrip(Subject, Protocol):
     ) -> RoundTripResult | Declined:
         """Complete all of the leases, store their successors and claim, in one statement.
 
-        Declines if a lease is not held, another transaction uses its row or its line, or a queue
+        Declines if a lease is not held, another transaction uses its row or its group, or a queue
         is missing or has limits, unless it is watched and empty. It also declines unless a
         successor's queue is a standard one without a deduplication window. `clock` replaces the
         server's time, and `timeouts` are the seconds that the server may wait for a lock and for

@@ -23,8 +23,8 @@ from .leases.common import Leases
 from .leases.postgresql import PostgreSQLLeases
 from .leases.sqlite import SQLiteLeases
 from .limits import Limits, PostgreSQLLimits, SQLiteLimits
-from .lines import Lines, PostgreSQLLines, SQLiteLines
 from .lookup import Lookup, PostgreSQLLookup, SQLiteLookup
+from .ordering_groups import Groups, PostgreSQLGroups, SQLiteGroups
 from .queues import PostgreSQLQueues, Queues, SQLiteQueues
 from .retention import PostgreSQLRetention, Retention, SQLiteRetention
 from .round_trip import PostgreSQLRoundTrip, RoundTrip
@@ -50,7 +50,7 @@ class Store(Protocol):
     cancellations: Cancellations
     leases: Leases
     limits: Limits
-    lines: Lines
+    groups: Groups
     lookup: Lookup
     queues: Queues
     references: References
@@ -70,7 +70,7 @@ class SQLiteStore(Store):
         self.duplicates = SQLiteDuplicates(connection)
         self.cancellations = SQLiteCancellations(connection)
         self.leases = SQLiteLeases(connection)
-        self.lines = SQLiteLines(connection)
+        self.groups = SQLiteGroups(connection)
         self.lookup = SQLiteLookup(connection)
         self.references = SQLiteReferences(connection)
         self.retention = SQLiteRetention(connection)
@@ -82,7 +82,7 @@ class SQLiteStore(Store):
         self.queues = SQLiteQueues(connection)
         self.limits = SQLiteLimits(connection)
         self.claim = SQLiteClaim(connection, self.limits, self.turns)
-        self.debounce = SQLiteDebounce(connection, self.lines)
+        self.debounce = SQLiteDebounce(connection, self.groups)
         self.enqueue = SQLiteEnqueue(connection, self.queues)
         self.sweeps = SQLiteSweeps(connection, self.retention)
         self.settle = SQLiteSettle(connection, self.leases)
@@ -95,7 +95,7 @@ class PostgreSQLStore(Store):
         self.duplicates = PostgreSQLDuplicates(connection)
         self.cancellations = PostgreSQLCancellations(connection)
         self.leases = PostgreSQLLeases(connection)
-        self.lines = PostgreSQLLines(connection)
+        self.groups = PostgreSQLGroups(connection)
         self.lookup = PostgreSQLLookup(connection)
         self.references = PostgreSQLReferences(connection)
         self.retention = PostgreSQLRetention(connection)
@@ -107,7 +107,7 @@ class PostgreSQLStore(Store):
         self.queues = PostgreSQLQueues(connection)
         self.limits = PostgreSQLLimits(connection, self.queues.queue_exists)
         self.claim = PostgreSQLClaim(connection, self.limits, self.turns)
-        self.debounce = PostgreSQLDebounce(connection, self.lines)
+        self.debounce = PostgreSQLDebounce(connection, self.groups)
         self.enqueue = PostgreSQLEnqueue(connection, self.queues)
         self.sweeps = PostgreSQLSweeps(connection, self.retention)
         self.settle = PostgreSQLSettle(connection)

@@ -7,7 +7,7 @@ from typing import Protocol
 from ..utils.validation import MAX_INTEGER
 from .base.meta import MetaRows
 from .base.postgresql import IN_ANY_QUEUE, PostgreSQL
-from .base.postgresql_locks import LINE_IS_FREE
+from .base.postgresql_locks import GROUP_IS_FREE
 from .base.rows import NextEvents, Released
 from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
 from .base.sqlite import SQLite
@@ -175,8 +175,8 @@ class SQLiteSweeps(SQLite, Sweeps):
 class PostgreSQLSweeps(PostgreSQL, Sweeps):
     # Served by mqlite_messages_scheduled (queue, visible_at) WHERE state = 'scheduled'. Rows that
     # another transaction uses are left out, so several reapers share the work and none waits. The
-    # message keeps its place in its line. Batches that activate messages or release leases need no
-    # size limit, because an update does not copy a large body.
+    # message keeps its place in its ordering group. Batches that activate messages or release
+    # leases need no size limit, because an update does not copy a large body.
     ACTIVATE_DUE = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = 'active', {FREE_DEBOUNCED_KEY}
@@ -202,7 +202,7 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
         SELECT e.id, (SELECT dead_letter_on_expire FROM mqlite_queues WHERE name = e.queue)
           FROM mqlite_messages AS e
          WHERE e.expires_at > 0 AND e.expires_at BETWEEN %(since)s AND %(now)s
-           AND e.state IN ('active', 'deferred', 'scheduled') AND {LINE_IS_FREE}
+           AND e.state IN ('active', 'deferred', 'scheduled') AND {GROUP_IS_FREE}
          ORDER BY e.expires_at
          LIMIT {BATCH_ROWS}
            FOR UPDATE SKIP LOCKED

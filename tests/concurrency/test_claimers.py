@@ -100,7 +100,7 @@ def test_each_message_is_completed_once(run):
 
 
 @pytest.mark.rule("6.4")
-def test_line_never_has_two_live_leases_and_keeps_its_order(run):
+def test_group_never_has_two_live_leases_and_keeps_its_order(run):
     _, leases = run
     lines = {line: group for (line,), group in by(leases, "line").items() if line is not None}
 

@@ -135,7 +135,7 @@ def test_discard_rolls_back_an_atomic_handler(database, messages, busy):
 
 
 @pytest.mark.rule("15.4")
-def test_discarded_head_notifies_for_the_next_message_of_its_line(database, messages, files):
+def test_discarded_head_wakes_workers_for_the_next_message_of_its_group(database, messages, files):
     head = database.enqueue("groups", files, group_id="g")
     behind = database.enqueue("groups", group_id="g")
     worker = database.start("--threads=2")
@@ -144,6 +144,6 @@ def test_discarded_head_notifies_for_the_next_message_of_its_line(database, mess
 
     messages.discard(head.pk)
 
-    wait_until(lambda: database.state(behind) == "gone", "the next of the line to be handled")
+    wait_until(lambda: database.state(behind) == "gone", "the next of the group to be handled")
     worker.terminate()
     assert worker.ended_well()

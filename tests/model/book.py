@@ -127,39 +127,39 @@ class Book:
         self.ended[record.id] = why
         self.leave(record)
 
-    # Rule 6: each line has one head among its unfinished messages, and only the head is claimable
+    # Rule 6: each group has one head among its unfinished messages, and only the head is claimable
 
-    def line(self, record: Record) -> tuple[str, str] | None:
+    def ordering_group(self, record: Record) -> tuple[str, str] | None:
         if self.queues[record.queue].ordering_mode == "strict_fifo":
             return record.queue, ""
-        return None if record.line is None else (record.queue, record.line)
+        return None if record.ordering_group is None else (record.queue, record.ordering_group)
 
     def enter(self, record: Record) -> None:
-        """Make the first message of the line its head unless a later head is locked or deferred."""
-        line = self.line(record)
-        if line is None:
+        """Make the group's first message its head unless a later head is locked or deferred."""
+        ordering_group = self.ordering_group(record)
+        if ordering_group is None:
             return
-        head = self.heads.setdefault(line, record.id)
+        head = self.heads.setdefault(ordering_group, record.id)
         if self.messages[head].state in ("active", "scheduled"):
-            self.heads[line] = min(m.id for m in self.unfinished(line))
+            self.heads[ordering_group] = min(m.id for m in self.unfinished(ordering_group))
 
     def leave(self, record: Record) -> None:
         """Promote the earliest message behind the head that leaves."""
-        line = self.line(record)
-        if line is not None and self.heads.get(line) == record.id:
-            del self.heads[line]
-            behind = [m.id for m in self.unfinished(line) if m is not record]
+        ordering_group = self.ordering_group(record)
+        if ordering_group is not None and self.heads.get(ordering_group) == record.id:
+            del self.heads[ordering_group]
+            behind = [m.id for m in self.unfinished(ordering_group) if m is not record]
             if behind:
-                self.heads[line] = min(behind)
+                self.heads[ordering_group] = min(behind)
                 self.last_ready = self.messages[min(behind)].ready_since = self.last_ready + 1
 
-    def unfinished(self, line: tuple[str, str] | None) -> list[Record]:
+    def unfinished(self, ordering_group: tuple[str, str] | None) -> list[Record]:
         at = self.messages.values()
-        return [m for m in at if m.state in UNFINISHED and self.line(m) == line]
+        return [m for m in at if m.state in UNFINISHED and self.ordering_group(m) == ordering_group]
 
     def is_head(self, record: Record) -> bool:
-        line = self.line(record)
-        return line is None or self.heads[line] == record.id
+        ordering_group = self.ordering_group(record)
+        return ordering_group is None or self.heads[ordering_group] == record.id
 
     # Rule 17: limits
 

@@ -94,9 +94,9 @@ class DeadLetters(Settling):
         )
 
     @rule(queue=st.sampled_from(["groups", "strict"]), head=st.one_of(st.none(), requests))
-    def redrive_into_a_busy_line(self, queue: str, head: tuple | None) -> None:
-        """Redrive the first message of a line while a later one is its head."""
-        self.enqueue_a_line(queue, 3)
+    def redrive_into_a_busy_group(self, queue: str, head: tuple | None) -> None:
+        """Redrive the first message of an ordering group while a later one is its head."""
+        self.enqueue_a_group(queue, 3)
         for request in (("reject", "R", ""), head):
             self.claim(queue, 1, None, None)
             if request and self.world.live(queue):

@@ -118,8 +118,8 @@ class Reference(Turns):
             record.debounced_until = self.now + (new.debounce_max or math.inf)
             if older := self.latest(queue, new):
                 self.supersede(older, due=record.visible_at)
-            has_line, record.series = self.line(record), (new.unique, new.group)
-            if not has_line:
+            has_group, record.series = self.ordering_group(record), (new.unique, new.group)
+            if not has_group:
                 self.enter(record)
         return record
 
@@ -129,23 +129,27 @@ class Reference(Turns):
         series = [m for m in self.of(queue) if new.debounce and m.series == (new.unique, new.group)]
         return next((m for m in series if not m.is_superseded), None)
 
-    def is_in_line_of_series(self, record: Record) -> bool:
-        return self.line(record) == (record.queue, str(record.series))
+    def is_in_group_of_series(self, record: Record) -> bool:
+        return self.ordering_group(record) == (record.queue, str(record.series))
 
     def supersede(self, older: Record, *, due: int) -> None:
         older.is_superseded = True
         awaits_retry = older.state == "scheduled" and older.deliveries and not older.awaits_token
         bound = older.new.bound or self.queues[older.queue].max_delivery_count
         may_retry = awaits_retry or (older.state == "locked" and older.deliveries < bound)
-        if may_retry and self.is_in_line_of_series(older):
+        if may_retry and self.is_in_group_of_series(older):
             older.new = replace(older.new, bound=older.deliveries + 1)
             older.visible_at = min(older.visible_at, due)
 
     def replace_blocked(self, queue: str, new: New) -> Record | None:
         record = self.latest(queue, new)
-        if not (record and record.state == "active" and self.is_in_line_of_series(record)):
+        if not (record and record.state == "active" and self.is_in_group_of_series(record)):
             return None
-        if self.heads[self.line(record)] == record.id or record.handled or self.over(record):
+        if (
+            self.heads[self.ordering_group(record)] == record.id
+            or record.handled
+            or self.over(record)
+        ):
             return None
         if record.expires_at:
             record.expires_at += self.now - record.visible_at

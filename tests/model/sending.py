@@ -33,8 +33,8 @@ class Sending(Machine):
         )
 
     @rule(queue=st.sampled_from(["groups", "strict"]), count=limits)
-    def enqueue_a_line(self, queue: str, count: int) -> None:
-        """Enqueue messages of one line that no queue refuses."""
+    def enqueue_a_group(self, queue: str, count: int) -> None:
+        """Enqueue messages of one ordering group that no queue refuses."""
         self.enqueue_many(queue, [New(group="a", body=bytes([n])) for n in range(count)])
 
     @rule(topic=st.sampled_from(["news", "news", "odd", "nothing"]), new=news)

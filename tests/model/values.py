@@ -106,10 +106,12 @@ class Record:
 
     @property
     def key(self) -> Key:
-        return Key(self.queue, self.new.limit_key, None if self.new.limit_key else self.line)
+        return Key(
+            self.queue, self.new.limit_key, None if self.new.limit_key else self.ordering_group
+        )
 
     @property
-    def line(self) -> str | None:
+    def ordering_group(self) -> str | None:
         return self.new.group or (str(self.series) if self.series else None)
 
     @property

@@ -157,10 +157,10 @@ class World:
         )  # fmt: skip
 
     def check_order(self, record: Record) -> None:
-        """Check that no other message of the line is locked, and only redriven ones are earlier."""
-        line = self.model.line(record)
-        if line is not None:
-            others = [m for m in self.model.unfinished(line) if m is not record]
+        """Check that no other message of the group is locked and only redriven ones are earlier."""
+        ordering_group = self.model.ordering_group(record)
+        if ordering_group is not None:
+            others = [m for m in self.model.unfinished(ordering_group) if m is not record]
             assert not [m for m in others if m.state == "locked"]
             assert {m.id for m in others if m.id < record.id} <= self.redriven
 
@@ -284,10 +284,14 @@ class World:
                 assert record.ignored_limit or record.deliveries < self.model.bound(record)
         keys = [(m.queue, m.new.unique) for m in records if m.state in UNFINISHED and m.new.unique]
         assert len(set(keys)) == len(keys)
-        lines = {line for m in records if m.state in UNFINISHED and (line := self.model.line(m))}
-        assert lines == set(self.model.heads)
-        for line in lines:
-            states = [m.state for m in self.model.unfinished(line)]
+        ordering_groups = {
+            ordering_group
+            for m in records
+            if m.state in UNFINISHED and (ordering_group := self.model.ordering_group(m))
+        }
+        assert ordering_groups == set(self.model.heads)
+        for ordering_group in ordering_groups:
+            states = [m.state for m in self.model.unfinished(ordering_group)]
             assert states.count("locked") + states.count("deferred") <= 1
 
 

@@ -111,7 +111,7 @@ EXPECTED = {
         "INDEX mqlite_messages_deferred (queue=? AND id=? AND rowid=?)",
         "INDEX mqlite_messages_deferred (queue=? AND id=? AND state=? AND rowid=?)",
     },
-    "claim.HAS_LINES": {"INDEX mqlite_messages_head (queue=? AND line>?)"},
+    "claim.HAS_GROUPS": {"INDEX mqlite_messages_head (queue=? AND line>?)"},
     "claim.PREFETCH": {
         BY_ID,
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id>?)",
@@ -124,7 +124,7 @@ EXPECTED = {
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority>?)",
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id<?)",
     },
-    "explain.HEAD_OF_LINE": {"INDEX mqlite_messages_head (queue=? AND line=?)"},
+    "explain.HEAD_OF_GROUP": {"INDEX mqlite_messages_head (queue=? AND line=?)"},
     "explain.NEIGHBOURS": {
         "INTEGER PRIMARY KEY (rowid<?)",
         "INTEGER PRIMARY KEY (rowid>?)",
@@ -174,7 +174,7 @@ EXPECTED = {
     "sweeps.ACTIVATE_DUE": {BY_ID, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
     "sweeps.DEAD_LETTER_TTL_EXPIRED": {BY_ID},
     "sweeps.DELETE_TTL_EXPIRED": {BY_ID},
-    "lines.PROMOTE_FIRST": {
+    "groups.PROMOTE_FIRST": {
         BY_ID,
         "INDEX mqlite_messages_head (queue=? AND line=?)",
         "INDEX mqlite_messages_waiting (queue=? AND line=?)",
@@ -251,7 +251,7 @@ EXPECTED = {
     "debounce.CUT_RETRIES": {BY_ID},
     "debounce.REPLACE_BLOCKED": {BY_ID},
     "debounce.SUPERSEDE": {BY_ID},
-    "debounce.JOIN_LINE": {BY_ID},
+    "debounce.JOIN_GROUP": {BY_ID},
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
     "turns.BACKFILL_FRONT": {BY_ID, HEADS},
@@ -409,7 +409,7 @@ def test_trigger_marks_its_key_dirty_without_reading_messages(databases, name):
 
 
 @pytest.mark.parametrize("name", [name for name in TRIGGERS if name not in KEY_TRIGGERS])
-def test_trigger_accesses_its_line_by_index(databases, name):
+def test_trigger_accesses_its_group_by_index(databases, name):
     sql = TRIGGERS[name]
     allowed = {
         BY_ID,

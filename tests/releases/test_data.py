@@ -122,7 +122,7 @@ def test_body_and_options_are_read_as_they_were_enqueued(upgraded):
 
 
 @pytest.mark.sample
-def test_lines_keep_their_heads(upgraded):
+def test_groups_keep_their_heads(upgraded):
     (head,) = Message.objects.claim("groups", attempt_id="locked head")
 
     assert [message.data for message in Message.objects.claim("groups", limit=9)] == ["b"]

@@ -87,7 +87,7 @@ def analyzed_database(population: str) -> sqlite3.Connection:
 
 
 def _message(chance: random.Random, number: int, queue: str, state: str) -> tuple[object, ...]:
-    """Return the columns of a message; a third are in a line, blocked while unfinished."""
+    """Return the columns of a message; a third are in a group, blocked while unfinished."""
     line = f"line {chance.randrange(500)}" if chance.randrange(3) == 0 else None
     finished = state in ("completed", "dead_lettered")
     near = NOW + chance.randrange(-10_000, 10_000)

@@ -305,8 +305,8 @@ class WorkerDatabase:
         """Return True if SQLite finds the file consistent; a client cannot damage PostgreSQL's."""
         return IS_POSTGRESQL or self.rows("PRAGMA integrity_check") == [("ok",)]
 
-    def stuck_lines(self) -> list[tuple]:
-        """Return the lines that have unfinished messages, but no head."""
+    def stuck_groups(self) -> list[tuple]:
+        """Return the ordering groups that have unfinished messages, but no head."""
         return self.rows(
             "SELECT queue, line FROM mqlite_messages"
             " WHERE line IS NOT NULL AND state NOT IN ('completed', 'dead_lettered')"

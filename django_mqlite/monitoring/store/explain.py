@@ -1,4 +1,4 @@
-"""Read the facts that explain why a message has not run: its status, its line, its neighbours.
+"""Read the facts that explain why a message has not run: its status, its group, its neighbours.
 
 Each statement finds its rows by id or through one index, so its cost does not grow with the queue.
 """
@@ -26,7 +26,7 @@ class LastSettlement(NamedTuple):
 
 class Explain(Subject, Protocol):
     MESSAGE_STATUS: Statement
-    HEAD_OF_LINE: Statement
+    HEAD_OF_GROUP: Statement
     IDS_HAVE_GAPS: bool
 
     def message_status(self, id: int) -> MessageStatus | None:
@@ -86,9 +86,9 @@ class Explain(Subject, Protocol):
         row = self.NEIGHBOURS.one(self.connection, id=id)
         return (row[0], row[1]) if row else (None, None)
 
-    def head_of_line(self, queue: str, line: str) -> int | None:
-        """Return the id of the line's head, or None if it has none."""
-        return self.HEAD_OF_LINE.integer(self.connection, queue=queue, line=line)
+    def head_of_group(self, queue: str, group: str) -> int | None:
+        """Return the id of the ordering group's head, or None if it has none."""
+        return self.HEAD_OF_GROUP.integer(self.connection, queue=queue, line=group)
 
 
 class SQLiteExplain(SQLite, Explain):
@@ -108,9 +108,9 @@ class SQLiteExplain(SQLite, Explain):
          WHERE m.id = %(id)s
     """)
 
-    # The message that the others of its line wait for. Served by mqlite_messages_head (queue,
-    # line), which has one entry per line.
-    HEAD_OF_LINE = Statement("""
+    # The message that the others of its ordering group wait for. Served by mqlite_messages_head
+    # (queue, line), which has one entry per group.
+    HEAD_OF_GROUP = Statement("""
         SELECT id FROM mqlite_messages
          WHERE queue = %(queue)s AND line = %(line)s AND blocked = 0
            AND line IS NOT NULL AND state IN ('active', 'locked', 'deferred', 'scheduled')
@@ -143,9 +143,9 @@ class PostgreSQLExplain(PostgreSQL, Explain):
         status = super().message_status(id)
         return status and status._replace(error_message=_as_text(status.error_message))
 
-    # The message that the others of its line wait for. Served by mqlite_messages_head (queue,
-    # line), which has one entry per line.
-    HEAD_OF_LINE = Statement("""
+    # The message that the others of its ordering group wait for. Served by mqlite_messages_head
+    # (queue, line), which has one entry per group.
+    HEAD_OF_GROUP = Statement("""
         SELECT id FROM mqlite_messages
          WHERE queue = %(queue)s AND line = %(line)s AND NOT blocked
            AND state IN ('active', 'locked', 'deferred', 'scheduled')

@@ -76,7 +76,7 @@ class SQLiteDeletion(SQLite, Deletion):
          LIMIT %(limit)s
     """)
 
-    # The trigger mqlite_line_leave makes the next message of a line its head.
+    # The trigger mqlite_line_leave makes the next message of an ordering group its head.
     DELETE_WAITING = Statement("""
         DELETE FROM mqlite_messages NOT INDEXED
          WHERE id IN (SELECT value FROM json_each(%(ids)s))
@@ -91,7 +91,7 @@ class PostgreSQLDeletion(PostgreSQL, Deletion):
          LIMIT %(limit)s
     """)
 
-    # The trigger mqlite_line_leave makes the next message of a line its head.
+    # The trigger mqlite_line_leave makes the next message of an ordering group its head.
     DELETE_WAITING = Statement("""
         DELETE FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[])

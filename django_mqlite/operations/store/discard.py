@@ -124,7 +124,7 @@ SELECTED = f"""(%(error_class)s IS NULL OR error_class = %(error_class)s)
 
 class SQLiteDiscard(SQLite, Discard):
     # The lease of a locked message ends with the same statement, so its holder is fenced. The
-    # trigger mqlite_line_finish makes the next message of the line its head.
+    # trigger mqlite_line_finish makes the next message of the ordering group its head.
     DISCARD = Statement(f"""
         UPDATE mqlite_messages AS m NOT INDEXED
            SET state = 'dead_lettered', blocked = 0, finished_at = %(now)s,
@@ -165,7 +165,7 @@ class SQLiteDiscard(SQLite, Discard):
 
 class PostgreSQLDiscard(PostgreSQL, Discard):
     # The lease of a locked message ends with the same statement, so its holder is fenced. The
-    # trigger mqlite_line_finish makes the next message of the line its head.
+    # trigger mqlite_line_finish makes the next message of the ordering group its head.
     DISCARD = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = 'dead_lettered', blocked = false, finished_at = %(now)s,

@@ -126,7 +126,7 @@ class Table:
     def replace_after(self, target: Any, after: Row, batch: Sequence[Row]) -> None:
         """Replace all rows of the target after this key with the batch. Requires a transaction.
 
-        The triggers are off meanwhile: they would choose a head for a line that is half copied.
+        The triggers are off meanwhile: they would choose a head for a group that is half copied.
         """
         replica_triggers = REPLICA_TRIGGERS.all(target, table=self.name)
         with target.cursor() as cursor, target.wrap_database_errors:

@@ -27,7 +27,7 @@ MIN_WAIT_MS = 1_000
 def without_followers(connection: BaseDatabaseWrapper, rows: list[MessageRow]) -> list[MessageRow]:
     """Return the claimed messages that may start, and undo the claim of the others.
 
-    A message without a line, a unique key or an earlier failure costs no statement.
+    A message without an ordering group, a unique key or an earlier failure costs no statement.
     """
     if all(
         row.line is None and row.unique_key is None and row.errors in (None, "[]") for row in rows

@@ -183,7 +183,7 @@ def _lease_values(claim: Claim) -> dict[str, Any]:
 def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
     """Claim and delete messages of the queue, or return those that the same attempt deleted.
 
-    The next message of a line can be claimed when the one before it is deleted. With lines in the
+    The next message of a group can be claimed when the one before it is deleted. With groups in the
     queue, messages are therefore taken one by one. Raises QueueNotFound.
     """
     store = for_connection(connection)
@@ -191,7 +191,7 @@ def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, no
         partial(store.claim.claim_and_delete, queue, now=now),
         partial(store.turns.delete_chosen, queue),
     )
-    step = 1 if store.claim.has_lines(queue) else claim.limit
+    step = 1 if store.claim.has_groups(queue) else claim.limit
     return _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
 
 

@@ -109,7 +109,7 @@ def _up_to_large(
 ) -> list[MessageRow]:
     """Read the body of the first large message, and undo the claim of the messages after it.
 
-    A message stays claimed if a long transaction holds its line.
+    A message stays claimed if a long transaction holds its ordering group.
     """
     if first_large is None:
         return rows
@@ -117,7 +117,7 @@ def _up_to_large(
     kept = [rows[first_large]]
     if later := rows[first_large + 1 :]:
         with write_transaction(connection.alias):
-            in_use = store.lines.lines_in_use([row.id for row in later if row.line is not None])
+            in_use = store.groups.groups_in_use([row.id for row in later if row.line is not None])
             for row in later:
                 if row.id in in_use:
                     kept.append(row)

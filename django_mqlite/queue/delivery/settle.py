@@ -27,7 +27,7 @@ from .arguments import check_outcome, checked_leases
 from .continuations import store_continuations
 from .failure_logs import traceback_if_new, traceback_of_dead_letter
 from .leases import LeaseOperations, refuse_iterator, renew_free
-from .lines import end_without_waiting
+from .ordering_groups import end_without_waiting
 from .progress import keep_newest_progress
 from .state import Delivery
 
@@ -162,13 +162,13 @@ POSTPONED_LEASE_MS = 5_000
 def settle_or_postpone(
     connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], *, now: int
 ) -> Sequence[bool | None]:
-    """Settle as settle() does, but do not wait for a long transaction that holds a line or a row.
+    """Settle as settle() does, but do not wait for a long transaction that holds a group or a row.
 
-    Returns None for the messages of such a line or row, and renews their leases instead.
+    Returns None for the messages of such a group or row, and renews their leases instead.
     """
     store = for_connection(connection)
-    in_lines = [s.message.id for s in settlements if s.message.line is not None]
-    in_use = store.lines.lines_in_use(in_lines) if in_lines else set()
+    in_groups = [s.message.id for s in settlements if s.message.line is not None]
+    in_use = store.groups.groups_in_use(in_groups) if in_groups else set()
     checked = _leases(s for s in settlements if s.skips_row_in_use and s.message.id not in in_use)
     if checked:
         held_rows = store.leases.leases_in_use(checked, to_delete=True)

@@ -33,7 +33,7 @@ from ...types import Completion, Rejection, State
 from ...utils.foreign_code import get_logger
 from ..support.base import get_model
 from ..support.decorator import operation
-from .lines import end_without_waiting
+from .ordering_groups import end_without_waiting
 from .progress import set_progress
 from .round_trip import complete_alone
 from .settle import Settlement, restoring_states, settle
@@ -196,7 +196,7 @@ def run_atomically(
 
 
 def settle_in_transaction(settlement: Settlement, *, now: int) -> None:
-    """Settle the delivery in the open transaction, without waiting for its line.
+    """Settle the delivery in the open transaction, without waiting for its ordering group.
 
     Raises LockLost.
     """

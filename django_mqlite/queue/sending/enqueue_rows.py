@@ -120,7 +120,7 @@ def _replace_or_store(
     """
     debounce = for_connection(connection).debounce
     holders = _holders(connection, [message], now=now)
-    debounce.lock_line(message)
+    debounce.lock_group(message)
     for holder in holders.values():
         if _may_replace(holder, message) and (
             replaced := debounce.replace(holder, message, now=now)

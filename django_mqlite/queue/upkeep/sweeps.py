@@ -10,7 +10,7 @@ from ... import timing
 from ...extensions import new_observer
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
-from ...store.base.rows import LateLease, QueueLine, Released
+from ...store.base.rows import LateLease, OrderingGroup, Released
 from ...transactions import after_commit, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...types import Lease
@@ -75,7 +75,7 @@ INTERRUPT_PAUSES = (0, 0.01, 0.04, 0.2)
 def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
     """End leases because their worker has to stop; return the ids of the released messages.
 
-    The deliveries are not counted, see `store.leases.interrupt`. A lease whose line or row is held
+    The deliveries are not counted, see `store.leases.interrupt`. A lease whose group or row is held
     by a long transaction is left to expire.
     """
     ids: set[int] = set()
@@ -96,7 +96,7 @@ def _interrupt_free(
     """Return the ids of the released messages, and the leases whose rows are in use."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
-        in_use = store.lines.lines_in_use([lease.id for lease in leases])
+        in_use = store.groups.groups_in_use([lease.id for lease in leases])
         free = [lease for lease in leases if lease.id not in in_use]
         held_rows = store.leases.leases_in_use(free)
         free = [lease for lease in free if lease not in held_rows]
@@ -189,23 +189,23 @@ def _delete_ttl_expired(using: str, ids: Sequence[int]) -> int:
     return delete_skipping_referenced(using, ids, delete, partial(_dead_letter_ttl_expired, using))
 
 
-LINES_PER_REPAIR = 1_000
-"""Maximum lines of one repair_lines(), so that its cost is bounded."""
+GROUPS_PER_REPAIR = 1_000
+"""Maximum ordering groups of one repair_groups(), so that its cost is bounded."""
 
 
-def repair_lines(using: str, after: QueueLine) -> QueueLine:
-    """Give a head to lines after `after` that have none; return the position to go on from.
+def repair_groups(using: str, after: OrderingGroup) -> OrderingGroup:
+    """Give a head to groups after `after` that have none; return the position to go on from.
 
-    The locks and the triggers keep every line in order. A line lacks a head if rows were written
-    without the triggers, as logical replication does, or after lines.end_without_waiting().
+    The locks and the triggers keep every group in order. A group lacks a head if rows were written
+    without the triggers, as logical replication does, or after end_without_waiting().
     """
     store = for_connection(connections[using])
-    lines, last = store.lines.find_lines_without_head(after, limit=LINES_PER_REPAIR)
-    for line in lines:
+    groups, last = store.groups.find_groups_without_head(after, limit=GROUPS_PER_REPAIR)
+    for group in groups:
         with write_transaction(using) as (connection, _):
-            if store.lines.promote_first(line):
-                if not store.lines.was_passed(line):
-                    logger.warning("group %r of queue %r had no head", line.line, line.queue)
+            if store.groups.promote_first(group):
+                if not store.groups.was_passed(group):
+                    logger.warning("group %r of queue %r had no head", group.line, group.queue)
                 notify_after_commit(connection)
     return last
 

@@ -1,6 +1,6 @@
-"""Locks on lines, keys and rows. docs/internals.md has the order in which they are taken.
+"""Locks on ordering groups, keys and rows. docs/internals.md has the order in which they are taken.
 
-mqlite_lock() locks an attempt id, a unique key or a line by its 64-bit hash. The first 32 names in
+mqlite_lock() locks an attempt id, a unique key or a group by its 64-bit hash. The first 32 names in
 a transaction get advisory locks. Because the server's lock table is small, each further name locks
 a row instead: an expired receipt for message 0, which the reaper deletes later. Another advisory
 lock signals this overflow, and other transactions on that queue then lock the name and its row.
@@ -19,7 +19,7 @@ from .statement import Connection, Statement
 # The kinds of names that mqlite_lock() locks until the end of the transaction.
 ATTEMPTS = 1836149763
 UNIQUE_KEYS = 1836149762
-LINES = 1836149761
+GROUPS = 1836149761
 
 LISTENERS = 1836149765
 """The shared advisory lock that a listener holds to request a notification for each enqueue."""
@@ -48,29 +48,31 @@ def lock_names(connection: Connection, kind: int, names: Iterable[tuple[str, str
         )
 
 
-# Whoever adds a message to a line, ends its head or returns a message to it holds the lock of the
-# line. Take it in a statement of its own, before the rows: the next statement then sees what the
-# previous holder has committed. The exception is a head for which lock_or_pass_line() has failed.
-LINES_OF_MESSAGES = """SELECT mqlite_lock_all(%(kind)s, array_agg(queue), array_agg(line))
+# Whoever adds a message to an ordering group, ends its head or returns a message to it holds the
+# lock of the group. Take it in a statement of its own, before the rows: the next statement then
+# sees what the previous holder has committed. The exception is a head for which
+# lock_or_pass_group() has failed.
+GROUPS_OF_MESSAGES = """SELECT mqlite_lock_all(%(kind)s, array_agg(queue), array_agg(line))
       FROM mqlite_messages
      WHERE id = ANY (%(ids)s::bigint[]) AND line IS NOT NULL
        AND id::text IS DISTINCT FROM current_setting('mqlite.unlocked', true)"""
 
-LOCK_LINES_OF = Statement(LINES_OF_MESSAGES)
+LOCK_GROUPS_OF = Statement(GROUPS_OF_MESSAGES)
 
 
-def lock_lines_of(connection: Connection, ids: Sequence[int]) -> None:
-    """Lock the lines of these messages. A message never changes its line."""
-    LOCK_LINES_OF.all(connection, kind=LINES, ids=list(ids))
+def lock_groups_of(connection: Connection, ids: Sequence[int]) -> None:
+    """Lock the ordering groups of these messages. A message never changes its group."""
+    LOCK_GROUPS_OF.all(connection, kind=GROUPS, ids=list(ids))
 
 
-LINE_IS_FREE = f"(e.line IS NULL OR mqlite_try_lock({LINES}, e.queue, e.line))"
-"""The condition that nobody else uses the line of the message `e`, whose lock it takes."""
+GROUP_IS_FREE = f"(e.line IS NULL OR mqlite_try_lock({GROUPS}, e.queue, e.line))"
+"""The condition that nobody else uses the group of the message `e`, whose lock it takes."""
 
-# The sub-select of the lines is part of the condition of the rows, so the lines are locked first.
-MESSAGES_AFTER_THEIR_LINES = f"""SELECT id FROM mqlite_messages
+# The sub-select of the ordering groups is part of the condition of the rows, so the groups are
+# locked first.
+MESSAGES_AFTER_THEIR_GROUPS = f"""SELECT id FROM mqlite_messages
      WHERE id = ANY (%(ids)s::bigint[])
-       AND (SELECT count(locked) FROM ({LINES_OF_MESSAGES}) AS lines (locked)) >= 0
+       AND (SELECT count(locked) FROM ({GROUPS_OF_MESSAGES}) AS lines (locked)) >= 0
      ORDER BY id"""
 
 # FOR NO KEY UPDATE does not wait for a transaction that stores a row which refers to the message. A
@@ -78,23 +80,23 @@ MESSAGES_AFTER_THEIR_LINES = f"""SELECT id FROM mqlite_messages
 LOCK_MESSAGES_TO_UPDATE = Statement(f"""
     SELECT greatest(%(now)s, mqlite_now())
       FROM (SELECT count(*)
-              FROM ({MESSAGES_AFTER_THEIR_LINES} FOR NO KEY UPDATE) AS locked) AS finished
+              FROM ({MESSAGES_AFTER_THEIR_GROUPS} FOR NO KEY UPDATE) AS locked) AS finished
 """)
 
 LOCK_MESSAGES_TO_DELETE = Statement(f"""
     SELECT greatest(%(now)s, mqlite_now())
       FROM (SELECT count(*)
-              FROM ({MESSAGES_AFTER_THEIR_LINES} FOR UPDATE) AS locked) AS finished
+              FROM ({MESSAGES_AFTER_THEIR_GROUPS} FOR UPDATE) AS locked) AS finished
 """)
 
 
 def lock_messages(connection: Connection, ids: Iterable[int], *, now: int, to_delete: bool) -> int:
-    """Lock the lines of the messages, then their rows by id; return the time after the last wait.
+    """Lock the groups of the messages, then their rows by id; return the time after the last wait.
 
     The time is that of the server, but not before `now`.
     """
     statement = LOCK_MESSAGES_TO_DELETE if to_delete else LOCK_MESSAGES_TO_UPDATE
-    return int(statement.value(connection, kind=LINES, ids=list(ids), now=now))
+    return int(statement.value(connection, kind=GROUPS, ids=list(ids), now=now))
 
 
 LOCK_ROWS = Statement("""
@@ -108,5 +110,5 @@ LOCK_ROWS = Statement("""
 
 
 def lock_rows(connection: Connection, ids: Iterable[int], *, now: int) -> int:
-    """Lock finished messages to delete them, as lock_messages() does but without their lines."""
+    """Lock finished messages to delete them, as lock_messages() does but without their groups."""
     return int(LOCK_ROWS.value(connection, ids=list(ids), now=now))

@@ -233,8 +233,8 @@ class FileFacts(NamedTuple):
     sqlite_source: str
 
 
-class QueueLine(NamedTuple):
-    """The queue and the name of a line; the default is before all lines."""
+class OrderingGroup(NamedTuple):
+    """The queue and the name of an ordering group; the default is before all groups."""
 
     queue: str = ""
     line: str = ""

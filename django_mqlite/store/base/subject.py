@@ -32,7 +32,7 @@ class Subject(Protocol):
 
     @abstractmethod
     def lock_messages(self, ids: Iterable[int], *, now: int = 0, to_delete: bool = False) -> int:
-        """Lock the messages and their lines; return the time after the wait, at least `now`."""
+        """Lock the messages and their groups; return the time after the wait, at least `now`."""
 
 
 class Dialect(Subject):

@@ -212,15 +212,15 @@ class Claim(Subject, Protocol):
         )
 
     # Served by the unique index mqlite_messages_head (queue, line).
-    HAS_LINES: Statement = Template(f"""
+    HAS_GROUPS: Statement = Template(f"""
         SELECT EXISTS (SELECT 1 FROM mqlite_messages
                         WHERE queue = %(queue)s AND line IS NOT NULL AND $unblocked
                           AND {UNFINISHED})
     """)
 
-    def has_lines(self, queue: str) -> bool:
-        """Return whether an unfinished message of the queue is in a line."""
-        return bool(self.HAS_LINES.value(self.connection, queue=queue))
+    def has_groups(self, queue: str) -> bool:
+        """Return whether an unfinished message of the queue is in an ordering group."""
+        return bool(self.HAS_GROUPS.value(self.connection, queue=queue))
 
 
 def _encoded(row: MessageRow) -> MessageRow:

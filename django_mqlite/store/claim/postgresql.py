@@ -5,7 +5,7 @@ schema/postgresql/core.sql. A worker usually claims with store/round_trip.py ins
 """
 
 from ..base.postgresql import M_COLUMNS, PostgreSQL
-from ..base.postgresql_locks import ATTEMPTS, LINES, lock_names
+from ..base.postgresql_locks import ATTEMPTS, GROUPS, lock_names
 from ..base.rows import MessageRow
 from ..base.rules import IS_LARGE, IS_LIMITED, MAY_WAIT
 from ..base.statement import Statement
@@ -105,7 +105,7 @@ class PostgreSQLClaim(PostgreSQL, common.Claim):
     """)
 
     # The queue's order does not apply, because the caller names the ids, but the group's does: a
-    # deferred message that is not the head of its line waits until its group is free.
+    # deferred message that is not the head of its ordering group waits until the group is free.
     CLAIM_DEFERRED = Statement(f"""
         WITH taken AS MATERIALIZED (
             SELECT m.id, {TAKEN_AT}
@@ -126,16 +126,16 @@ class PostgreSQLClaim(PostgreSQL, common.Claim):
         RETURNING {M_COLUMNS}
     """)
 
-    # Served by mqlite_messages_active, like CLAIM. Deleting the head of a line needs the lock of
-    # the line. A line whose lock is taken is passed over: waiting for it with the row locked could
-    # be a deadlock.
+    # Served by mqlite_messages_active, like CLAIM. Deleting the head of an ordering group needs the
+    # lock of the group. A group whose lock is taken is passed over: waiting for it with the row
+    # locked could be a deadlock.
     CLAIM_AND_DELETE = Statement(f"""
         WITH heads AS MATERIALIZED (
             SELECT id, priority, {IS_LARGE} AS is_large FROM mqlite_messages
              WHERE queue = %(queue)s AND state = 'active' AND NOT blocked
                AND (expires_at = 0 OR expires_at > %(now)s)
                AND {IS_OPEN}
-               AND (line IS NULL OR mqlite_try_lock({LINES}, queue, line))
+               AND (line IS NULL OR mqlite_try_lock({GROUPS}, queue, line))
              ORDER BY priority DESC, id
              LIMIT %(limit)s
                FOR UPDATE SKIP LOCKED),

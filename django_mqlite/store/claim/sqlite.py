@@ -60,8 +60,8 @@ DELETED_COLUMNS = (
 
 class SQLiteClaim(SQLite, common.Claim):
     # Served by mqlite_messages_active (queue, blocked, priority DESC, id) WHERE state = 'active'.
-    # Only heads of lines are unblocked, so a batch never has two messages of a group, and a blocked
-    # backlog costs nothing.
+    # Only heads of ordering groups are unblocked, so a batch never has two messages of a group, and
+    # a blocked backlog costs nothing.
     #
     # The whole batch is one statement with one time. The secret is 128 random bits; the id after it
     # makes each token valid for one message of the batch only. It returns every column, so that
@@ -91,7 +91,7 @@ class SQLiteClaim(SQLite, common.Claim):
     """)
 
     # The queue's order does not apply, because the caller names the ids, but the group's does: a
-    # deferred message that is not the head of its line waits until its group is free.
+    # deferred message that is not the head of its ordering group waits until the group is free.
     CLAIM_DEFERRED = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            {LOCK}

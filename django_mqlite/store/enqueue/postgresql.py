@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.postgresql import PostgreSQL
-from ..base.postgresql_locks import LINES, LISTENERS, QUEUE_LOCK
+from ..base.postgresql_locks import GROUPS, LISTENERS, QUEUE_LOCK
 from ..base.rows import Stored
 from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS
 from ..base.statement import Statement
@@ -114,7 +114,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         return Stored(id, "active", None, enqueued_at, 0, is_awaited)
 
     # Stores a whole batch. ORDER BY assigns the ids in the order of the batch. The locks of its
-    # lines are taken before the first row is read.
+    # ordering groups are taken before the first row is read.
     ENQUEUE_MANY = Statement(f"""
         WITH new AS MATERIALIZED (
             SELECT visible_at, ttl, priority, d.max_delivery_count, {TEXTS}, content_type,
@@ -132,7 +132,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
                AND (ordering_mode <> 'group_fifo' OR group_id IS NOT NULL)
                AND (ordering_mode <> 'strict_fifo' OR priority = 0)
         ), locked AS MATERIALIZED (
-            SELECT mqlite_lock_all({LINES}, array_agg(name), array_agg(line))
+            SELECT mqlite_lock_all({GROUPS}, array_agg(name), array_agg(line))
               FROM new WHERE line IS NOT NULL
         )
         {INSERT_MESSAGES}

@@ -30,7 +30,7 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
     # rejects the message, if the deduplication window must be checked first, or if an unfinished
     # message has its unique key.
     #
-    # `blocked` starts at 1 in a line; the trigger mqlite_line_join clears it for the head.
+    # `blocked` starts at 1 in a group; the trigger mqlite_line_join clears it for the head.
     ENQUEUE = Statement(f"""
         {INSERT_MESSAGES}
         SELECT name,

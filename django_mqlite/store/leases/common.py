@@ -36,7 +36,7 @@ class Leases(Subject, Protocol):
     ) -> dict[Lease, int]:
         """Return the leases whose rows another transaction holds; lock the rows of the others.
 
-        Each has its deadline, 0 if it has ended. To settle the others, lock their lines before.
+        Each has its deadline, 0 if it has ended. To settle the others, lock their groups before.
         """
 
     def renew(

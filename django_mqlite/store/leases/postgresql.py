@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from ...types import Lease
 from ..base.postgresql import HAS_GIVEN_LEASE, IN_ANY_QUEUE, PostgreSQL
-from ..base.postgresql_locks import LINE_IS_FREE
+from ..base.postgresql_locks import GROUP_IS_FREE
 from ..base.rows import Released
 from ..base.rules import CRASHED_AGAIN, IS_HELD, OF_WORKER
 from ..base.statement import Statement
@@ -138,8 +138,8 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
     """)
 
     # Served by mqlite_messages_locked (queue, locked_until) WHERE state = 'locked'. A sweep never
-    # waits: it leaves out rows and lines that another transaction uses, so several reapers share
-    # the work, and an open transaction delays only its own messages.
+    # waits: it leaves out rows and ordering groups that another transaction uses, so several
+    # reapers share the work, and an open transaction delays only its own messages.
     RELEASE_EXPIRED_LEASES = Statement(f"""
         UPDATE mqlite_messages AS m
            {END_LEASE},
@@ -150,7 +150,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                    SELECT id FROM mqlite_messages AS e
                     WHERE {IN_ANY_QUEUE} AND state = 'locked'
                       AND locked_until BETWEEN %(since)s AND %(now)s
-                      AND id <> ALL (%(kept)s::bigint[]) AND {LINE_IS_FREE}
+                      AND id <> ALL (%(kept)s::bigint[]) AND {GROUP_IS_FREE}
                     ORDER BY queue, locked_until
                     LIMIT %(limit)s
                       FOR NO KEY UPDATE SKIP LOCKED))
@@ -171,7 +171,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                         THEN 'the worker of delivery ' || m.delivery_count || ' died' END
          WHERE m.id = ANY (ARRAY(
                    SELECT id FROM mqlite_messages AS e
-                    WHERE state = 'locked' AND locked_by = %(worker)s AND {LINE_IS_FREE}
+                    WHERE state = 'locked' AND locked_by = %(worker)s AND {GROUP_IS_FREE}
                     LIMIT %(limit)s
                       FOR NO KEY UPDATE SKIP LOCKED))
            AND m.state || '' = 'locked' AND m.locked_by = %(worker)s

@@ -112,8 +112,8 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
         repeated = self.replayed(missed, "complete", "", now=now) if missed else frozenset()
         return results | dict.fromkeys(repeated, SettleResult(State.COMPLETED, repeated=True))
 
-    # The delivery limit is the message's own, or else the queue's. The head of a line keeps its
-    # place while it waits.
+    # The delivery limit is the message's own, or else the queue's. The head of an ordering group
+    # keeps its place while it waits.
     ABANDON = Statement(f"""
         UPDATE mqlite_messages AS m
            SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'

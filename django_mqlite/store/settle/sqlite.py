@@ -125,8 +125,8 @@ class SQLiteSettle(SQLite, common.Settle):
             self._write_receipts(queue, tokens, verb="complete", now=now)
         return batch
 
-    # The delivery limit is the message's own, or else the queue's. The head of a line keeps its
-    # place while it waits.
+    # The delivery limit is the message's own, or else the queue's. The head of an ordering group
+    # keeps its place while it waits.
     ABANDON = Statement(f"""
         UPDATE mqlite_messages AS m NOT INDEXED
            SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'

@@ -7,7 +7,7 @@ mqlite_note_key() in schema/postgresql/core.sql, where "adopt" is backfill and "
 import json
 
 from ..base.postgresql import M_COLUMNS, PostgreSQL
-from ..base.postgresql_locks import LINE_IS_FREE
+from ..base.postgresql_locks import GROUP_IS_FREE
 from ..base.rows import Candidate
 from ..base.rules import IS_LARGE
 from ..base.statement import Statement
@@ -68,12 +68,12 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
         RETURNING {M_COLUMNS}
     """)
 
-    # As in claim.claim_and_delete(), a line whose lock is taken is passed over.
+    # As in claim.claim_and_delete(), an ordering group whose lock is taken is passed over.
     DELETE_CHOSEN = Statement(f"""
         DELETE FROM mqlite_messages AS m
          WHERE m.id = ANY (ARRAY(SELECT id FROM mqlite_messages AS e
                                   WHERE id = ANY (%(ids)s::bigint[]) AND {IS_OPEN}
-                                    AND {LINE_IS_FREE}
+                                    AND {GROUP_IS_FREE}
                                     FOR UPDATE SKIP LOCKED))
            AND m.state || '' = 'active'
         RETURNING {DELETED_COLUMNS}

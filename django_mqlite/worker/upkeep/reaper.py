@@ -24,9 +24,9 @@ from ...queue.upkeep.sweeps import (
     next_event_in,
     next_events_in,
     release_expired_leases,
-    repair_lines,
+    repair_groups,
 )
-from ...store.base.rows import QueueLine
+from ...store.base.rows import OrderingGroup
 from ...transactions import service_connection, yield_to_other_writers
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
@@ -155,7 +155,7 @@ class Reaper:
         self._check_workers_at = 0.0
         self._found_dead_at: dict[str, float] = {}
         self._repair_at = 0.0
-        self._repaired_to = QueueLine()
+        self._repaired_to = OrderingGroup()
 
     def poll(self) -> float:
         """Dispatch and sweep one batch of what is due; return the seconds to wait.
@@ -166,7 +166,7 @@ class Reaper:
         if time.monotonic() >= self._check_workers_at:
             self._check_workers()
         if time.monotonic() >= self._repair_at:
-            self._repair_lines()
+            self._repair_groups()
         until_sweep, until_created = next_events_in(self._using, self._window)
         waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
         batch = batch_size(self._using)
@@ -175,10 +175,10 @@ class Reaper:
         self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)
 
-    def _repair_lines(self) -> None:
+    def _repair_groups(self) -> None:
         started = time.monotonic()
         self._repair_at = started + MAX_POLL_INTERVAL * self.query_cost  # also after an error
-        self._repaired_to = repair_lines(self._using, self._repaired_to)
+        self._repaired_to = repair_groups(self._using, self._repaired_to)
         if self._window.since:
             self._repair_at += (time.monotonic() - started) * BATCHES_APART
 

@@ -95,11 +95,11 @@ class Children:
         ]
         self._messages = stored = insert_drafts(Message.objects.db_manager(using), drafts, now=now)
         rows = cast(Sequence[Stored], stored.rows)  # __init__() refuses possible duplicates
-        self._check_lines(using, run, rows)
+        self._check_groups(using, run, rows)
         ids = [row.id for row in rows]
         steps_of(connections[using]).add_children(run, name, ids, now=now, new=new)
 
-    def _check_lines(self, using: str, run: int, rows: Sequence[Stored]) -> None:
+    def _check_groups(self, using: str, run: int, rows: Sequence[Stored]) -> None:
         """Refuse a child that would wait behind one of its ancestors, which waits for the child."""
         pairs = zip(self._drafts, rows, strict=True)
         children = {(draft.queue, row.line): draft for draft, row in pairs if row.line is not None}

@@ -6,7 +6,7 @@ the row of a gather, which a discard of the run writes. The sweep waits for no l
 
 from collections.abc import Sequence
 
-from ...store.base.postgresql_locks import LINE_IS_FREE
+from ...store.base.postgresql_locks import GROUP_IS_FREE
 from ...store.base.rules import OF_WORKER
 from ...store.base.statement import Connection, Statement
 from ...types import Lease
@@ -19,7 +19,7 @@ IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%
 HELD = f"""id = %(id)s AND lock_token = %(lock_token)s
            AND ({OF_WORKER} OR locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now()))"""
 
-LOCK_IF_FREE = f"SELECT true FROM mqlite_messages AS e WHERE {LINE_IS_FREE} AND e.id ="
+LOCK_IF_FREE = f"SELECT true FROM mqlite_messages AS e WHERE {GROUP_IS_FREE} AND e.id ="
 SKIP = "FOR NO KEY UPDATE SKIP LOCKED"
 
 # A run in use costs one attempt, however many rows it has. Rows without a run remain if a

@@ -97,7 +97,7 @@ def test_message_that_was_put_off_cannot_be_cancelled(clock, queue):
 
 
 @pytest.mark.rule("18.1")
-def test_line_waits_for_its_head_that_was_put_off(clock, queue):
+def test_group_waits_for_its_head_that_was_put_off(clock, queue):
     head = enqueue_and_claim("jobs", group_id="g")
     Message.objects.enqueue("jobs", None, group_id="g")
 

@@ -107,7 +107,7 @@ def test_batch_is_one_statement_and_one_commit_in_claim_order(clock, queue, stat
 
 
 @pytest.mark.rule("2.3")
-def test_batch_has_at_most_one_message_of_each_line(clock, group_queue, strict_queue):
+def test_batch_has_at_most_one_message_of_each_group(clock, group_queue, strict_queue):
     ids = [enqueue("groups", None, group_id=g).pk for g in ("a", "a", "b", "b", "b", "c")]
     first, _ = (enqueue("strict", None).pk for _ in range(2))
 

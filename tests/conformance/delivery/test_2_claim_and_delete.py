@@ -67,7 +67,7 @@ def test_claim_and_delete_takes_what_claim_would_take(clock, queue):
 
 
 @pytest.mark.parametrize("mode", ["standard", "group_fifo", "strict_fifo"])
-def test_messages_of_a_line_are_claimed_and_deleted_in_order(clock, make_queue, mode):
+def test_messages_of_a_group_are_claimed_and_deleted_in_order(clock, make_queue, mode):
     make_queue("jobs", ordering_mode=mode)
     groups = ("g", "g", "h", "g")
     ids = [enqueue("jobs", None, group_id=group).pk for group in groups]

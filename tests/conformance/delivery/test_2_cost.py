@@ -30,7 +30,7 @@ pytestmark = [
 FEW, MANY = 250, 5_000
 YEAR_MS = 366 * 24 * 3_600_000
 
-# %(count)s rows of each state in two queues, and a line with as many blocked messages in each.
+# %(count)s rows of each state in two queues, and a group with as many blocked messages in each.
 FILL = """
     INSERT INTO mqlite_messages (
         queue, state, line, blocked, visible_at, enqueued_at, expires_at,
@@ -220,7 +220,7 @@ def test_operation_costs_the_same_among_twenty_times_as_many_messages(
         make_queue(name)
     fill(clock, FEW)
     for head in ("jobs", "more-jobs"):
-        assert claim_one(head, lock_duration=86_400).group_id == "g"  # it blocks its line
+        assert claim_one(head, lock_duration=86_400).group_id == "g"  # it blocks its ordering group
     among_few = costs(clock)
 
     fill(clock, MANY - FEW)

@@ -87,7 +87,7 @@ def test_paused_or_expired_deferred_message_is_not_claimed(clock, queue):
     assert claim_deferred("jobs", message) == []
 
 
-def test_deferred_message_keeps_its_place_and_blocks_its_line(clock, group_queue):
+def test_deferred_message_keeps_its_place_and_blocks_its_group(clock, group_queue):
     head = deferred("groups", group_id="g")
     behind = enqueue("groups", None, group_id="g")
     assert claim_ids("groups") == []

@@ -22,8 +22,8 @@ def drain(queue):
 
 
 @pytest.fixture(params=MODES)
-def line(clock, make_queue, request):
-    """Enqueue three messages of a line, with the data 1, 2 and 3; return their ids."""
+def ordered_ids(clock, make_queue, request):
+    """Enqueue three messages of an ordering group, with the data 1, 2 and 3; return their ids."""
     make_queue("jobs", ordering_mode=request.param, max_delivery_count=3)
     return [m.pk for m in enqueue_many("jobs", [Draft(n, group_id="g") for n in (1, 2, 3)])]
 
@@ -71,7 +71,7 @@ def test_strict_queue_has_one_message_in_flight(clock, strict_queue):
 @pytest.mark.rule("6.4")
 @pytest.mark.parametrize("state", ["locked", "deferred", "scheduled"])
 @pytest.mark.parametrize("mode", MODES)
-def test_unfinished_head_blocks_its_line(clock, make_queue, mode, state):
+def test_unfinished_head_blocks_its_group(clock, make_queue, mode, state):
     make_queue("jobs", ordering_mode=mode)
     first = enqueue("jobs", None, group_id="g", delay=60 if state == "scheduled" else 0)
     if state != "scheduled":
@@ -98,7 +98,7 @@ def test_blocked_messages_are_not_claimable(clock, group_queue):
 
 
 @pytest.mark.rule("6.5")
-def test_head_that_fails_is_delivered_again_before_the_others(clock, line):
+def test_head_that_fails_is_delivered_again_before_the_others(clock, ordered_ids):
     head = claim_one("jobs")
     head.abandon(delay=5)
 
@@ -112,7 +112,7 @@ def test_head_that_fails_is_delivered_again_before_the_others(clock, line):
 
 
 @pytest.mark.rule("6.5")
-def test_expired_lease_blocks_its_line_until_it_is_released(clock, line):
+def test_expired_lease_blocks_its_group_until_it_is_released(clock, ordered_ids):
     claim_one("jobs")
     clock.advance(3_600)
 
@@ -133,7 +133,7 @@ def let_expire(message, clock):
 
 @pytest.mark.rule("6.6")
 @pytest.mark.parametrize("fail", [abandon, let_expire])
-def test_head_at_its_delivery_limit_unblocks_its_line(clock, line, fail):
+def test_head_at_its_delivery_limit_unblocks_its_group(clock, ordered_ids, fail):
     deliveries = []
     while not DeadLetter.objects.exists():
         message = claim_one("jobs")
@@ -142,11 +142,11 @@ def test_head_at_its_delivery_limit_unblocks_its_line(clock, line, fail):
 
     assert deliveries == [1, 1, 1]
     assert drain("jobs") == [[2], [3]]
-    assert [dead.pk for dead in DeadLetter.objects.all()] == line[:1]
+    assert [dead.pk for dead in DeadLetter.objects.all()] == ordered_ids[:1]
 
 
 @pytest.mark.rule("6.6")
-def test_expired_head_unblocks_its_line(clock, group_queue):
+def test_expired_head_unblocks_its_group(clock, group_queue):
     enqueue_many("groups", [Draft(n, ttl=n * 10) for n in (1, 1, 9)], group_id="g")
     clock.advance(10)
     assert drain("groups") == []
@@ -157,7 +157,7 @@ def test_expired_head_unblocks_its_line(clock, group_queue):
 
 
 @pytest.mark.rule("6.6")
-def test_cancelled_head_unblocks_its_line(clock, strict_queue):
+def test_cancelled_head_unblocks_its_group(clock, strict_queue):
     head = enqueue("strict", 1, delay=60)
     enqueue("strict", 2)
     assert drain("strict") == []

@@ -349,8 +349,8 @@ def session():
 
 
 @TRANSACTIONAL
-@pytest.mark.postgresql_only("only PostgreSQL has locks of lines")
-def test_claim_does_not_wait_for_the_line_of_a_follower(make_pair, session):
+@pytest.mark.postgresql_only("only PostgreSQL has locks of ordering groups")
+def test_claim_does_not_wait_for_the_group_of_a_follower(make_pair, session):
     old, new = make_pair("group")
     execute(connection, "SET lock_timeout = '1s'")
     session.begin()

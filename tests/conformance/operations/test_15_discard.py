@@ -175,7 +175,7 @@ def test_outcome_of_a_discarded_delivery_is_ignored(make_queue, monkeypatch, fla
 
 @pytest.mark.rule("15.4")
 @pytest.mark.parametrize("make", [enqueue_and_claim, deferred], ids=["locked", "deferred"])
-def test_discarded_head_lets_the_next_message_of_its_line_pass(clock, queue, make):
+def test_discarded_head_lets_the_next_message_of_its_group_pass(clock, queue, make):
     head = make("jobs", group_id="g")
     behind = enqueue("jobs", None, group_id="g")
     assert claim_ids("jobs") == []
@@ -198,7 +198,7 @@ def test_discarded_message_behind_the_head_leaves_the_head(clock, queue):
 
 @pytest.mark.rule("15.4")
 @pytest.mark.parametrize("backwards", [False, True])
-def test_several_messages_of_a_line_are_discarded_at_once(clock, strict_queue, backwards):
+def test_several_messages_of_a_group_are_discarded_at_once(clock, strict_queue, backwards):
     messages = [enqueue("strict", number) for number in range(4)]
     ids = [message.pk for message in messages[:3]]
 
@@ -400,7 +400,7 @@ def test_only_deferred_messages_are_activated(clock, make_queue, state):
 
 
 @pytest.mark.rule("15.7")
-def test_activated_message_keeps_its_place_in_its_line(clock, queue):
+def test_activated_message_keeps_its_place_in_its_group(clock, queue):
     head = deferred("jobs", group_id="g")
     behind = enqueue("jobs", None, group_id="g")
 

@@ -66,7 +66,7 @@ def test_move_never_duplicates_a_message(clock, queue, make_queue):
 
 
 @pytest.mark.rule("7.2")
-def test_moved_messages_are_at_the_end_of_the_line(clock, queue, make_queue):
+def test_moved_messages_are_at_the_end_of_the_group(clock, queue, make_queue):
     make_queue("strict", ordering_mode="strict_fifo")
     waiting = enqueue("strict", None).pk
     first, second = (dead_letter("jobs", n, priority=n).pk for n in (0, 5))

@@ -84,7 +84,7 @@ def test_content_type_is_kept_if_it_fits(queue, old, data, new):
     assert (copy.content_type, copy.data) == (new, data)
 
 
-def test_redriven_copy_is_at_the_end_of_its_line(group_queue):
+def test_redriven_copy_is_at_the_end_of_its_group(group_queue):
     letter = dead_letter("groups", 1, group_id="a")
     waiting = Message.objects.enqueue("groups", 2, group_id="a")
 

@@ -429,7 +429,7 @@ def test_message_keeps_its_unique_key_through_retries_until_its_last(clock, make
 
 @pytest.mark.rule("13.8")
 @pytest.mark.parametrize("queue_name", ["groups", "strict"])
-def test_unique_keys_and_lines_do_not_affect_each_other(clock, make_queue, queue_name):
+def test_unique_keys_and_groups_do_not_affect_each_other(clock, make_queue, queue_name):
     make_queue("groups", ordering_mode="group_fifo")
     make_queue("strict", ordering_mode="strict_fifo")
     group = {"group_id": "g"} if queue_name == "groups" else {}

@@ -129,7 +129,7 @@ def test_options_of_a_draft_override_the_common_ones(clock, queue):
     assert (own.priority, own.subject, own.state) == (0, "s", "active")
 
 
-def test_group_in_a_batch_is_a_line(clock, group_queue):
+def test_group_in_a_batch_keeps_its_order(clock, group_queue):
     items = [Draft(number, group_id="ab"[number % 2]) for number in range(6)]
 
     ids = [message.pk for message in enqueue_many("groups", items)]

@@ -302,8 +302,8 @@ def test_reaper_waits_although_the_queue_of_a_message_is_missing(clock, make_que
 
 
 @pytest.mark.parametrize("mode", ["group_fifo", "strict_fifo"])
-def test_whole_lines_are_expired_and_redriven_in_order(clock, make_queue, mode):
-    """Two heads in a line, even within a statement, would violate the unique index."""
+def test_whole_groups_are_expired_and_redriven_in_order(clock, make_queue, mode):
+    """Two heads in an ordering group, even within a statement, would violate the unique index."""
     make_queue("jobs", ordering_mode=mode, default_ttl=60)
     messages = enqueue_many("jobs", [Draft(n, group_id=f"g{n % 3}") for n in range(30)])
     clock.advance(60)

@@ -1,4 +1,4 @@
-"""A transaction of the caller ends the head of a line that another transaction holds."""
+"""A transaction of the caller ends the head of an ordering group that another transaction holds."""
 
 import pytest
 from django.contrib.auth.models import Group, User
@@ -6,9 +6,9 @@ from django.db import connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
-from django_mqlite.queue.delivery import lines
-from django_mqlite.queue.upkeep.sweeps import repair_lines
-from django_mqlite.store.base.rows import QueueLine
+from django_mqlite.queue.delivery import ordering_groups
+from django_mqlite.queue.upkeep.sweeps import repair_groups
+from django_mqlite.store.base.rows import OrderingGroup
 from tests.support.engines import execute
 from tests.support.operations import claim_ids, enqueue_and_claim
 from tests.support.sessions import Caller
@@ -51,7 +51,7 @@ def test_handler_with_a_locked_row_does_not_deadlock_with_a_commit(head, operati
 
 @pytest.fixture
 def left_without_head(head) -> list[int]:
-    """Complete the head beside a long transaction; return the ids that wait in the line."""
+    """Complete the head beside a long transaction; return the ids that wait in the group."""
     importer = Caller()
     waiting = [follow(), importer.inside(follow)]
     try:
@@ -63,21 +63,21 @@ def left_without_head(head) -> list[int]:
     return waiting
 
 
-def test_reaper_gives_a_head_to_the_line_of_a_long_transaction(left_without_head, caplog):
-    repair_lines("default", QueueLine())
+def test_reaper_gives_a_head_to_the_group_of_a_long_transaction(left_without_head, caplog):
+    repair_groups("default", OrderingGroup())
 
     assert claim_ids("jobs") == left_without_head[:1]
     assert "had no head" not in caplog.text
 
 
-def test_new_message_does_not_overtake_in_a_line_without_a_head(left_without_head):
+def test_new_message_does_not_overtake_in_a_group_without_a_head(left_without_head):
     follow()
 
     assert claim_ids("jobs") == left_without_head[:1]
 
 
-def test_free_line_gets_its_head_in_the_same_transaction(head, monkeypatch):
-    monkeypatch.delattr(lines, "_promote_first")
+def test_free_group_gets_its_head_in_the_same_transaction(head, monkeypatch):
+    monkeypatch.delattr(ordering_groups, "_promote_first")
     follower = follow()
 
     with transaction.atomic():

@@ -45,7 +45,7 @@ def take(other, limit=2, **options):
     ]
 
 
-def line_of(**criteria):
+def group_of(**criteria):
     rows = Message.objects.filter(**criteria).order_by("pk")
     return list(rows.values_list("pk", "blocked"))
 
@@ -55,7 +55,7 @@ def jobs(transactional_db):
     return Queue.objects.create_queue("jobs")
 
 
-def test_batches_of_the_same_lines_wait_and_keep_their_order(jobs, first, second):
+def test_batches_of_the_same_groups_wait_and_keep_their_order(jobs, first, second):
     def store_both(other, groups):
         messages = [
             new_message("jobs", None, max_body_bytes=100, encoder=None, group_id=group)
@@ -71,7 +71,7 @@ def test_batches_of_the_same_lines_wait_and_keep_their_order(jobs, first, second
     first.commit()
     followers = second.end()
 
-    assert line_of() == [(m.id, False) for m in heads] + [(m.id, True) for m in followers]
+    assert group_of() == [(m.id, False) for m in heads] + [(m.id, True) for m in followers]
 
 
 def test_other_groups_and_messages_without_a_group_do_not_wait(jobs, first, second):
@@ -126,7 +126,7 @@ def test_enqueue_waits_for_a_unique_key_and_returns_the_holder(jobs, first):
 # -- Claims ---------------------------------------------------------------------------------------
 
 
-def test_claim_and_delete_passes_over_a_line_that_is_in_use(jobs, first, second):
+def test_claim_and_delete_passes_over_a_group_that_is_in_use(jobs, first, second):
     enqueue("jobs", None, group_id="g")
     other = enqueue("jobs", None, group_id="other group")
     first.begin()

@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.models import SettlementReceipt
 from django_mqlite.queue.upkeep.retention import prune_records
-from django_mqlite.store.base.postgresql_locks import LINES, lock_names
+from django_mqlite.store.base.postgresql_locks import GROUPS, lock_names
 from tests.support.engines import execute
 
 pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytest.mark.rule("6.8")]
@@ -15,13 +15,13 @@ pytestmark = [pytest.mark.postgresql_only("interleaves two transactions"), pytes
 ADVISORY_LOCKS = 32
 """The number of names of a transaction that are not locked with rows."""
 
-LOCK = f"SELECT mqlite_lock({LINES}, 'jobs', 'a')"
-TRY_LOCK = f"SELECT mqlite_try_lock({LINES}, 'jobs', 'a')"
+LOCK = f"SELECT mqlite_lock({GROUPS}, 'jobs', 'a')"
+TRY_LOCK = f"SELECT mqlite_try_lock({GROUPS}, 'jobs', 'a')"
 LOCK_OF_TRIGGERS = "SELECT mqlite_lock_line('jobs', 'a')"
 
 # The statements of the previous release.
-LOCK_BUCKET = f"SELECT pg_advisory_xact_lock({LINES}, mqlite_bucket('jobs', 'a'))"
-TRY_LOCK_BUCKET = f"SELECT pg_try_advisory_xact_lock({LINES}, mqlite_bucket('jobs', 'a'))"
+LOCK_BUCKET = f"SELECT pg_advisory_xact_lock({GROUPS}, mqlite_bucket('jobs', 'a'))"
+TRY_LOCK_BUCKET = f"SELECT pg_try_advisory_xact_lock({GROUPS}, mqlite_bucket('jobs', 'a'))"
 
 WAYS = ("advisory", "row", "bucket")
 PAIRS = pytest.mark.parametrize(("holding", "asking"), list(product(WAYS, WAYS)))
@@ -32,7 +32,7 @@ def begin(session, way):
     session.begin()
     if way == "row":
         names = [("other", f"{id(session)} {n}") for n in range(ADVISORY_LOCKS)]
-        lock_names(session.connection, LINES + 9, names)
+        lock_names(session.connection, GROUPS + 9, names)
 
 
 def lock(way):

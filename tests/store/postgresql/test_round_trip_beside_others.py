@@ -11,7 +11,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import claim_rows
 from django_mqlite.queue.delivery.scan_positions import MANY_ENTRIES, ScanPositions
 from django_mqlite.queue.delivery.settle import Settlement
-from django_mqlite.store.base.postgresql_locks import LINES
+from django_mqlite.store.base.postgresql_locks import GROUPS
 from django_mqlite.store.round_trip import PostgreSQLRoundTrip, RoundTripResult
 from django_mqlite.transactions import is_lock_timeout, service_connection, short_lock_waits
 from django_mqlite.types import Completion
@@ -113,8 +113,8 @@ def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, monkeypatc
 # Other transactions
 
 LOCKS = {
-    "line": f"SELECT mqlite_lock({LINES}, 'jobs', 'g')",
-    "line in an earlier release": "SELECT mqlite_lock_line('jobs', 'g')",
+    "group": f"SELECT mqlite_lock({GROUPS}, 'jobs', 'g')",
+    "group in an earlier release": "SELECT mqlite_lock_line('jobs', 'g')",
     "reference to the row": "SELECT FROM mqlite_messages WHERE id = 1 FOR KEY SHARE",
 }
 
@@ -134,9 +134,9 @@ def test_completion_waits_for_a_short_transaction(message, first, completed, hel
     assert (completed, states()) == ([1], ["locked"])
 
 
-def test_completion_does_not_wait_long_for_a_line(message, first):
+def test_completion_does_not_wait_long_for_a_group(message, first):
     first.begin()
-    first.sql(LOCKS["line"])
+    first.sql(LOCKS["group"])
 
     with service_connection("default"):
         held, claimed = round_trip([message])

@@ -97,10 +97,10 @@ def test_constants_of_the_functions_are_those_of_the_store():
     assert numbers(functions.ENQUEUE) == [
         locks.UNIQUE_KEYS,
         queue_lock,
-        locks.LINES,
+        locks.GROUPS,
         locks.LISTENERS,
     ]
-    assert numbers(functions.COMPLETE) == [locks.LINES, RECEIPT_LIFE_MS]
+    assert numbers(functions.COMPLETE) == [locks.GROUPS, RECEIPT_LIFE_MS]
     assert UNFINISHED in functions.HAS_KEY
 
 

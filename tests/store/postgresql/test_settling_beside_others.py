@@ -17,10 +17,10 @@ from django_mqlite.operations.store.dead_letters import dead_letters_store
 from django_mqlite.operations.store.dead_letters.common import Redelivery
 from django_mqlite.operations.store.deletion import deletion_store
 from django_mqlite.operations.store.discard import discard_store
-from django_mqlite.queue.upkeep.sweeps import repair_lines
+from django_mqlite.queue.upkeep.sweeps import repair_groups
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.postgresql_locks import UNIQUE_KEYS, lock_names
-from django_mqlite.store.base.rows import Finish, QueueLine, SettleResult
+from django_mqlite.store.base.rows import Finish, OrderingGroup, SettleResult
 from django_mqlite.types import Completion, Lease
 from django_mqlite.worker.upkeep.reaper import IN_USE_PAUSE, Reaper
 from tests.support.engines import execute
@@ -286,7 +286,7 @@ def has_head() -> bool:
     return bool(ids_of(queue="groups", blocked=False))
 
 
-def test_head_that_ends_without_the_lock_of_its_line_leaves_the_line_stuck(groups, first, second):
+def test_head_that_ends_without_the_lock_of_its_group_leaves_the_group_stuck(groups, first, second):
     head = enqueue_and_claim("groups", group_id="a")
     second.sql(WITHOUT_TRIGGERS)
 
@@ -302,7 +302,7 @@ def test_head_that_ends_without_the_lock_of_its_line_leaves_the_line_stuck(group
 
 @dataclass(frozen=True)
 class End:
-    """A way to end the head of a line: its state before, and the store's function."""
+    """A way to end the head of an ordering group: its state before, and the store's function."""
 
     prepare: object
     end: object
@@ -361,11 +361,11 @@ def test_message_that_arrives_while_the_head_ends_becomes_the_head(groups, first
     assert columns(arrived)["blocked"] is False
 
 
-# -- Lines without a head -------------------------------------------------------------------------
+# -- Ordering groups without a head ----------------------------------------------------------------
 
 
 @pytest.fixture
-def line_without_head(groups, second) -> int:
+def group_without_head(groups, second) -> int:
     """Store a message without the triggers, as logical replication does; return its id."""
     second.sql(WITHOUT_TRIGGERS)
     second.sql(ARRIVE)
@@ -373,19 +373,19 @@ def line_without_head(groups, second) -> int:
     return stored
 
 
-def repair(after=QueueLine()) -> QueueLine:  # noqa: B008 - a frozen value
-    return repair_lines("default", after)
+def repair(after=OrderingGroup()) -> OrderingGroup:  # noqa: B008 - a frozen value
+    return repair_groups("default", after)
 
 
-def test_line_without_a_head_gets_one(line_without_head):
+def test_group_without_a_head_gets_one(group_without_head):
     assert not claim_ids("groups")
 
-    assert repair() == QueueLine()
+    assert repair() == OrderingGroup()
 
-    assert claim_ids("groups") == [line_without_head]
+    assert claim_ids("groups") == [group_without_head]
 
 
-def test_line_with_a_head_is_left_alone(groups):
+def test_group_with_a_head_is_left_alone(groups):
     head, waiting = (enqueue("groups", None, group_id="a") for _ in range(2))
 
     repair()
@@ -394,7 +394,7 @@ def test_line_with_a_head_is_left_alone(groups):
     assert ids_of(blocked=True) == [waiting.pk]
 
 
-def test_line_in_use_gets_its_head_later(line_without_head, first):
+def test_group_in_use_gets_its_head_later(group_without_head, first):
     first.begin()
     first.sql("SELECT mqlite_lock_line('groups', 'a')")
 
@@ -407,16 +407,16 @@ def test_line_in_use_gets_its_head_later(line_without_head, first):
 
 
 def test_repair_goes_on_after_its_limit(groups, second, monkeypatch):
-    monkeypatch.setattr("django_mqlite.queue.upkeep.sweeps.LINES_PER_REPAIR", 2)
+    monkeypatch.setattr("django_mqlite.queue.upkeep.sweeps.GROUPS_PER_REPAIR", 2)
     second.sql(WITHOUT_TRIGGERS)
     for group in ("a", "b", "c"):
         second.sql(ARRIVE.replace("'a'", f"'{group}'"))
 
     after = repair()
-    assert after == QueueLine("groups", "b")
+    assert after == OrderingGroup("groups", "b")
     assert len(ids_of(blocked=False)) == 2
 
-    assert repair(after) == QueueLine()
+    assert repair(after) == OrderingGroup()
     assert len(ids_of(blocked=False)) == 3
 
 
@@ -493,7 +493,7 @@ def test_two_reapers_share_the_expired_leases(two_expired, first, second):
     assert [row["delivery_count"] for row in Message.objects.values()] == [1, 1]
 
 
-def test_sweep_leaves_out_a_line_that_another_transaction_uses(groups, first, second):
+def test_sweep_leaves_out_a_group_that_another_transaction_uses(groups, first, second):
     head = claimed()
     overwrite(Message.objects.all(), locked_until=1)
     first.begin()
@@ -517,11 +517,11 @@ def test_due_message_that_another_transaction_uses_is_activated_later(first, sec
     assert state_of(free) == "active"
 
 
-@pytest.mark.parametrize("in_a_line", [False, True])
-def test_ttl_sweep_finds_only_what_no_other_transaction_uses(groups, first, second, in_a_line):
+@pytest.mark.parametrize("in_a_group", [False, True])
+def test_ttl_sweep_finds_only_what_no_other_transaction_uses(groups, first, second, in_a_group):
     busy = expired()
     first.begin()
-    if in_a_line:
+    if in_a_group:
         first.sql(ARRIVE)
     else:
         first.sql(SELECT_FOR_UPDATE, id=busy.pk)

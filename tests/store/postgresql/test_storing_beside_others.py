@@ -50,7 +50,7 @@ def count() -> int:
     return Message.objects.count()
 
 
-# -- Lines ----------------------------------------------------------------------------------------
+# -- Ordering groups -------------------------------------------------------------------------------
 
 STORE = """
     INSERT INTO mqlite_messages (queue, line, group_id, blocked, enqueued_at, body)
@@ -73,7 +73,7 @@ def test_first_messages_of_a_group_fail_without_a_lock(groups, first, second):
         second.end()
 
 
-def test_lock_of_a_line_after_the_id_changes_the_order(groups, first, second):
+def test_lock_of_a_group_after_the_id_changes_the_order(groups, first, second):
     first.begin()
     first.sql("SELECT mqlite_lock_line('groups', 'a')")
     second.start_sql(STORE_BLOCKED)  # takes its id, then waits in the trigger
@@ -88,7 +88,7 @@ def test_lock_of_a_line_after_the_id_changes_the_order(groups, first, second):
 
 @pytest.mark.rule("6.1")
 @pytest.mark.parametrize(("queue", "options"), [("groups", {"group_id": "a"}), ("strict", {})])
-def test_order_of_a_line_is_the_order_of_the_commits(groups, strict, queue, options):
+def test_order_of_a_group_is_the_order_of_the_commits(groups, strict, queue, options):
     one, other = Caller(), Caller()
     first = one.inside(store(queue, **options))
     other.start(store(queue, **options))
@@ -114,7 +114,7 @@ def test_message_behind_a_first_one_that_is_rolled_back_is_the_head(groups):
     assert claim_one("groups").pk == stored.pk
 
 
-def test_other_queues_do_not_wait_for_a_line(groups, jobs):
+def test_other_queues_do_not_wait_for_a_group(groups, jobs):
     one = Caller()
     one.inside(store("groups", group_id="a"))
 

@@ -16,7 +16,7 @@ from .limit_keys import Reason
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExplainContext:
-    """The other facts that decide when a message runs. `head` explains the head of its line."""
+    """The other facts that decide when a message runs. `head` explains the head of its group."""
 
     now: int
     workers: tuple[WorkerRecord, ...]

@@ -139,8 +139,8 @@ def _cancellation_in_slot(
 def _explain_head(
     connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
 ) -> Explanation | None:
-    """Explain the head of the message's line; None if the line has no head."""
-    head = explain_store(connection).head_of_line(message.queue, message.line or "")
+    """Explain the head of the message's ordering group; None if the group has no head."""
+    head = explain_store(connection).head_of_group(message.queue, message.line or "")
     return None if head is None else explain(connection, head, quote_errors=quote_errors)
 
 

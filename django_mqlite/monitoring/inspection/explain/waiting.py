@@ -145,16 +145,16 @@ def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation
     if head is None:
         return explanation_of(message, "no_head", _("waits until its line gets a new head"))
     if not message.line:
-        line = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
+        group = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
     elif message.group_id is None:
-        line = _("debounced with the same key")
+        group = _("debounced with the same key")
     else:
-        line = _("in group %(group)s") % {"group": message.group_id}
+        group = _("in group %(group)s") % {"group": message.group_id}
     return explanation_of(
         message,
         "behind_head",
         _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s"),
-        {"head_text": head.text, "line": line, "head_state": _state_of(head)},
+        {"head_text": head.text, "line": group, "head_state": _state_of(head)},
         head=head.facts["id"],
         head_state=head.facts["state"],
         head_code=head.code,

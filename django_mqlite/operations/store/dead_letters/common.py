@@ -64,8 +64,8 @@ class DeadLetters(Subject, Protocol):
         letters that duplicates_in_queue() returns.
         """
 
-    # Stores an exported dead letter under a new id. It gets a line, which only matters after a
-    # redrive, so it needs no lock of a line or of a unique key.
+    # Stores an exported dead letter under a new id. It gets an ordering group, which only matters
+    # after a redrive, so it needs no lock of a group or of a unique key.
     IMPORT: Statement = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, visible_at, enqueued_at, expires_at, finished_at,

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 
 from ....store.base.postgresql import ERRORS, PostgreSQL
-from ....store.base.postgresql_locks import LINES, UNIQUE_KEYS, lock_rows
+from ....store.base.postgresql_locks import GROUPS, UNIQUE_KEYS, lock_rows
 from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ....store.base.statement import Statement
 from . import common
@@ -34,10 +34,10 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
          WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'dead_lettered'
     """)
 
-    # The message is changed in place: it keeps its id, its age and its place in its line, which the
-    # trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]' if there
-    # is none, because a redriven message cannot be cancelled. The TTL is removed, because a
-    # redriven message is meant to be handled.
+    # The message is changed in place: it keeps its id, its age and its place in its ordering group,
+    # which the trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]'
+    # if there is none, because a redriven message cannot be cancelled. The TTL is removed, because
+    # a redriven message is meant to be handled.
     #
     # A dead letter is skipped if an unfinished message has its unique key. Of several dead letters
     # with the same key, only the first is redriven.
@@ -93,9 +93,9 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
          ORDER BY id
     """)
 
-    # Copies of dead letters are new messages. As in enqueue, the locks of their lines are taken
-    # before their ids, so that the order of the ids in a line is the order of the commits.
-    LOCK_LINES_OF_COPIES = Statement("""
+    # Copies of dead letters are new messages. As in enqueue, the locks of their ordering groups are
+    # taken before their ids, so that the order of the ids in a group is the order of the commits.
+    LOCK_GROUPS_OF_COPIES = Statement("""
         SELECT mqlite_lock_all(%(kind)s, array_agg(q.name), array_agg(
                    CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END))
           FROM mqlite_messages AS m
@@ -106,11 +106,12 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
     def _lock_copies(self, ids: Sequence[int], queue: str | None, now: int) -> int:
         """Lock dead letters to copy to `queue` or to their own; return the time after the wait."""
         self.LOCK_UNIQUE_KEYS_OF.all(self.connection, kind=UNIQUE_KEYS, ids=list(ids), queue=queue)
-        self.LOCK_LINES_OF_COPIES.all(self.connection, kind=LINES, ids=list(ids), queue=queue)
+        self.LOCK_GROUPS_OF_COPIES.all(self.connection, kind=GROUPS, ids=list(ids), queue=queue)
         return lock_rows(self.connection, ids, now=now)
 
-    # The copies are new messages: the queue's rules apply, and they go to the end of its lines. A
-    # dead letter stays if another transaction has stored a message with its unique key meanwhile.
+    # The copies are new messages: the queue's rules apply, and they go to the end of its ordering
+    # groups. A dead letter stays if another transaction has stored a message with its unique key
+    # meanwhile.
     MOVE_DEAD_LETTERS = Statement(f"""
         WITH dead AS (
             SELECT m.id, {DELAY} AS delay
@@ -145,8 +146,8 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
     # in Python.
     PROPERTIES = Statement("SELECT properties::text FROM mqlite_messages WHERE id = %(id)s")
 
-    # The copy with another body is a new message at the end of its line. It is not stored if an
-    # unfinished message has its unique key.
+    # The copy with another body is a new message at the end of its ordering group. It is not stored
+    # if an unfinished message has its unique key.
     COPY_EDITED = Statement(f"""
         INSERT INTO mqlite_messages ({COPIED_COLUMNS}) OVERRIDING SYSTEM VALUE
         SELECT {NEXT_ID}, q.name, 'active',

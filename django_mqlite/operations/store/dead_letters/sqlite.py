@@ -12,10 +12,10 @@ from .common import CLASSES, COUNTS, Redelivery
 
 
 class SQLiteDeadLetters(SQLite, common.DeadLetters):
-    # The message is changed in place: it keeps its id, its age and its place in its line, which the
-    # trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]' if there
-    # is none, because a redriven message cannot be cancelled. The TTL is removed, because a
-    # redriven message is meant to be handled.
+    # The message is changed in place: it keeps its id, its age and its place in its ordering group,
+    # which the trigger mqlite_line_return restores. `errors` is kept as the history, or set to '[]'
+    # if there is none, because a redriven message cannot be cancelled. The TTL is removed, because
+    # a redriven message is meant to be handled.
     #
     # A dead letter is skipped if an unfinished message has its unique key. Of several dead letters
     # with the same key, only the first is redriven.
@@ -72,7 +72,7 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          ORDER BY id
     """)
 
-    # The copies are new messages: the queue's rules apply, and they go to the end of its lines.
+    # The copies are new messages: the queue's rules apply, and they go to the end of its groups.
     COPY_DEAD_LETTERS = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -94,8 +94,8 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          ORDER BY m.id
     """)
 
-    # The copy with another body is a new message at the end of its line. It is not stored if an
-    # unfinished message has its unique key.
+    # The copy with another body is a new message at the end of its ordering group. It is not stored
+    # if an unfinished message has its unique key.
     COPY_EDITED = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,

@@ -262,7 +262,7 @@ def test_priorities_and_the_order_of_queues_are_kept(start, queue, make_queue, h
 
 @pytest.mark.parametrize("threads", [1, 2])
 @pytest.mark.parametrize(
-    "options", [{"max_in_flight": 1}, {"ordering_mode": "strict_fifo"}], ids=["limit", "line"]
+    "options", [{"max_in_flight": 1}, {"ordering_mode": "strict_fifo"}], ids=["limit", "order"]
 )
 def test_earlier_queue_gets_its_turns_as_without_prefetching(
     start, queue, make_queue, handled, options, threads

@@ -153,8 +153,8 @@ def test_slow_pruning_leaves_time_for_claims(reaper, clock, monkeypatch, dead, s
     assert len(batches) * 0.25 == 5 * share
 
 
-def test_slow_repair_of_lines_leaves_time_for_claims(narrowed, clock, monkeypatch):
-    repairs = slow_down(monkeypatch, clock, "repair_lines", 0.5)
+def test_slow_repair_of_groups_leaves_time_for_claims(narrowed, clock, monkeypatch):
+    repairs = slow_down(monkeypatch, clock, "repair_groups", 0.5)
 
     run_for(NARROW, narrowed, clock)
 

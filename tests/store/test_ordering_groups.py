@@ -1,4 +1,4 @@
-"""The triggers and constraints that give each line one head.
+"""The triggers and constraints that give each ordering group one head.
 
 tests/model compares `blocked` with the model after random sequences of operations.
 """
@@ -150,7 +150,7 @@ TWO = pytest.param(
 @pytest.mark.parametrize(
     "change", ["state = 'dead_lettered'", "state = 'completed'", "line = NULL", TWO]
 )
-def test_table_refuses_a_blocked_message_outside_a_line(clock, group_queue, change):
+def test_table_refuses_a_blocked_message_outside_a_group(clock, group_queue, change):
     _, second = enqueue_groups("a", "a")
 
     with pytest.raises(IntegrityError), connection.cursor() as cursor:

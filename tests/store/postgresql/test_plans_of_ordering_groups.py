@@ -1,4 +1,4 @@
-"""The triggers of a long line read few rows, although the statistics suggest a scan."""
+"""The triggers of a long ordering group read few rows, although the statistics suggest a scan."""
 
 import pytest
 from django.db import connection
@@ -27,7 +27,7 @@ def complete_in_one_round_trip(message):
     Message.objects.settle_and_claim([Settlement(message, Completion())], [], limit=0, worker="w")
 
 
-def test_long_line_advances_without_reading_retained_results(strict_queue):
+def test_long_group_advances_without_reading_retained_results(strict_queue):
     execute(connection, RETAINED_RESULTS)
     enqueue_many("strict", range(1_000))
     execute(connection, "ANALYZE mqlite_messages")
