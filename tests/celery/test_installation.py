@@ -96,7 +96,7 @@ def test_chord_loaded_without_its_count_is_reported(migrate, half_done_chord, tm
     assert finish(result) == 10
 
 
-def test_new_task_does_not_share_a_loaded_note(migrate, add, tmp_path):
+def test_new_task_does_not_share_a_loaded_end_record(migrate, add, tmp_path):
     results, dump = [], str(tmp_path / "dump.json")
     for _ in range(2):
         call_command("dumpdata", APP, "django_mqlite.Queue", output=dump, verbosity=0)

@@ -281,7 +281,7 @@ def test_keys_keep_their_leases_tokens_and_waiting_messages(clock):
     _, successor = old.enqueue_many("limited", [1, 2], limit_key="free")
     old.enqueue_many("limited", [1, 2], limit_key="busy")
     debounced = old.enqueue("jobs", 1, unique_key="k", debounce=5)
-    old.claim("limited", limit=2)[0].complete()  # only a note leads to the successor
+    old.claim("limited", limit=2)[0].complete()  # only a dirty key leads to the successor
     old.enqueue("rated", 1, limit_key="a")
     old.claim("rated")[0].complete()
 

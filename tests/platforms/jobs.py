@@ -20,7 +20,7 @@ class ProcessIds(ctypes.Structure):
 
 class Job:
     def __init__(self, pid):
-        """Adopt a process that was started with CREATE_SUSPENDED, and let it run."""
+        """Add a process that was started with CREATE_SUSPENDED, and let it run."""
         self._kernel32 = kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
         kernel32.CreateJobObjectW.restype = kernel32.OpenProcess.restype = HANDLE
         self._handle = HANDLE(kernel32.CreateJobObjectW(None, None))

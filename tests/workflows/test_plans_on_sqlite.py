@@ -47,7 +47,7 @@ UNSEEN = "INDEX mqlite_steps_unseen (<expr>>?)"
 EXPECTED = {
     "ADD_CHILDREN": set(),
     "ADD_EVENT": {BY_ID},
-    "ADOPT": {CHILD, BY_ID},
+    "SYNC_REDRIVEN": {CHILD, BY_ID},
     "ANY_UNSEEN": {UNSEEN},
     "CANCEL_STATE": {STEP, BY_ID},
     "CHECK_STEP": {STEP, OPEN_IN_STEP},

@@ -470,7 +470,7 @@ def test_bulk_redrive_waits_for_a_run_that_is_ending_the_step():
     assert (redriven.moved_on, row.state) in (((child,), "failed"), ((), "open"))
 
 
-def test_redriven_run_adopts_a_child_that_is_being_redriven():
+def test_redriven_run_syncs_a_child_that_is_being_redriven():
     run, child = with_failed_child()
     deliver_next()
     operator = left_open(partial(redrive, child))
@@ -510,12 +510,12 @@ def test_decision_does_not_deadlock_with_the_redrive_of_a_unique_run():
     assert (decision.finish(), operator.end()) == (True, 0)
 
 
-def test_discard_of_a_queue_does_not_deadlock_with_a_run_that_adopts():
+def test_discard_of_a_queue_does_not_deadlock_with_a_run_that_syncs():
     run, child = with_failed_child()
     deliver_next()
     redrive(child)
     redrive(run.id)
-    worker = Paused(delivery(), after=SQL.ADOPT)
+    worker = Paused(delivery(), after=SQL.SYNC_REDRIVEN)
 
     operator = waiting(partial(Message.objects.discard_queue, "default"))
     worker.finish()

@@ -39,7 +39,7 @@ class SubscribeRequest(Request):
 def subscribe(request: SubscribeRequest, context: Context) -> EmptyResponse:
     """Subscribe a queue to a topic, or replace the filter of its subscription.
 
-    It creates the queue, or adopts one of the kind `subscription` that belongs to no topic. The key
+    It creates the queue, or reuses one of the kind `subscription` that belongs to no topic. The key
     needs its right on both the topic and the queue.
     """
     expression = request.filter.expr if request.filter else ""

@@ -12,7 +12,7 @@ from ..subprocesses import started_processes
 
 
 class Orphans:
-    """The children of the main thread, which adopts orphans, except the known subprocesses."""
+    """The children of the main thread, which inherits orphans, except the known subprocesses."""
 
     def __init__(self) -> None:
         self._earlier = _main_thread_children()

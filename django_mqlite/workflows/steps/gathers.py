@@ -108,7 +108,7 @@ def _redrive_children(journal: Journal, name: str) -> None:
         with write_transaction(using) as (_, now):
             steps.lock_messages([journal.run, *ids])
             DeadLetter.objects.db_manager(using).redrive(ids, force=True)
-            steps.adopt(ids)
+            steps.sync_redriven(ids)
             stop_children(using, journal.run)
             journal.lock_and_reset(now)
         return len(ids)

@@ -18,7 +18,7 @@ class Steps(Protocol):
 
     OPEN_CHILDREN: Statement
     ADD_CHILDREN: Statement
-    ADOPT: Statement
+    SYNC_REDRIVEN: Statement
     DELETE_HISTORY: Statement
     SEND: Statement
     ADD_EVENT: Statement
@@ -153,9 +153,9 @@ class Steps(Protocol):
         """Lock a run and its children in the order in which a discard of all of them does."""
         for_connection(self.connection).settle.lock_messages(ids)
 
-    def adopt(self, ids: Sequence[int]) -> None:
+    def sync_redriven(self, ids: Sequence[int]) -> None:
         """Update the rows of locked children that were redriven after their step had failed."""
-        self.ADOPT.run(self.connection, ids=self._array(ids))
+        self.SYNC_REDRIVEN.run(self.connection, ids=self._array(ids))
 
     @abstractmethod
     def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:

@@ -97,7 +97,7 @@ class PostgreSQLSteps(common.Steps):
 
     DELETE_HISTORY = Statement(f"DELETE FROM mqlite_steps WHERE run = %(run)s AND {sql.IS_HISTORY}")
 
-    ADOPT = Statement(f"{sql.ADOPT} AND s.child = {IDS}")
+    SYNC_REDRIVEN = Statement(f"{sql.SYNC_REDRIVEN} AND s.child = {IDS}")
 
     # FOR KEY SHARE delays only the completion and the deletion of the run.
     SEND = Statement(f"{sql.SEND} FOR KEY SHARE {sql.UNLESS_SENT}")

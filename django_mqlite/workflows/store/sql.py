@@ -126,7 +126,7 @@ OR_REPLACE = """ON CONFLICT (run, name, position) DO UPDATE
            SET state = excluded.state, ordinal = excluded.ordinal, value = excluded.value,
                finished_at = excluded.finished_at"""
 
-ADOPT = """UPDATE mqlite_steps AS s
+SYNC_REDRIVEN = """UPDATE mqlite_steps AS s
            SET (state, value, finished_at) = (
                SELECT CASE m.state WHEN 'completed' THEN 'done' ELSE 'open' END,
                       CAST(m.result AS TEXT), m.finished_at

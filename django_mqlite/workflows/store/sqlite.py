@@ -25,7 +25,7 @@ OPEN_CHILD, WAKES, IS_STOPPING = map(_indexed, (sql.OPEN_CHILD, sql.WAKES, sql.I
 CHECK_STEP, UNSTARTED, STARTED_RUNS = map(
     _indexed, (sql.CHECK_STEP, sql.UNSTARTED, sql.STARTED_RUNS)
 )
-ADOPT = sql.ADOPT.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
+SYNC_REDRIVEN = sql.SYNC_REDRIVEN.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
 
 
 class SQLiteSteps(common.Steps):
@@ -83,7 +83,7 @@ class SQLiteSteps(common.Steps):
         f"DELETE FROM mqlite_steps WHERE unlikely(run = %(run)s) AND {sql.IS_HISTORY}"
     )
 
-    ADOPT = Statement(f"{ADOPT} AND s.child IN {IDS}")
+    SYNC_REDRIVEN = Statement(f"{SYNC_REDRIVEN} AND s.child IN {IDS}")
 
     SEND = Statement(f"{sql.SEND} {sql.UNLESS_SENT}")
 

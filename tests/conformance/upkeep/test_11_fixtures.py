@@ -56,7 +56,7 @@ def test_ids_continue_after_a_loaded_id_that_was_never_used(queue, tmp_path):
 def test_loaded_messages_of_a_key_are_delivered_within_its_limit(make_queue, tmp_path):
     make_queue("keys", max_in_flight_per_key=1)
     _, second, _ = enqueue_many("keys", range(3), limit_key="a")
-    Message.objects.claim("keys")[0].complete()  # the fixture lacks the note of the key
+    Message.objects.claim("keys")[0].complete()  # the fixture lacks the dirty key
     path = str(tmp_path / "queue.json")
     call_command("dumpdata", "django_mqlite.Queue", "django_mqlite.Message", output=path)
     call_command("flush", interactive=False, verbosity=0)
