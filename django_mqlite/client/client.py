@@ -8,14 +8,7 @@ from secrets import token_hex
 from threading import Event
 from typing import Any, Self
 
-from .messages import (
-    Outgoing,
-    Received,
-    abandon_many,
-    complete_many,
-    reject_many,
-    renew_many,
-)
+from .messages import Outgoing, Received, abandon_many, complete_many, reject_many, renew_many
 from .operations import Operations
 from .tasks import TaskCalls
 from .transport import LONGEST_WAIT, OWN_SERVICE, QUEUE_SERVICE, Transport

@@ -6,20 +6,11 @@ from typing import ClassVar, Literal
 from django.db import models
 from django.utils.translation import gettext_lazy as _
 
-from ..fields import (
-    DocumentField,
-    EpochMillisecondsField,
-)
-from ..managers import (
-    AccessKeyManager,
-)
+from ..fields import DocumentField, EpochMillisecondsField
+from ..managers import AccessKeyManager
 from ..queue.support.decorator import async_twin, operation
 from ..timing import epoch_ms, now_ms
-from ..types import (
-    RIGHTS,
-    Right,
-    patterns_of,
-)
+from ..types import RIGHTS, Right, patterns_of
 from .base import GuardedModel
 
 

@@ -10,15 +10,8 @@ from django.utils.translation import gettext_lazy as _
 
 from .. import message
 from ..exceptions import LeaseOperation, LockLost
-from ..fields import (
-    ComputedTextField,
-    DocumentField,
-    EpochMillisecondsField,
-)
-from ..managers import (
-    DeadLetterManager,
-    MessageManager,
-)
+from ..fields import ComputedTextField, DocumentField, EpochMillisecondsField
+from ..managers import DeadLetterManager, MessageManager
 from ..queue.delivery.progress import as_number, as_progress
 from ..queue.delivery.state import Delivery
 from ..queue.delivery.under_lease import report_progress, retrying

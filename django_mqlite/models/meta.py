@@ -5,12 +5,8 @@ from typing import ClassVar
 from django.db import models
 from django.utils.translation import gettext_lazy as _
 
-from ..fields import (
-    EpochMillisecondsField,
-)
-from ..managers import (
-    ScheduleManager,
-)
+from ..fields import EpochMillisecondsField
+from ..managers import ScheduleManager
 
 
 class MetaEntry(models.Model):

@@ -7,19 +7,11 @@ from django.core.validators import MinValueValidator
 from django.db import models
 from django.utils.translation import gettext_lazy as _
 
-from ..fields import (
-    EpochMillisecondsField,
-    MillisecondsField,
-)
+from ..fields import EpochMillisecondsField, MillisecondsField
 from ..limits import Rate
-from ..managers import (
-    QueueManager,
-    SubscriptionManager,
-)
+from ..managers import QueueManager, SubscriptionManager
 from ..queue.support.decorator import async_twin, operation
-from ..types import (
-    OrderingMode,
-)
+from ..types import OrderingMode
 from .base import GuardedModel
 
 

@@ -2,9 +2,7 @@
 
 from django.db import models
 
-from ..fields import (
-    EpochMillisecondsField,
-)
+from ..fields import EpochMillisecondsField
 
 
 class Dedup(models.Model):

@@ -38,14 +38,7 @@ class ReturnValueRefused(Reject, TypeError):
 
 
 if TYPE_CHECKING or django.VERSION >= (6, 0):
-    from django.tasks import (
-        TaskContext,
-        TaskResult,
-        TaskResultStatus,
-        signals,
-        task,
-        task_backends,
-    )
+    from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, task, task_backends
     from django.tasks.backends.base import BaseTaskBackend
     from django.tasks.base import TASK_REFRESH_ATTRS, Task, TaskError
     from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch

@@ -9,12 +9,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.serializers.json import DjangoJSONEncoder
 from django.test import override_settings
 
-from django_mqlite.conf import (
-    QUEUE_OPTIONS,
-    get_settings,
-    queue_config,
-    sqlite_options,
-)
+from django_mqlite.conf import QUEUE_OPTIONS, get_settings, queue_config, sqlite_options
 from django_mqlite.types import QueueConfig
 
 NAN = float("nan")

@@ -4,18 +4,7 @@ To add one, write it in the module of its subject, and describe new fields in `o
 """
 
 # Importing a module registers its RPCs.
-from . import (  # noqa: F401
-    dead_letters,
-    leases,
-    messages,
-    queues,
-    receive,
-    send,
-    settle,
-    status,
-    tasks,
-    topics,
-)
+from . import dead_letters, leases, messages, queues, receive, send, settle, status, tasks, topics  # noqa: F401
 from .services import ADMIN_SERVICE, QUEUE_SERVICE, RPCS
 
 RECEIVE = RPCS[QUEUE_SERVICE + "Receive"]

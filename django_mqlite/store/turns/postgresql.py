@@ -18,6 +18,9 @@ from .common import KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
 
+OWN_KEY = KEY.format("")
+
+
 class PostgreSQLTurns(PostgreSQL, common.Turns):
     ADMIT = Statement("SELECT mqlite_admit(%(queue)s, 1, %(limit)s)")
 
@@ -108,7 +111,7 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
                                     WHERE queue = %(queue)s AND state = 'locked'
                                       AND limit_key IS NOT NULL AND turn IS NULL
                                       FOR NO KEY UPDATE SKIP LOCKED)))
-        SELECT mqlite_note_key(queue, {KEY.format("")}) FROM mqlite_messages
+        SELECT mqlite_note_key(queue, {OWN_KEY}) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 

@@ -5,14 +5,7 @@ from datetime import timedelta
 import pytest
 from django.db import connection, transaction
 
-from django_mqlite import (
-    Draft,
-    DuplicateConflict,
-    GroupRequired,
-    enqueue,
-    enqueue_many,
-    publish,
-)
+from django_mqlite import Draft, DuplicateConflict, GroupRequired, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.worker.upkeep.reaper import run_all

@@ -194,7 +194,7 @@ def test_unclear_task_changes_nothing(operation, known):
 @pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
     # The limits shrink with the table, which a planner would otherwise rightly scan.
-    monkeypatch.setattr(common_find, "SAMPLE", 20)
+    monkeypatch.setattr("django_mqlite.store.lookup.SAMPLE", 20)
     monkeypatch.setattr(postgresql_find, "MANY", 20)
     monkeypatch.setattr(postgresql_find, "RECENT", 60)
     stored("shop.tasks.rare")

@@ -12,14 +12,7 @@ from typing import Any
 from django_mqlite import Reject
 from django_mqlite.workflows import Call, Cancelled, StepFailed, StepOutcome, WaitTimeout
 from tests.model.runs.nodes import UNFINISHED, Node, Record
-from tests.model.runs.programs import (
-    Batch,
-    Leaf,
-    Stage,
-    play_callback,
-    play_leaf,
-    play_run,
-)
+from tests.model.runs.programs import Batch, Leaf, Stage, play_callback, play_leaf, play_run
 
 MAX_ATTEMPTS = 2
 LEASE = 150
