@@ -29,6 +29,10 @@ class CeleryExtension(Extension):
     has_dotted_names = False
     has_async_tasks = False
     logged_reasons = ("TaskFailed",)
+    worker_modules = tuple(
+        f"django_mqlite.celery.{name}"
+        for name in ("results.sweep", "running.handler", "running.worker_signals")
+    )
 
     queues = staticmethod(routed_queues)
     created_queues = staticmethod(created_queues)

@@ -13,7 +13,6 @@ from ..exceptions import MigrationRequired
 from ..extensions import optional_apps
 from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
-from ..migrations._0002_format_1 import is_format_1
 from ..queue.workers import live_workers
 from ..schedules.control import stored_definitions
 from ..store import VENDORS, for_connection
@@ -45,6 +44,8 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     alias, is_file = connection.alias, not engine_of(connection).is_remote
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
+            from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415 - slow to import
+
             steps = "Stop the workers, run" if is_format_1(connection) else "Run"
             hint = (
                 f"{steps} `manage.py migrate`, and then restart your processes. This warning is "

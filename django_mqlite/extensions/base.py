@@ -61,6 +61,9 @@ class Extension:
     housekeeping: Mapping[str, Callable[..., int]] = {}
     """Sweeps that only free space, and so run rarely, by the name of what they count."""
 
+    worker_modules: tuple[str, ...] = ()
+    """The modules that it imports on first use. A worker imports them at its start."""
+
     admin_hooks: str | None = None
     """The path of a subclass of AdminHooks, which is in `admin/messages/page.py`."""
 

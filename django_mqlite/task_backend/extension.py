@@ -20,6 +20,7 @@ class TaskExtension(Extension):
     label = "django_mqlite.task_backend"
     content_type = TASK
     queue_setting = "TASKS"
+    worker_modules = ("django_mqlite.task_backend.waiting",)
 
     handler_of = staticmethod(handler_of)
     known_tasks = staticmethod(known_tasks)

@@ -7,6 +7,7 @@ import sys
 from importlib.util import find_spec
 
 from django_mqlite.checks import registry
+from django_mqlite.management import cli
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 
@@ -28,6 +29,7 @@ FOR_WORKERS_AND_COMMANDS = (
     "django_mqlite.worker", "django_mqlite.management", "django_mqlite.http",
     "django_mqlite.testing", "django_mqlite.checks.doctor", "cel", "msgspec",
     "uvicorn", "prometheus_client", "rich", "django_mqlite.mail",
+    "django_mqlite.migrations._0001_sqlite", "django_mqlite.migrations._0007_postgresql",
 )  # fmt: skip
 
 
@@ -72,6 +74,18 @@ def test_web_process_imports_no_worker_and_no_library_for_it(database):
 
     assert "django_mqlite.queue.sending.enqueue" in imported
     assert imported.intersection(FOR_WORKERS_AND_COMMANDS) == set()
+
+
+def test_runworker_imports_no_subcommand(database):
+    code = (
+        "import sys, django; django.setup();"
+        "import django_mqlite.management.commands.runworker; print(*sys.modules)"
+    )
+
+    imported = run(code, database).split()
+
+    assert "django_mqlite.management.worker_command" in imported
+    assert cli.__name__ not in imported
 
 
 def test_imports_before_the_setup_create_no_logger_of_the_worker(database):

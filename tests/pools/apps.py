@@ -2,6 +2,7 @@
 
 import logging
 import os
+import sys
 from importlib import import_module
 
 from django.apps import AppConfig
@@ -19,3 +20,5 @@ class PoolsConfig(AppConfig):
             logging.getLogger(name).addFilter(project.delay_log_line)
         if "MQLITE_TEST_PROBES" in os.environ:
             project.probes.set_up(with_thread=os.environ["MQLITE_TEST_PROBES"] == "thread")
+        if "MQLITE_TEST_IMPORTS" in os.environ:
+            sys.meta_path.insert(0, project.LateImports)

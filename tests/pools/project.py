@@ -10,6 +10,7 @@ import stat
 import sys
 from contextlib import suppress
 from threading import get_ident
+from traceback import walk_stack
 from uuid import uuid4
 
 import sentry_sdk
@@ -130,3 +131,25 @@ def delay_log_line(record):
     if file("slow log").exists() and "exited with code 3" in record.getMessage():
         wait("log")
     return True
+
+
+class LateImports:
+    """A finder that notes each import of a worker's threads or of its main loop."""
+
+    @staticmethod
+    def find_spec(name, *_):
+        callers = {frame.f_code.co_qualname for frame, _ in walk_stack(sys._getframe())}
+        if callers & {"Thread._bootstrap", "Consumer.run", "Executor.run"}:
+            note(f"import {name}")
+
+
+def fail():
+    raise Reject("NoStock", "sold out") from ValueError("é")
+
+
+def wait_for_a_task():
+    call.enqueue("cache_id").wait(timeout=LONGEST_WAIT)
+
+
+def import_late():
+    __import__("tabnanny")

@@ -1,5 +1,6 @@
 """The subcommands of `manage.py mqlite`: one entry each in a table."""
 
+from .. import worker_command
 from ..terminal.arguments import Subcommand
 from . import (
     access_keys,
@@ -20,14 +21,13 @@ from . import (
     subscriptions,
     tail,
     tasks,
-    worker,
     worker_list,
 )
 
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
     empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
-    maintenance, copies, runs, worker,
+    maintenance, copies, runs, worker_command,
 )  # fmt: skip
 SUBCOMMANDS: dict[str, Subcommand] = {
     subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS

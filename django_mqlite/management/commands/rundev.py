@@ -8,10 +8,10 @@ from django.core.management import get_commands, load_command_class
 from django.core.management.base import CommandError, CommandParser
 from django.utils import autoreload
 
-from django_mqlite.management.cli.worker import check_worker_options
 from django_mqlite.management.development.processes import run_together
 from django_mqlite.management.terminal.arguments import Options
 from django_mqlite.management.terminal.shell_command import ShellCommand
+from django_mqlite.management.worker_command import check_worker_options
 from django_mqlite.routers import queue_alias
 
 from . import runworker

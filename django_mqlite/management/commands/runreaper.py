@@ -6,7 +6,7 @@ from typing import Any
 
 from django_mqlite.checks import checking
 from django_mqlite.logs import configure_default_logging
-from django_mqlite.management.cli.metrics import add_metrics, check_metrics_extra, serve_metrics
+from django_mqlite.management.metrics_port import add_metrics, check_metrics_extra, serve_metrics
 from django_mqlite.management.terminal.arguments import add_database, add_skip_checks
 from django_mqlite.management.terminal.output import as_command_error
 from django_mqlite.management.terminal.shell_command import ShellCommand

@@ -3,9 +3,9 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django_mqlite.management.cli.worker import HELP, add_worker_arguments, run_worker_command
 from django_mqlite.management.terminal.arguments import add_database
 from django_mqlite.management.terminal.shell_command import ShellCommand
+from django_mqlite.management.worker_command import HELP, add_worker_arguments, run_worker_command
 
 
 class Command(ShellCommand):

@@ -15,6 +15,8 @@ MAX_ADMITTED = 64
 
 DIRTY_KEY = "substr(mqlite_dedup.key, 6)"
 
+E_IS_ADMITTED = IS_ADMITTED.replace("m.", "e.")
+
 OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
                  WHERE m.queue = %(queue)s AND {KEY.format("m.")} = {{}} AND {IN_KEY_INDEX}"""
 OF_DIRTY_KEY = OF_KEY.format(DIRTY_KEY)
@@ -92,7 +94,7 @@ class SQLiteTurns(SQLite, common.Turns):
     CANDIDATES = Statement(f"""
         SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, {IS_LARGE}
           FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
-         WHERE e.queue = %(queue)s AND {IS_ADMITTED.replace("m.", "e.")}
+         WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
            AND (e.expires_at = 0 OR e.expires_at > %(now)s)
          ORDER BY e.priority DESC, e.turn, e.id
          LIMIT %(limit)s

@@ -14,6 +14,7 @@ from django.apps import apps
 
 from ...logs import configure_default_logging, flush_streams, prepare_stdout
 from ...utils.platforms import system
+from ..preload import preload
 from ..shutdown import Shutdown, ignore, shutdown_on_signals
 from .channel import Channel
 from .protocol import NUMBER
@@ -35,6 +36,7 @@ def work(end: socket.socket, forks: socket.socket, start_method: str | None = No
     multiprocessing.set_start_method(start_method, force=True)
     if not apps.ready:  # a fork is ready, and another setup would reset its logging
         django.setup()
+        preload()
     from .child_runner import ChildRunner  # noqa: PLC0415 - it imports models
 
     configure_default_logging()

@@ -36,9 +36,9 @@ from django_mqlite.worker.options import (
 from django_mqlite.worker.processes import launch
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 
-from ..terminal.arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
-from ..terminal.output import Output, as_command_error
-from .metrics import add_metrics, check_metrics_extra, serve_metrics
+from .metrics_port import add_metrics, check_metrics_extra, serve_metrics
+from .terminal.arguments import Options, Subcommand, add_skip_checks, count, queue_names, seconds
+from .terminal.output import Output, as_command_error
 
 logger = get_logger("django_mqlite.worker")
 

@@ -5,7 +5,7 @@ from importlib import import_module
 
 from django.core.management.base import CommandError
 
-from ..terminal.arguments import Options, count
+from .terminal.arguments import Options, count
 
 
 def add_metrics(parser: ArgumentParser) -> None:

@@ -1,0 +1,36 @@
+"""Import all that a worker may need, before it forks, starts its threads or claims.
+
+A later import would mix two releases after a deployment, and fails without a free file descriptor.
+"""
+
+import sys
+from contextlib import suppress
+from importlib import import_module
+
+from django.conf import settings
+
+from ..extensions import extensions
+
+MODULES = (
+    "django.db.models.sql.compiler",
+    "django_mqlite.shortcuts",
+    "django_mqlite.transactions.libsql",
+    "django_mqlite.transactions.sqlite",
+    "encodings.ascii",
+    "opentelemetry.trace.propagation.tracecontext",
+)
+WITH_PSYCOPG = (
+    "django.db.backends.postgresql.compiler",
+    "django_mqlite.transactions.postgresql",
+    "django_mqlite.worker.running.spare_sessions",
+)
+
+
+def preload() -> None:
+    names = [*MODULES, *(name for app in extensions.values() for name in app.worker_modules)]
+    names += (str(cache.get("BACKEND")).rpartition(".")[0] for cache in settings.CACHES.values())
+    if "psycopg" in sys.modules:
+        names += WITH_PSYCOPG
+    for name in names:
+        with suppress(Exception):  # it is optional, or the code that needs it reports the error
+            import_module(name)
