@@ -26,7 +26,7 @@ from ..timing import epoch_ms
 from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
 from ..utils.error_text import DEATHS, stored_failures
 from ..utils.process_identity import resident_memory
-from .health.announcements import Alerts
+from .alerts import Alerts
 from .inspection.shown_calls import is_call
 from .statistics.deaths import record_dead_worker, record_deaths, record_lost_runs
 from .statistics.delivery_stats import DeliveryCounter, checked_counters, keep_counters, negated

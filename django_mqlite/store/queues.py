@@ -26,6 +26,23 @@ COUNT_TURN = """last_turn = mqlite_queues.last_turn
 """The assignment by which a queue remembers that it had an option for keys: `last_turn` > 1."""
 
 
+# One branch per state, because each partial index covers one state and none covers all of them.
+IDS_IN_ANY_STATE = """
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
+     UNION ALL
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
+     UNION ALL
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
+     UNION ALL
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
+     UNION ALL
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
+     UNION ALL
+    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'dead_lettered'
+     LIMIT %(limit)s
+"""
+
+
 class Queues(Subject, Protocol):
     QUEUE_NAMES: Statement = Statement("SELECT name FROM mqlite_queues ORDER BY name")
 
@@ -160,23 +177,8 @@ class SQLiteQueues(SQLite, Queues):
     def lock_queue(self, name: str) -> None:
         """Do nothing: the transaction has the write lock."""
 
-    # One branch per state, because each partial index covers one state and none covers all of them.
-    EMPTY_QUEUE = Statement("""
-        DELETE FROM mqlite_messages
-         WHERE id IN (SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
-                       UNION ALL
-                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
-                       UNION ALL
-                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
-                       UNION ALL
-                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
-                       UNION ALL
-                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
-                       UNION ALL
-                      SELECT id FROM mqlite_messages WHERE queue = %(queue)s
-                                                       AND state = 'dead_lettered'
-                       LIMIT %(limit)s)
-           AND queue = %(queue)s
+    EMPTY_QUEUE = Statement(f"""
+        DELETE FROM mqlite_messages WHERE id IN ({IDS_IN_ANY_STATE}) AND queue = %(queue)s
     """)
 
     def empty_queue(self, queue: str, *, limit: int) -> int:
@@ -201,21 +203,7 @@ class PostgreSQLQueues(PostgreSQL, Queues):
         self.lock_configuration()
         self.LOCK_QUEUE.all(self.connection, name=name)
 
-    # One branch per state, because each partial index covers one state and none covers all of them.
-    IDS_OF_QUEUE = Statement("""
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
-         UNION ALL
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
-         UNION ALL
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
-         UNION ALL
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
-         UNION ALL
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
-         UNION ALL
-        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'dead_lettered'
-         LIMIT %(limit)s
-    """)
+    IDS_OF_QUEUE = Statement(IDS_IN_ANY_STATE)
 
     # The rows are locked in the order of their ids, as by every statement that changes several
     # rows.

@@ -98,8 +98,10 @@ def test_operation_of_the_store_is_used():
     operations = {
         f"{name}.{node.name}"
         for name, declared in SUBJECTS.items()
-        for subject in tree_of(Path(inspect.getfile(declared))).body
-        if isinstance(subject, ast.ClassDef) and subject.name == declared.__name__
+        for base in declared.__mro__
+        if base is declared or base.__module__.startswith(f"django_mqlite.monitoring.store.{name}")
+        for subject in tree_of(Path(inspect.getfile(base))).body
+        if isinstance(subject, ast.ClassDef) and subject.name == base.__name__
         for node in subject.body
         if isinstance(node, ast.FunctionDef) and node.name != "__init__"
     }

@@ -10,7 +10,7 @@ from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rules import UNFINISHED
 from ...store.base.sqlite import SQLite
-from ...store.base.statement import Connection, Statement
+from ...store.base.statement import Connection, Statement, Template
 from ...store.base.subject import Subject
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from ...types import BlockingHead, QueueStats
@@ -101,6 +101,21 @@ def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
     )
 
 
+SHARED_COLUMNS = f"""
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
+           (SELECT count(*) FROM mqlite_messages
+             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
+           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
+           (SELECT visible_at FROM mqlite_messages
+             WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND $unblocked
+             ORDER BY visible_at LIMIT 1),
+           (SELECT locked_until FROM mqlite_messages
+             WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
+             ORDER BY locked_until LIMIT 1),
+           {LIMIT_COLUMNS}"""
+
 # Each subquery reads one partial index, so a large number of finished messages costs nothing. Where
 # an index answers two questions, json_array() returns both, because a second subquery would read
 # it again.
@@ -117,33 +132,13 @@ SQLITE_COLUMNS = f"""
              WHERE queue = name AND state = 'active' AND blocked = 1),
            (SELECT json_array(count(*), sum(delivery_count > 0)) FROM mqlite_messages
              WHERE queue = name AND state = 'scheduled'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
-           (SELECT count(*) FROM mqlite_messages
-             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
-           (SELECT visible_at FROM mqlite_messages
-             WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND blocked = 0
-             ORDER BY visible_at LIMIT 1),
-           (SELECT locked_until FROM mqlite_messages
-             WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
-             ORDER BY locked_until LIMIT 1),
-           {LIMIT_COLUMNS}"""
+           {SHARED_COLUMNS}"""
 
 
 class SQLiteQueueCounts(SQLite, QueueCounts):
-    QUEUE_STATS = Statement(f"""
-        SELECT {SQLITE_COLUMNS}
-          FROM mqlite_queues
-         ORDER BY name
-    """)
+    QUEUE_STATS = Template(f"SELECT {SQLITE_COLUMNS} FROM mqlite_queues ORDER BY name")
 
-    STATS_OF_QUEUE = Statement(f"""
-        SELECT {SQLITE_COLUMNS}
-          FROM mqlite_queues
-         WHERE name = %(name)s
-    """)
+    STATS_OF_QUEUE = Template(f"SELECT {SQLITE_COLUMNS} FROM mqlite_queues WHERE name = %(name)s")
 
     # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
     BLOCKING_HEADS = Statement(f"""
@@ -180,33 +175,15 @@ POSTGRESQL_COLUMNS = f"""
              WHERE queue = name AND state = 'active' AND blocked),
            (SELECT json_build_array(count(*), count(*) FILTER (WHERE delivery_count > 0))::text
               FROM mqlite_messages WHERE queue = name AND state = 'scheduled'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
-           (SELECT count(*) FROM mqlite_messages
-             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
-           (SELECT visible_at FROM mqlite_messages
-             WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND NOT blocked
-             ORDER BY visible_at LIMIT 1),
-           (SELECT locked_until FROM mqlite_messages
-             WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
-             ORDER BY locked_until LIMIT 1),
-           {LIMIT_COLUMNS}"""
+           {SHARED_COLUMNS}"""
 
 
 class PostgreSQLQueueCounts(PostgreSQL, QueueCounts):
-    QUEUE_STATS = Statement(f"""
-        SELECT {POSTGRESQL_COLUMNS}
-          FROM mqlite_queues
-         ORDER BY name
-    """)
+    QUEUE_STATS = Template(f"SELECT {POSTGRESQL_COLUMNS} FROM mqlite_queues ORDER BY name")
 
-    STATS_OF_QUEUE = Statement(f"""
-        SELECT {POSTGRESQL_COLUMNS}
-          FROM mqlite_queues
-         WHERE name = %(name)s
-    """)
+    STATS_OF_QUEUE = Template(
+        f"SELECT {POSTGRESQL_COLUMNS} FROM mqlite_queues WHERE name = %(name)s"
+    )
 
     # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
     BLOCKING_HEADS = Statement(f"""

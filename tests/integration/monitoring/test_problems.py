@@ -19,9 +19,8 @@ from django_mqlite.http.metrics import render
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import DeadLetter, Message, Queue, Schedule
+from django_mqlite.monitoring.alerts import Alerts, update_alerts
 from django_mqlite.monitoring.health import find_problems, lasting_problems
-from django_mqlite.monitoring.health.alerts import update_alerts
-from django_mqlite.monitoring.health.announcements import Alerts
 from django_mqlite.monitoring.health.problems import Problem
 from django_mqlite.queue.upkeep.storage import oldest_transaction
 from django_mqlite.queue.upkeep.sweeps import expire

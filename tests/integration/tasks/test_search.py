@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.monitoring.store.find import common as common_find
+from django_mqlite.monitoring.store.find import lists
 from django_mqlite.monitoring.store.find import postgresql as postgresql_find
 from django_mqlite.queue.support import batches, task_names
 from django_mqlite.types import Page
@@ -62,7 +62,7 @@ def known(monkeypatch):
 @pytest.fixture(params=["short lists", "long lists"])
 def _any_length(request, monkeypatch):
     if request.param == "long lists":
-        monkeypatch.setattr(common_find, "MAX_CANDIDATES", 1)
+        monkeypatch.setattr(lists, "MAX_CANDIDATES", 1)
         monkeypatch.setattr(postgresql_find, "MANY", 0)
         monkeypatch.setattr(postgresql_find, "RECENT", 4)
 

@@ -1,11 +1,11 @@
 """Pages of message ids, from the statements that a store has for each kind of list."""
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import Any, NamedTuple, Protocol
 
 from ....message.mail import MAIL_SUBJECT
-from ....store.base.statement import Connection, Statement
+from ....store.base.statement import Statement
+from ....store.base.subject import Subject
 from ....store.lookup import LOWEST_CHARACTER
 from ....types import State
 from ....utils.validation import MAX_INTEGER
@@ -46,6 +46,9 @@ class ListSection(NamedTuple):
     by_id: bool = False
 
 
+MAX_CANDIDATES = 20_000
+"""The longest list of a queue, a state or a group in which a task's messages are looked up."""
+
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""
 
@@ -53,39 +56,37 @@ MAIL_SECTION = 3
 """The section of all mail in a search for a text and a recipient."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Lists:
+class Lists(Subject, Protocol):
     """The statements of each kind of list; all return ids.
 
-    `by_state` returns the rows of all states, each a section in the order locked, active,
+    IDS_BY_STATE returns the rows of all states, each a section in the order locked, active,
     scheduled, deferred, dead-lettered, completed, with the section and the sort keys.
     """
 
-    by_state: Statement
-    dead_letters: Statement
-    newest: Statement
-    of_group: Statement
-    by_identifier: Statement
-    by_subject: Statement
-    parts: Mapping[str, Statement]
-    """The messages of a state with a property, such as retrying, in the order of their state."""
-    of_tasks: Callable[[Criteria, int], list[int]]
-    """Returns at most this many ids of the messages of the criteria's tasks, newest first."""
-    array: Callable[[tuple[str, ...]], object]
+    IDS_BY_STATE: Statement
+    DEAD_LETTER_IDS: Statement
+    RETRYING_IDS: Statement
+    BLOCKED_IDS: Statement
+    NEWEST_IDS: Statement
+    GROUP_IDS: Statement
+    IDENTIFIER_IDS: Statement
+    SUBJECT_IDS: Statement
+    TASK_IDS: Statement
+    TASK_IDS_AMONG: Statement
 
     def find(
-        self, connection: Connection, criteria: Criteria, *, limit: int, position: PageCursor
+        self, criteria: Criteria, *, limit: int, position: PageCursor
     ) -> tuple[list[int], PageCursor | None]:
         """Return the ids of one page, and the position of the next page or None."""
         sections = self._sections(criteria)
         if not sections:
-            return self._page_by_state(connection, criteria, limit=limit, position=position)
+            return self._page_by_state(criteria, limit=limit, position=position)
         page: list[int] = []
         for number in range(position.section, len(sections)):
             section = sections[number]
             offset = position.offset if number == position.section else -1
             left = limit - len(page)
-            ids = self._section_ids(connection, section, offset, limit=left + 1)
+            ids = self._section_ids(section, offset, limit=left + 1)
             page += ids[:left]
             if len(ids) > left:
                 if left == 0:
@@ -95,12 +96,12 @@ class Lists:
         return page, None
 
     def _page_by_state(
-        self, connection: Connection, criteria: Criteria, *, limit: int, position: PageCursor
+        self, criteria: Criteria, *, limit: int, position: PageCursor
     ) -> tuple[list[int], PageCursor | None]:
         """Return a page of one queue, one state or both; each state is a section."""
         offset = max(position.offset, 0)
-        rows = self.by_state.all(
-            connection,
+        rows = self.IDS_BY_STATE.all(
+            self.connection,
             queue=criteria.queue,
             state=criteria.state,
             first=criteria.first,
@@ -122,41 +123,70 @@ class Lists:
         """Return the sections of the list; [] for messages of a queue or a state."""
         if criteria.tasks and not criteria.text:
             return [ListSection(None, criteria._asdict(), by_id=True)]
-        if part := self.parts.get(criteria.state or ""):
+        parts = {"retrying": self.RETRYING_IDS, "blocked": self.BLOCKED_IDS}
+        if part := parts.get(criteria.state or ""):
             return [ListSection(part, criteria._asdict())]
         if criteria.text:
             return self._by_text(criteria, criteria.text)
         if criteria.group is not None:
-            return [ListSection(self.of_group, criteria._asdict(), by_id=True)]
+            return [ListSection(self.GROUP_IDS, criteria._asdict(), by_id=True)]
         bounds = {"first": criteria.first, "end": criteria.end}
         if criteria.queue is None and criteria.state is None:
-            return [ListSection(self.newest, bounds, by_id=True)]
+            return [ListSection(self.NEWEST_IDS, bounds, by_id=True)]
         if criteria.queue is None and criteria.state == State.DEAD_LETTERED:
-            return [ListSection(self.dead_letters, bounds)]
+            return [ListSection(self.DEAD_LETTER_IDS, bounds)]
         return []
 
     def _by_text(self, criteria: Criteria, text: str) -> list[ListSection]:
         digits = text.removeprefix("#")
         number = int(digits) if digits.isascii() and digits.isdecimal() and len(digits) < 19 else 0
         values = criteria._asdict()
-        identifiers = ListSection(self.by_identifier, values | {"number": number})
+        identifiers = ListSection(self.IDENTIFIER_IDS, values | {"number": number})
         # A task's own path is left to the section of the tasks, so that it is not read twice.
         lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
         tasks = ListSection(None, values, by_id=True)
-        sections = [identifiers, tasks, ListSection(self.by_subject, values | {"lowest": lowest})]
+        sections = [identifiers, tasks, ListSection(self.SUBJECT_IDS, values | {"lowest": lowest})]
         if criteria.recipient:  # all mail has one subject, like the messages of a task
             mail = values | {"text": MAIL_SUBJECT, "tasks": (MAIL_SUBJECT,)}
             sections.append(ListSection(None, mail, by_id=True))
         return sections
 
-    def _section_ids(
-        self, connection: Connection, section: ListSection, offset: int, *, limit: int
-    ) -> list[int]:
+    def _section_ids(self, section: ListSection, offset: int, *, limit: int) -> list[int]:
         beginning = MAX_INTEGER if section.by_id else 0
         position = beginning if offset < 0 else offset
         if section.statement is None:
             criteria = Criteria(**section.values)
-            return self.of_tasks(criteria._replace(end=min(criteria.end, position)), limit)
+            return self.task_ids(criteria._replace(end=min(criteria.end, position)), limit)
         tasks = self.array(section.values.get("tasks", ()))
         values = section.values | {"limit": limit, "position": position, "tasks": tasks}
-        return [id for (id,) in section.statement.all(connection, **values)]
+        return [id for (id,) in section.statement.all(self.connection, **values)]
+
+    def task_ids(self, criteria: Criteria, limit: int) -> list[int]:
+        """Return the ids of the newest messages of the criteria's tasks.
+
+        A task may have a million results and three dead letters, so a short list of the queue, the
+        state or the group is read instead of the task's messages.
+        """
+        if criteria.tasks and (criteria.queue or criteria.state or criteria.group):
+            others = criteria._replace(text=None, tasks=())
+            ids, following = self.find(others, limit=MAX_CANDIDATES, position=PageCursor())
+            if following is None:
+                return self.task_ids_among(ids, criteria, limit)
+        return self.task_ids_by_subject(criteria, limit)
+
+    def task_ids_among(self, ids: Sequence[int], criteria: Criteria, limit: int) -> list[int]:
+        """Return what task_ids() returns, among these ids."""
+        arrays = {"ids": self.array(ids), "tasks": self.array(criteria.tasks)}
+        values = criteria._asdict() | arrays
+        rows = self.TASK_IDS_AMONG.all(self.connection, **values)
+        return sorted((id for (id,) in rows), reverse=True)[:limit]
+
+    def task_ids_by_subject(self, criteria: Criteria, limit: int) -> list[int]:
+        """Return what task_ids() returns, from the index of the subjects."""
+        values = criteria._asdict() | {"limit": limit, "tasks": None}
+        ids = [
+            id
+            for path in criteria.tasks
+            for (id,) in self.TASK_IDS.all(self.connection, **values, path=path)
+        ]
+        return sorted(ids, reverse=True)[:limit]
