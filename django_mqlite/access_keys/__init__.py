@@ -57,8 +57,6 @@ class NewKey(NamedTuple):
 
 
 class KeyOperations(Operations[KeyT]):
-    """Create, check and revoke access keys."""
-
     @sensitive_variables()
     @operation
     def create_key(  # noqa: PLR0913 - a keyword for each right

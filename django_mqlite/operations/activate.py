@@ -16,8 +16,6 @@ from .store.activate import activate_store
 
 
 class ActivateOperations(Operations[M]):
-    """Run scheduled messages now, and activate deferred ones."""
-
     @operation(retries=True)
     def run_now(self, id: int | str) -> bool:
         """Make a scheduled message due now; return False if the message is not scheduled.

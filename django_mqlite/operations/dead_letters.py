@@ -1,4 +1,4 @@
-"""Redrive and purge dead letters in batches, each in its own transaction."""
+"""Redrive and purge dead letters in batches of 1,000, each in its own transaction."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -64,8 +64,6 @@ MAX_COUNTED = 100_000
 
 
 class DeadLetterOperations(Operations[MessageT]):
-    """Redrive and purge dead letters in batches of 1,000, each in its own transaction."""
-
     def matching(
         self,
         queue: str,

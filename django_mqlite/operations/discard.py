@@ -29,8 +29,6 @@ from .store.discard import discard_store
 
 
 class DiscardOperations(Operations[M]):
-    """Cancel and discard messages."""
-
     @operation(retries=True, deletes=True)
     def cancel(self, id: int | str, *, queue: str | None = None) -> bool:
         """Delete a scheduled message that was never delivered; return False for any other.

@@ -31,8 +31,6 @@ from .store.deletion import deletion_store
 
 
 class DeletionOperations(Operations[M]):
-    """Empty a queue, and prune completed messages."""
-
     @operation
     def empty_queue(
         self, queue: str, *, limit: int | None = None, progress: Progress | None = None

@@ -34,8 +34,6 @@ KINDS = ("queue", "subscription")
 
 
 class QueueOperations(Operations[M]):
-    """Create, configure, pause and delete queues."""
-
     @operation
     def create_queue(self, name: str, **options: Any) -> M:
         """Create the queue `name` with `options`, as in MQLITE['QUEUES'].

@@ -70,8 +70,6 @@ def stored_definitions(using: str) -> dict[str, str]:
 
 
 class ScheduleOperations(Operations[M]):
-    """Create, change, list, pause, resume and run recurring schedules."""
-
     @operation
     def create_schedule(self, name: str, **options: Any) -> ScheduleStatus:
         """Store a schedule, in the caller's transaction if there is one, and return its status.

@@ -17,8 +17,6 @@ from .store import topics_store
 
 
 class TopicOperations(Operations[M]):
-    """Subscribe to and unsubscribe from topics."""
-
     @operation
     def subscribe(
         self,

@@ -93,8 +93,6 @@ class LastErrorText(Func):
 
 
 class FindOperations(Operations[M]):
-    """Browse, find and explain messages. Reads only."""
-
     @operation
     def browse(
         self,

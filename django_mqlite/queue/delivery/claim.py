@@ -111,8 +111,6 @@ def _is_unreadable(message: "Message") -> bool:
 
 
 class ClaimOperations(SettleOperations[MessageT]):
-    """Claim messages under a lease, or delete them as they are claimed."""
-
     @operation(retries=True)
     def claim(
         self,

@@ -50,8 +50,6 @@ def refuse_iterator(values: object, name: str) -> None:
 
 
 class LeaseOperations(Operations[MessageT]):
-    """Renew and release leases."""
-
     @operation
     def renew_many(
         self,

@@ -353,8 +353,6 @@ def _description(settlement: Settlement) -> str:
 
 
 class SettleOperations(LeaseOperations[MessageT]):
-    """Settle deliveries: complete, abandon, reject and defer."""
-
     @operation(retries=True, deletes=True)
     def settle(
         self, message: "Message", outcome: Outcome, *, error: BaseException | str | None = None
