@@ -168,9 +168,8 @@ class KeyOperations(Operations[KeyT]):
         key.last_used_at = timing.moment(now)
         try:
             with write_transaction(self.database) as (connection, now):
-                access_keys_store(connection).record_use(
-                    key.digest, interval=USE_INTERVAL_MS, now=now
-                )
+                store = access_keys_store(connection)
+                store.record_use(key.digest, interval=USE_INTERVAL_MS, now=now)
         except DatabaseError as error:
             logger.warning("the use of access key %s was not recorded: %s", key.name, error)
 

@@ -106,9 +106,8 @@ class DeadLetterOperations(Operations[MessageT]):
         limit = checked_integer(limit, "limit")
         if queue is not None:
             require_queue(self.connection, queue)
-        return dead_letters_store(self.connection).count_by_error(
-            queue, newest=MAX_COUNTED, limit=limit
-        )
+        store = dead_letters_store(self.connection)
+        return store.count_by_error(queue, newest=MAX_COUNTED, limit=limit)
 
     acount_by_error = async_twin(count_by_error)
 
@@ -186,9 +185,8 @@ class DeadLetterOperations(Operations[MessageT]):
             task=task,
             progress=progress,
         )
-        return self._in_queue(
-            queue, selection, self._redrive_action(into, rate, force=force), until
-        )
+        redrive = self._redrive_action(into, rate, force=force)
+        return self._in_queue(queue, selection, redrive, until)
 
     aredrive_queue = async_twin(redrive_queue)
 
@@ -221,7 +219,6 @@ class DeadLetterOperations(Operations[MessageT]):
         """Store the encoded body: a retry must not encode an iterator that is used up."""
         letters = self.using(self.database)
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
             letter = letters.only("queue", "unique_key").filter(pk=id).first()
             if letter is None:
                 return None
@@ -232,7 +229,7 @@ class DeadLetterOperations(Operations[MessageT]):
                 if not letters.filter(pk=id).exists():
                     return None
                 raise _key_taken(connection, letter)
-            store.retention.purge([id])
+            for_connection(connection).retention.purge([id])
             send_count_after_commit(
                 self.database, signals.messages_redriven, self.model, BulkCount(1)
             )
@@ -246,9 +243,8 @@ class DeadLetterOperations(Operations[MessageT]):
         Dead letters that a foreign key of the project refers to are kept, and the result's
         `referenced` lists them.
         """
-        return change_ids(
-            self.database, sequence_numbers(self.connection, ids, DEAD), self._purge_batch
-        )
+        numbers = sequence_numbers(self.connection, ids, DEAD)
+        return change_ids(self.database, numbers, self._purge_batch)
 
     apurge = async_twin(purge)
 
@@ -294,10 +290,9 @@ class DeadLetterOperations(Operations[MessageT]):
         """Return the oldest dead letters of `queue`. Raises QueueNotFound."""
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
-        connection = self.connection
         rows = dead_letters_store(self.connection).peek_dead_letters(queue, limit=limit)
         if not rows:
-            require_queue(connection, queue)
+            require_queue(self.connection, queue)
         return from_rows(self.model, self.database, rows)
 
     apeek = async_twin(peek)
@@ -393,14 +388,14 @@ class DeadLetterOperations(Operations[MessageT]):
         _check_new_ids(connection, ids)
         referenced_ids = self._referenced(connection, ids)
         ids = [id for id in ids if id not in referenced_ids]
-        duplicates = dead_letters_store(self.connection).duplicates_in_queue(ids, into)
+        store = dead_letters_store(connection)
+        duplicates = store.duplicates_in_queue(ids, into)
         kept = {*referenced_ids, *duplicates}
         redeliveries = [redelivery for redelivery in redeliveries if redelivery.id not in kept]
         ids = [redelivery.id for redelivery in redeliveries]
-        ungrouped = dead_letters_store(self.connection).ungrouped_dead_letter(ids, into)
-        if ungrouped is not None:
+        if (ungrouped := store.ungrouped_dead_letter(ids, into)) is not None:
             raise GroupRequired(into, dead_letter=ungrouped)
-        redriven = dead_letters_store(self.connection).redrive_into(redeliveries, into, now=now)
+        redriven = store.redrive_into(redeliveries, into, now=now)
         return BulkCount(redriven, referenced_ids, duplicates)
 
     @operation(retries=True)
@@ -409,9 +404,8 @@ class DeadLetterOperations(Operations[MessageT]):
             app.before_purge(self.database, ids)
         with write_transaction(self.database) as (connection, _):
             kept = self._referenced(connection, ids)
-            purged = for_connection(connection).retention.purge(
-                [id for id in ids if id not in kept]
-            )
+            deletable = [id for id in ids if id not in kept]
+            purged = for_connection(connection).retention.purge(deletable)
             send_count_after_commit(self.database, signals.messages_purged, self.model, purged)
         return BulkCount(purged, kept)
 

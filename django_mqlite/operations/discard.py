@@ -119,7 +119,7 @@ class DiscardOperations(Operations[M]):
             state = _unfinished_state(state)
         connection = self.connection
         require_queue(connection, queue)
-        return discard_store(self.connection).unfinished_ids_of_class(
+        return discard_store(connection).unfinished_ids_of_class(
             queue, state, error_class=error_class, task=task_path(connection, task)
         )
 
@@ -170,8 +170,7 @@ def change_unfinished(
     queue, limit = checked_text(queue, "queue"), optional_limit(limit)
     using = connection.alias
     require_queue(connection, queue)
-    store = for_connection(connection)
-    newest = store.lookup.newest_id()
+    newest = for_connection(connection).lookup.newest_id()
 
     def step(size: int, done: int) -> tuple[int, int]:
         with write_transaction(using):

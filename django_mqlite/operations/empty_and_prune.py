@@ -48,12 +48,11 @@ class DeletionOperations(Operations[M]):
         queue = checked_text(queue, "queue")
         limit = optional_limit(limit)
         require_queue(self.connection, queue)
-        store = self._store
-        newest = store.lookup.newest_id()
+        newest = self._store.lookup.newest_id()
 
         def step(size: int, done: BulkCount) -> tuple[int, int]:
             with write_transaction(self.database) as (connection, _):
-                ids = deletion_store(self.connection).waiting_ids(
+                ids = deletion_store(connection).waiting_ids(
                     queue, kept=done.referenced, newest=newest, limit=size
                 )
                 batch = within_bytes(self.database, ids)
@@ -90,7 +89,7 @@ class DeletionOperations(Operations[M]):
 
     def _delete_waiting(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> BulkCount:
         deletable, kept = _deletable(connection, ids)
-        count = deletion_store(self.connection).delete_waiting(deletable) if deletable else 0
+        count = deletion_store(connection).delete_waiting(deletable) if deletable else 0
         send_count_after_commit(self.database, signals.messages_purged, self.model, count)
         if count:  # a message that arrived in the meantime may be the head of its group now
             notify_after_commit(self.connection)
@@ -161,9 +160,8 @@ class DeletionOperations(Operations[M]):
     def _prune_batch(self, ids: Sequence[int], limit: int | None = None) -> BulkCount:
         with write_transaction(self.database) as (connection, _):
             deletable, kept = _deletable(connection, ids)
-            return BulkCount(
-                for_connection(connection).retention.prune_completed(deletable[:limit]), kept
-            )
+            pruned = for_connection(connection).retention.prune_completed(deletable[:limit])
+            return BulkCount(pruned, kept)
 
 
 def _deletable(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[list[int], list[int]]:

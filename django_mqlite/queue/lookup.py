@@ -38,10 +38,9 @@ class LookupOperations(Operations[M]):
         """
         queue = checked_text(queue, "queue")
         limit = checked_integer(limit, "limit")
-        connection = self.connection
         rows = self._store.lookup.peek(queue, limit=limit)
         if not rows:
-            require_queue(connection, queue)
+            require_queue(self.connection, queue)
         return from_rows(self.model, self.database, rows)
 
     apeek = async_twin(peek)

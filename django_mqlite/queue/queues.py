@@ -110,10 +110,9 @@ class QueueOperations(Operations[M]):
         name = checked_text(name, "name")
         delete_messages(self.database, name, kind="queue", keep_work=not everything)
         with write_transaction(self.database) as (connection, _):
-            store = for_connection(connection)
             lock_queue(connection, name)
             _check_without_work(connection, name, everything)
-            return store.queues.delete_queue(name, kind="queue")
+            return for_connection(connection).queues.delete_queue(name, kind="queue")
 
     adelete_queue = async_twin(delete_queue)
 
@@ -131,10 +130,9 @@ class QueueOperations(Operations[M]):
                 name,
                 f"it is in {setting}, and `migrate` would create it again; remove it there first",
             )
-        connection = self.connection
         if self._store.queues.name_owner(name) == "a subscription":
             raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
-        _check_without_work(connection, name, everything)
+        _check_without_work(self.connection, name, everything)
 
     @operation
     def sync(self) -> list[str]:
@@ -157,8 +155,7 @@ class QueueOperations(Operations[M]):
         """Create the queue or change its row to `config`; return whether anything was written."""
         name = checked_name(name)
         with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            if store.queues.queue_config(name) == config:
+            if for_connection(connection).queues.queue_config(name) == config:
                 return False  # without the lock, which waits for other changes
             _lock_for_change(connection, name, asdict(config))
             _check_owner(connection, name, config.kind)

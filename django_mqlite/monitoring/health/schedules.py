@@ -44,6 +44,7 @@ class ScheduleSurvey:
 
     def __init__(self, survey: Survey) -> None:
         self._survey = survey
+        self._store = schedules_store(survey.connection)
         self._declared: Mapping[str, Schedule] = {}
         try:
             self._declared, self._errors = all_schedules(), import_errors()
@@ -105,7 +106,7 @@ class ScheduleSurvey:
     def _of_last_ticks(self, name: str, failed: Mapping[str, FailedMessage]) -> Problem | None:
         survey = self._survey
         schedule, record = self._declared.get(name), self._stored.records.get(name)
-        if schedule is None and (text := schedules_store(survey.connection).runtime_entry(name)):
+        if schedule is None and (text := self._store.runtime_entry(name)):
             with suppress(TypeError, ValueError):  # another rule reports a damaged schedule
                 if entry := read_entry(name, text):
                     schedule, record = entry.schedule(), entry.record
@@ -140,9 +141,7 @@ class ScheduleSurvey:
             if name == key_of_queue(drops.queue):
                 yield from _expiring(survey, drops, since)
                 continue
-            exists = name in self._declared or schedules_store(survey.connection).runtime_entry(
-                name
-            )
+            exists = name in self._declared or self._store.runtime_entry(name)
             if not exists or name in self.paused:
                 continue
             words = {"name": name, "time": survey.age(since), "queue": drops.queue}
@@ -183,12 +182,9 @@ def _last_failed(
         expected = schedule.ticks.after(tick)
     if streak and streak[-1].id == record.last_id:
         return streak
-    is_next = expected == record.last_tick
-    return (
-        streak
-        if is_next and schedules_store(survey.connection).unfinished_state(record.last_id)
-        else []
-    )
+    if expected != record.last_tick:
+        return []
+    return streak if schedules_store(survey.connection).unfinished_state(record.last_id) else []
 
 
 def _listed(names: Mapping[str, object]) -> Iterator[tuple[str, str]]:

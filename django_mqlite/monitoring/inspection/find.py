@@ -110,7 +110,7 @@ class FindOperations(Operations[M]):
         """
         queue = checked_text(queue, "queue")
         connection = self.connection
-        rows = find_store(self.connection).browse(
+        rows = find_store(connection).browse(
             queue,
             from_id=checked_id(from_id, "from_id"),
             state=_optional_state(state),
@@ -207,9 +207,7 @@ class FindOperations(Operations[M]):
         if containing or among is not None:
             page = self._search(criteria, containing or "", among, limit=limit, position=position)
         else:
-            ids, following = find_store(self.connection).find(
-                criteria, limit=limit, position=position
-            )
+            ids, following = find_store(connection).find(criteria, limit=limit, position=position)
             page = Page(ids=tuple(ids), next=_format_position(following))
         if match_recipients and text and "@" in text and page.next is None:
             criteria, left = criteria._replace(recipient=text), limit - len(page.ids)
@@ -245,13 +243,12 @@ class FindOperations(Operations[M]):
         """Read the list in batches until a page is full, its end is reached, or a limit is."""
         if not limit:  # other matches have filled the page
             return Page(ids=(), next=_format_position(position))
+        store = find_store(self.connection)
         matching: list[int] = []
         searched = read_bytes = 0
         batch = max(MIN_SEARCH_BATCH, limit)
         while True:
-            ids, following = find_store(self.connection).find(
-                criteria, limit=batch, position=position
-            )
+            ids, following = store.find(criteria, limit=batch, position=position)
             size = self._store.lookup.total_bytes(ids) if text or criteria.recipient else 0
             if size > 2 * MAX_SEARCHED_BYTES and len(ids) > 1:  # each may be a mail of 50 MB
                 batch = len(ids) // 2
@@ -263,9 +260,7 @@ class FindOperations(Operations[M]):
             read_bytes += size
             if len(matching) == limit and wanted[-1] != ids[-1]:
                 count = ids.index(wanted[-1]) + 1
-                _, following = find_store(self.connection).find(
-                    criteria, limit=count, position=position
-                )
+                _, following = store.find(criteria, limit=count, position=position)
             next_page = _format_position(following)
             if following is None or len(matching) == limit:
                 return Page(ids=tuple(matching), next=next_page)
@@ -278,21 +273,17 @@ class FindOperations(Operations[M]):
     def _matching(
         self, ids: Sequence[int], text: str, among: models.QuerySet[Any] | None, address: str | None
     ) -> set[int]:
-        kept = set(ids)
+        store, kept = find_store(self.connection), set(ids)
         if among is not None:
             rows = among.filter(pk__in=ids).order_by()
             kept &= set(rows.values_list("pk", flat=True))
-        envelopes = (
-            find_store(self.connection).envelopes(sorted(kept))
-            if kept and (text or address)
-            else {}
-        )
+        envelopes = store.envelopes(sorted(kept)) if kept and (text or address) else {}
         mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
         if address:
             kept &= {id for id, recipients in mails.items() if has_address(recipients, address)}
         if text and kept:
             addressed = {id for id in mails if text.lower() in "\n".join(mails[id]).lower()}
-            kept &= addressed | find_store(self.connection).containing(sorted(kept), text)
+            kept &= addressed | store.containing(sorted(kept), text)
         return kept
 
     def heads_of(self, ids: Iterable[int]) -> dict[int, int]:
@@ -308,7 +299,7 @@ class FindOperations(Operations[M]):
         connection = self.connection
         if queue is not None:
             require_queue(connection, queue)
-        rows = find_store(self.connection).arrivals(queue, after=after, limit=limit)
+        rows = find_store(connection).arrivals(queue, after=after, limit=limit)
         return from_rows(self.model, self.database, rows)
 
 

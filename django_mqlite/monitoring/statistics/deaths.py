@@ -9,7 +9,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -25,9 +24,6 @@ from ...utils.foreign_code import get_logger
 from ..store.statistics import statistics_store
 from .delivery_stats import DeliveryCounter, keep_counters
 from .task_counter import TaskCounter
-
-if TYPE_CHECKING:
-    pass
 
 logger = get_logger("django_mqlite")
 

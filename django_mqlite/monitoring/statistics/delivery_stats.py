@@ -309,12 +309,12 @@ def middle_of_class(label: int) -> int:
 
 def keep_counters(connection: BaseDatabaseWrapper, counters: Counters, *, now: int) -> None:
     """Add counts to those of unregistered workers, inside a write transaction."""
-    store = for_connection(connection)
-    statistics_store(connection).lock_totals()
-    earlier = checked_counters(parse_object(statistics_store(connection).unregistered_counters()))
+    store = statistics_store(connection)
+    store.lock_totals()
+    earlier = checked_counters(parse_object(store.unregistered_counters()))
     counters = merge_counters([earlier, counters], now=now)
-    counters = of_queues(counters, store.queues.queue_names())
-    statistics_store(connection).write_unregistered_counters(json.dumps(counters), now=now)
+    counters = of_queues(counters, for_connection(connection).queues.queue_names())
+    store.write_unregistered_counters(json.dumps(counters), now=now)
 
 
 def counted_deliveries(using: str) -> Counters:

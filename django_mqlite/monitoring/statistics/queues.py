@@ -10,7 +10,7 @@ from ...limits import QueueLimits
 from ...queue.support.base import M, Operations
 from ...queue.support.decorator import async_twin, operation
 from ...queue.workers import live_workers
-from ...types import BlockingHead, KeyStats, QueueOverview, QueueStats, State, WorkerRecord
+from ...types import KeyStats, QueueOverview, QueueStats, State, WorkerRecord
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_integer, checked_text
 from ..store.key_usage import key_usage_store
@@ -40,12 +40,8 @@ class QueueStatsOperations(Operations[M]):
         empty unless the queue is fair or has a limit per key. Raises QueueNotFound.
         """
         name, limit = checked_text(name, "name"), checked_integer(limit, "limit")
-        keys = self.limits(name).keys
-        return (
-            key_usage_store(self.connection).busiest(name, groups=keys.fair, limit=limit)
-            if keys
-            else []
-        )
+        keys, store = self.limits(name).keys, key_usage_store(self.connection)
+        return store.busiest(name, groups=keys.fair, limit=limit) if keys else []
 
     abusiest_keys = async_twin(busiest_keys)
 
@@ -97,7 +93,8 @@ class QueueStatsOperations(Operations[M]):
         workers = live_workers(self.database) if workers is None else workers
         busy = BusySlots(self.database, workers)
         all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
-        heads = self._blocking_heads(all_stats)
+        blocked = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
+        heads = queue_counts_store(self.connection).blocking_heads(blocked) if blocked else {}
         overviews = []
         for stats in all_stats:
             serving = [worker for worker in workers if stats.queue in worker.queues]
@@ -117,10 +114,6 @@ class QueueStatsOperations(Operations[M]):
         return overviews
 
     aoverview = async_twin(overview)
-
-    def _blocking_heads(self, all_stats: list[QueueStats]) -> dict[int, BlockingHead]:
-        ids = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
-        return queue_counts_store(self.connection).blocking_heads(ids) if ids else {}
 
 
 def _with_retries(using: str, stats: QueueStats) -> QueueStats:

@@ -52,8 +52,7 @@ def check_writable(using: str) -> None:
         with ExitStack() as transaction:
             connection, _ = transaction.enter_context(write_transaction(using))
             # On a read-only file BEGIN IMMEDIATE alone does not fail.
-            store = for_connection(connection)
-            store.storage.acquire_write_lock()
+            for_connection(connection).storage.acquire_write_lock()
             if engine_of(connection).has_short_transactions:  # too short for the comparison
                 transaction.close()
             differences = schema_differences(connection)

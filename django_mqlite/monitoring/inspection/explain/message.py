@@ -38,8 +38,8 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     the classes of errors only, and hides the limit key.
     """
     stored_id = checked_id(id)
-    store = for_connection(connection)
-    message = explain_store(connection).message_status(stored_id)
+    store = explain_store(connection)
+    message = store.message_status(stored_id)
     if message is not None:
         if not quote_errors:
             message = _without_error_texts(message)
@@ -55,14 +55,14 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
             )
         live = list(filter(context.is_live, context.workers))
         return _with_warnings(explanation, warnings_about(connection.alias, message, live))
-    before, after = explain_store(connection).neighbours(stored_id)
+    before, after = store.neighbours(stored_id)
     deleted = DeletedMessage(
         id=int(id),
-        newest_id=store.lookup.newest_id(),
-        settlement=explain_store(connection).last_settlement(stored_id),
+        newest_id=for_connection(connection).lookup.newest_id(),
+        settlement=store.last_settlement(stored_id),
         enqueued_after=before,
         enqueued_before=after,
-        ids_have_gaps=explain_store(connection).IDS_HAVE_GAPS,
+        ids_have_gaps=store.IDS_HAVE_GAPS,
     )
     return explain_deleted(deleted, now=timing.now_ms())
 
@@ -83,7 +83,7 @@ def _without_error_texts(message: MessageStatus) -> MessageStatus:
 
 
 def _read_context(
-    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool = True
+    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
 ) -> ExplainContext:
     workers = tuple(registered_workers(connection.alias))
     context = ExplainContext(now=timing.now_ms(), workers=workers)
@@ -111,10 +111,7 @@ def _read_context(
         return replace(
             context, has_handler=has_handler(connection.alias, message.queue, message.id)
         )
-    return replace(
-        context,
-        held=tuple(leases_in_slots(connection.alias, message.queue, serving)),
-    )
+    return replace(context, held=tuple(leases_in_slots(connection.alias, message.queue, serving)))
 
 
 def _cancellation_in_slot(
