@@ -14,13 +14,14 @@ from ..exceptions import ScheduleExists, ScheduleNotFound
 from ..extensions.tasks import get_known_tasks
 from ..handlers.periodic import all_schedules, import_errors
 from ..queue.support.base import M, Operations, require_queue
+from ..queue.support.batches import optional_limit
 from ..queue.support.decorator import async_twin, operation
 from ..recurrence import Schedule
 from ..store.base.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import ScheduleRecord, ScheduleStatus
-from ..utils.validation import checked_integer, checked_name, checked_text
+from ..utils.validation import checked_name, checked_text
 from .records import read_record, store_record, stored_schedules
 from .runtime import (
     DAMAGED,
@@ -156,7 +157,7 @@ class ScheduleOperations(Operations[M]):
 
         Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
-        limit = None if limit is None else checked_integer(limit, "limit")
+        limit = optional_limit(limit)
         names = schedule_names(self.using(self.connection.alias), search=search, after=after)
         return statuses_of(self.connection, list(islice(names, limit)))
 

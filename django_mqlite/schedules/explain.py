@@ -31,16 +31,15 @@ def explain_schedule(
         code, text = "failing", _("its message cannot be enqueued: %(error)s")
     else:
         code, text = _ticking(schedule, record, context)
-    facts = _facts(schedule, record, context)
+    next_ms = _next_ms(schedule, record, context.now)
+    facts = _facts(schedule, record, context, next_ms)
     words = {
-        "next": _time(facts["next_ms"], context),
+        "next": _time(next_ms, context),
         "position": _time(record.position if record else None, context),
         "skipped": _time(record.skipped_tick if record else None, context),
         "state_label": state_label(context.unfinished or ""),
     }
-    text = text % (facts | words)
-    del facts["next_ms"]
-    return Explanation(code=code, text=text, facts=facts)
+    return Explanation(code=code, text=text % (facts | words), facts=facts)
 
 
 def explain_unreadable(name: str, error: str) -> Explanation:
@@ -81,9 +80,8 @@ def _ticking(
 
 
 def _facts(
-    schedule: Schedule, record: ScheduleRecord | None, context: ScheduleContext
+    schedule: Schedule, record: ScheduleRecord | None, context: ScheduleContext, next_ms: int | None
 ) -> dict[str, Any]:
-    next_ms = _next_ms(schedule, record, context.now)
     return {
         "schedule": schedule.name,
         "definition": schedule.ticks.text,
@@ -92,7 +90,6 @@ def _facts(
         "overlap": schedule.overlap,
         "paused": record.paused if record else False,
         "stored": record.definition if record else None,
-        "next_ms": next_ms,
         "next_run": iso(next_ms),
         "last_message": record.last_id or None if record else None,
         "last_tick": iso(record.last_tick) if record else None,

@@ -17,7 +17,7 @@ from .. import timing
 from ..exceptions import MqliteError
 from ..message import LAST_VISIBLE_AT
 from ..recurrence import Schedule
-from ..transactions import TransactionConflict, is_lock_timeout, write_transaction
+from ..transactions import is_lock_conflict, write_transaction
 from ..types import ScheduleRecord
 from ..utils.validation import MAX_INTEGER
 from .store import schedules_store
@@ -92,7 +92,7 @@ def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int
                 schedules_store(connection).limit_lock_waits()
             yield connection, now
     except OperationalError as error:
-        if is_lock_timeout(error) or isinstance(error, TransactionConflict):
+        if is_lock_conflict(error):
             raise ScheduleLocked from error
         raise
 

@@ -25,6 +25,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
+from ..queue.support.base import get_model
 from ..recurrence import Schedule
 from ..timing import milliseconds
 from ..transactions import after_commit
@@ -59,7 +60,7 @@ from .values import Conversion
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
-    from ..models import Message, Queue
+    from ..models import Message
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
@@ -427,8 +428,7 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
     if getattr(task, "message_id", None) is None:
         return
     queue = task.queue_name
-    model: type[Queue] = apps.get_model("django_mqlite", "Queue")
-    stored = model.objects.using(manager.database).filter(name=queue)
+    stored = get_model("Queue").objects.using(manager.database).filter(name=queue)
     if stored.values_list("dedup_window_ms", flat=True).first() == 0:
         raise InvalidTask(
             f"Queue {queue!r} has no dedup_window, which message_id needs: set one in "

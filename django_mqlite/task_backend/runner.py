@@ -11,7 +11,6 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
-from django.apps import apps
 from django.core.exceptions import ObjectDoesNotExist
 from django.db import InterfaceError, OperationalError, connections
 from django.db.transaction import atomic
@@ -27,6 +26,7 @@ from ..message import TASK, encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
 from ..queue.delivery.under_lease import retrying
+from ..queue.support.base import get_model
 from ..signals import message_dead_lettered
 from ..task_facts import CallFacts, NotATask, call_facts, task_facts
 from ..timing import milliseconds
@@ -103,8 +103,7 @@ def send_finished_for_dead_letter(
     """Send task_finished for a message dead-lettered by a worker, the reaper or an operator."""
     if content_type != TASK:
         return
-    model: type[Message] = apps.get_model("django_mqlite", "Message")
-    letter = model.objects.using(using).filter(pk=id).first()
+    letter = get_model("Message").objects.using(using).filter(pk=id).first()
     if letter is None:
         return
     if exception is None:  # a log that expects an exception would report "NoneType: None"

@@ -12,7 +12,6 @@ from django.db import connections
 from django.utils.translation import gettext as _
 
 from ... import timing
-from ...conf import get_settings
 from ...queue.support.base import get_model
 from ...queue.upkeep.copies import refusal
 from ...queue.upkeep.storage import disk_free, oldest_transaction, wal_bytes
@@ -40,7 +39,7 @@ def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]
 
     The default age is MQLITE['HEALTH_MAX_AGE']. Paused queues and schedules are ignored.
     """
-    survey = _survey(using, max_age_ms)
+    survey = Survey(using, max_age_ms=max_age_ms)
     return [*refusal_problems(using), *_problems(survey, ScheduleSurvey(survey))]
 
 
@@ -51,18 +50,12 @@ def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
     grace period. Without a live worker, a new process does not restart that period; otherwise,
     short-lived web processes would never report the problem.
     """
-    survey = _survey(using, None)
+    survey = Survey(using)
     starts = [worker.started_at for worker in survey.live]
     deployed_at = max(loaded_at, *starts) if starts else min(loaded_at, survey.last_stop)
     is_settled = survey.is_old(deployed_at)
     problems = _problems(survey, ScheduleSurvey(survey))
     return [problem for problem in problems if is_settled or problem.code != NOT_LOADED]
-
-
-def _survey(using: str, max_age_ms: int | None) -> Survey:
-    if max_age_ms is None:
-        max_age_ms = get_settings().health_max_age_ms
-    return Survey(using, max_age_ms=max_age_ms)
 
 
 def _problems(survey: Survey, schedules: ScheduleSurvey) -> list[Problem]:
@@ -164,7 +157,7 @@ def health_of(
 
     `workers` are the registered workers, live or not. `dead` are those that died in the last hour.
     """
-    survey = _survey(using, max_age_ms)
+    survey = Survey(using, max_age_ms=max_age_ms)
     schedules, now = ScheduleSurvey(survey), timing.now_ms()
     live, lost = split_by_life(workers)
     active = [overview for overview in overviews if not overview.stats.paused]

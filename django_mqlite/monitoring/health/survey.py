@@ -6,6 +6,7 @@ from functools import cached_property
 from django.db import connections, transaction
 
 from ... import timing
+from ...conf import get_settings
 from ...queue.workers import registered_workers, split_by_life
 from ...types import Counters, WorkerRecord
 from ...utils.formatting import format_duration
@@ -33,7 +34,9 @@ RESTART_MS = 15_000
 class Survey:
     """The state of the queues at one time. Reads only."""
 
-    def __init__(self, using: str, *, max_age_ms: int) -> None:
+    def __init__(self, using: str, *, max_age_ms: int | None = None) -> None:
+        if max_age_ms is None:
+            max_age_ms = get_settings().health_max_age_ms
         self.using = using
         self.max_age_ms = max_age_ms
         self.connection = connections[using]

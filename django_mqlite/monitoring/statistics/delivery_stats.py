@@ -223,9 +223,7 @@ def periods(counters: Counters, name: str, queue: str, *, now: int) -> tuple[Per
 
 def delivery_times(counters: Counters, name: str, queue: str) -> DeliveryTimes | None:
     """Return the median and the 95th percentile of waits or runs; None without a delivery."""
-    counts: Counter[int] = Counter()
-    for _period, label, count in _rows(counters, name, queue):
-        counts[label] += count
+    counts = _totals(counters, name, queue)
     if not counts.total():
         return None
     return DeliveryTimes(median_ms=_percentile(counts, 0.5), p95_ms=_percentile(counts, 0.95))

@@ -110,6 +110,12 @@ def _behind_key(message: MessageStatus, context: ExplainContext, reason: Reason)
     return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
 
 
+def _behind_reaper(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+    words = reason.words | reaper_text(context.reaper_runs)
+    facts = reason.facts | {"reaper_runs": context.reaper_runs}
+    return explanation_of(message, reason.code, reason.text, words, **facts)
+
+
 def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
         if context.cancellation:
@@ -123,17 +129,9 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
     if message.content_type in (TASK, CELERY):
         text = _("has been due since %(due)s and waits for a worker")
         text += worker_hint(context.reaper_runs)
-    return explanation_of(
-        message,
-        "due",
-        text,
-        {
-            "due": format_time(message.visible_at, now=context.now),
-            **reaper_text(context.reaper_runs),
-        },
-        visible_at=iso(message.visible_at),
-        reaper_runs=context.reaper_runs,
-    )
+    words = {"due": format_time(message.visible_at, now=context.now)}
+    facts = {"visible_at": iso(message.visible_at)}
+    return _behind_reaper(message, context, Reason("due", text, words, facts))
 
 
 def is_expired(message: MessageStatus, context: ExplainContext) -> bool:
@@ -269,14 +267,6 @@ def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanat
         if message.dead_letter_on_expire
         else _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
     )
-    return explanation_of(
-        message,
-        "expired",
-        text,
-        {
-            "at": format_time(message.expires_at, now=context.now),
-            **reaper_text(context.reaper_runs),
-        },
-        expires_at=iso(message.expires_at),
-        reaper_runs=context.reaper_runs,
-    )
+    words = {"at": format_time(message.expires_at, now=context.now)}
+    facts = {"expires_at": iso(message.expires_at)}
+    return _behind_reaper(message, context, Reason("expired", text, words, facts))
