@@ -7,7 +7,6 @@ from pathlib import Path
 from secrets import token_hex
 
 from django.db import connections
-from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import NotPossible
 from ..queue.upkeep.storage import DatabaseFile, storage
@@ -59,21 +58,16 @@ def vacuum_incrementally(using: str, progress: Callable[[int], object]) -> int:
             "created with auto_vacuum=INCREMENTAL. `manage.py mqlite vacuum --full` rewrites it "
             "with this mode, and blocks all writers while it runs."
         )
-    freed = 0
+    connection, freed = connections[using], 0
     while True:
-        with yield_to_other_writers(using):
-            _vacuum_batch(connections[using])
+        with yield_to_other_writers(using), connection.wrap_database_errors:
+            store.vacuum_batch(connection.connection)
         after = require_file(using, VACUUM_ADVICE)
         now_freed = before.size - after.size
         progress(now_freed)
         if now_freed <= freed or after.free == 0:
             return max(now_freed, freed)
         freed = now_freed
-
-
-def _vacuum_batch(connection: BaseDatabaseWrapper) -> None:
-    with connection.wrap_database_errors:
-        store.vacuum_batch(connection.connection)
 
 
 def vacuum_fully(using: str) -> int:

@@ -59,7 +59,7 @@ def draft_calls(calls: Sequence[Call]) -> list[NewMessage]:
     for call in calls:
         task = call.task
         if id(task) not in drafters:
-            drafters[id(task)] = _backend_of(call).drafter(task)
+            drafters[id(task)] = task.get_backend().drafter(task)
             check_dedup_window(manager, task)
         draft = drafters[id(task)](call.args, call.kwargs)
         drafts.append(with_middleware_properties(draft) if has_middleware else draft)
@@ -157,11 +157,7 @@ def _send_enqueued(results: Iterable[Any]) -> None:
 def _backends_of(calls: Sequence[Call]) -> dict[str, MqliteBackend]:
     """Return the backends by alias. Looking one up costs nearly as much as encoding a call."""
     examples = {call.task.backend: call for call in calls}
-    return {alias: _backend_of(call) for alias, call in examples.items()}
-
-
-def _backend_of(call: Call) -> MqliteBackend:
-    return call.task.get_backend()  # type: ignore[no-any-return]
+    return {alias: call.task.get_backend() for alias, call in examples.items()}
 
 
 def checked_calls(calls: object, caller: str) -> list[Call]:

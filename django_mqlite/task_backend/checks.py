@@ -39,7 +39,6 @@ def check_backend(backend: Backend) -> list[CheckMessage]:
     return [
         *check_installed(),
         *_check_options(backend),
-        *_check_flags(backend),
         *_check_queue_names(backend),
         *_check_windows(backend),
         *_check_tasks(backend),
@@ -76,9 +75,6 @@ def _check_options(backend: Backend) -> Iterator[CheckMessage]:
     except ImproperlyConfigured as error:
         hint = "Set RESULT_TTL to a timedelta or a number of seconds."
         yield Error(f"{error}.", hint=hint, id="mqlite.E005")
-
-
-def _check_flags(backend: Backend) -> Iterator[CheckMessage]:
     for name in TASK_FLAGS:
         try:
             backend.flag(name)

@@ -4,8 +4,6 @@ from collections.abc import Callable, Iterable, Sequence
 from secrets import token_hex
 from typing import Any, TypeVar, Unpack
 
-from django.db.backends.base.base import BaseDatabaseWrapper
-
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..message import MessageOptions
 from ..queue.sending.enqueue import EnqueueOperations, checked_message, instance_of, new_messages_of
@@ -20,7 +18,7 @@ from ..utils.tracing import current_trace
 from ..utils.validation import checked_text
 from .match_counts import count_publishes
 from .routing import Publication, routes_of
-from .store import Route, topics_store
+from .store import topics_store
 
 T = TypeVar("T")
 
@@ -80,7 +78,8 @@ class PublishOperations(EnqueueOperations[MessageT]):
         """
         while True:
             with write_transaction(self.database) as (connection, now):
-                routes = _routes(connection, topic)
+                if not (routes := routes_of(connection, topic)):
+                    raise TopicNotFound(topic, topics_store(connection).topic_names())
                 if not (lacking := publication.lacking(routes)):
                     queues = publication.queues(routes)
                     count_publishes(connection, routes, queues, now=now)
@@ -89,10 +88,3 @@ class PublishOperations(EnqueueOperations[MessageT]):
                     copies = ([m._replace(queue=name) for name in names] for m, names in pairs)
                     return [[(new, store(connection, new, now)) for new in b] for b in copies]
             publication.evaluate(lacking, messages, now)
-
-
-def _routes(connection: BaseDatabaseWrapper, topic: str) -> list[Route]:
-    routes = routes_of(connection, topic)
-    if not routes:
-        raise TopicNotFound(topic, topics_store(connection).topic_names())
-    return routes

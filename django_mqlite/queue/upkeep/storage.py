@@ -7,7 +7,7 @@ from pathlib import Path
 from django.db import connections
 
 from ...store import for_connection
-from ...store.base.rows import FileFacts, ServerFacts
+from ...store.base.rows import ServerFacts
 from ...transactions.notifier import database_path, sidecar
 from ...utils.engines import engine_of
 
@@ -60,12 +60,6 @@ def storage(using: str) -> DatabaseFile | DatabaseServer:
             size=facts.database_size,
             facts=facts,
         )
-    return file_storage(using, facts)
-
-
-def file_storage(using: str, facts: FileFacts) -> DatabaseFile:
-    """Return SQLite's facts with those of the file system."""
-    connection = connections[using]
     return DatabaseFile(
         address=connection.settings_dict["NAME"] if engine_of(connection).is_remote else None,
         path=database_path(using),
@@ -117,5 +111,4 @@ def oldest_transaction(using: str) -> int | None:
 
     None on SQLite, which does not know its readers.
     """
-    connection = connections[using]
-    return for_connection(connection).storage.oldest_transaction()
+    return for_connection(connections[using]).storage.oldest_transaction()

@@ -124,9 +124,8 @@ def _frame_of(delivery: Delivery) -> FrameType | None:
 
 def _is_safe(frame: FrameType) -> bool:
     name, module = frame.f_code.co_name, _module(frame)
-    if name in BLOCK_METHODS or (name in LOCK_METHODS and _is_standard(module)):
-        return False
-    if _is_fragile(module):
+    is_lock = name in LOCK_METHODS and module.partition(".")[0] in sys.stdlib_module_names
+    if name in BLOCK_METHODS or is_lock or _is_fragile(module):
         return False
     return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
 
@@ -146,10 +145,6 @@ def _protects_its_calls(frame: FrameType) -> bool:
 def _is_fragile(module: str) -> bool:
     packages = accumulate(module.split("."), "{}.{}".format)
     return not FRAGILE_MODULES.isdisjoint(packages)
-
-
-def _is_standard(module: str) -> bool:
-    return module.partition(".")[0] in sys.stdlib_module_names
 
 
 def _module(frame: FrameType) -> str:

@@ -14,7 +14,7 @@ from ...transactions.notifier import database_path, sidecar
 from ...utils.platforms import system
 from ..brief_logger import logger
 from ..shutdown import Shutdown
-from .orphans import Orphans
+from ..subprocesses import started_processes
 
 CHECK_INTERVAL = 1.0
 """Seconds between two checks."""
@@ -114,3 +114,33 @@ def _identity(path: Path) -> Identity | None:
     except OSError:
         return None
     return facts.st_dev, facts.st_ino
+
+
+class Orphans:
+    """The children of the main thread, which inherits orphans, except the known subprocesses.
+
+    The first process of a container has to wait for orphans, or they would stay zombies. Waiting
+    for its own subprocesses would take their exit codes away from the code that has started them.
+    """
+
+    def __init__(self) -> None:
+        self._earlier = _main_thread_children()
+        self._seen: set[int] = set()
+
+    def collect(self) -> None:
+        """Wait for the orphans that had ended at the last call, when nobody else has done so."""
+        ended = set()
+        for pid in _main_thread_children() - self._earlier:
+            with suppress(ChildProcessError):
+                if pid in self._seen and pid not in started_processes:
+                    os.waitpid(pid, os.WNOHANG)
+                elif os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                    ended.add(pid)
+        self._seen = ended
+
+
+def _main_thread_children() -> set[int]:
+    try:
+        return set(map(int, Path("/proc/1/task/1/children").read_bytes().split()))
+    except OSError:
+        return set()
