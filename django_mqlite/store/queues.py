@@ -10,6 +10,7 @@ from typing import Protocol
 from ..types import QueueConfig
 from .base.postgresql import PostgreSQL
 from .base.postgresql_locks import lock_groups_of
+from .base.rules import union_of_states
 from .base.sqlite import SQLite
 from .base.statement import Statement, Template
 from .base.subject import Subject
@@ -26,21 +27,9 @@ COUNT_TURN = """last_turn = mqlite_queues.last_turn
 """The assignment by which a queue remembers that it had an option for keys: `last_turn` > 1."""
 
 
-# One branch per state, because each partial index covers one state and none covers all of them.
-IDS_IN_ANY_STATE = """
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active'
-     UNION ALL
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
-     UNION ALL
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'scheduled'
-     UNION ALL
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'deferred'
-     UNION ALL
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'completed'
-     UNION ALL
-    SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = 'dead_lettered'
-     LIMIT %(limit)s
-"""
+IDS_IN_ANY_STATE = union_of_states(
+    "SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = '{state}'"
+)
 
 
 class Queues(Subject, Protocol):
@@ -178,7 +167,8 @@ class SQLiteQueues(SQLite, Queues):
         """Do nothing: the transaction has the write lock."""
 
     EMPTY_QUEUE = Statement(f"""
-        DELETE FROM mqlite_messages WHERE id IN ({IDS_IN_ANY_STATE}) AND queue = %(queue)s
+        DELETE FROM mqlite_messages
+         WHERE id IN ({IDS_IN_ANY_STATE} LIMIT %(limit)s) AND queue = %(queue)s
     """)
 
     def empty_queue(self, queue: str, *, limit: int) -> int:
@@ -203,7 +193,7 @@ class PostgreSQLQueues(PostgreSQL, Queues):
         self.lock_configuration()
         self.LOCK_QUEUE.all(self.connection, name=name)
 
-    IDS_OF_QUEUE = Statement(IDS_IN_ANY_STATE)
+    IDS_OF_QUEUE = Statement(f"{IDS_IN_ANY_STATE} LIMIT %(limit)s")
 
     # The rows are locked in the order of their ids, as by every statement that changes several
     # rows.

@@ -6,24 +6,18 @@ from typing import Protocol
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import Finish
+from ...store.base.rules import union_of_states
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement
 from ...store.base.subject import Subject
 
 # Messages that are being handled are not among them, and neither are the results of completed ones.
 # Served by the partial index of each state. The addition keeps the planner from walking the ids.
-WAITING = """(SELECT id FROM mqlite_messages
-               WHERE queue = %(queue)s AND state = 'active' AND id + 0 <= %(newest)s
-               UNION ALL
-              SELECT id FROM mqlite_messages
-               WHERE queue = %(queue)s AND state = 'scheduled' AND id + 0 <= %(newest)s
-               UNION ALL
-              SELECT id FROM mqlite_messages
-               WHERE queue = %(queue)s AND state = 'deferred' AND id + 0 <= %(newest)s
-               UNION ALL
-              SELECT id FROM mqlite_messages
-               WHERE queue = %(queue)s AND state = 'dead_lettered' AND id + 0 <= %(newest)s)
-             AS waiting"""
+WAITING = union_of_states(
+    """SELECT id FROM mqlite_messages
+        WHERE queue = %(queue)s AND state = '{state}' AND id + 0 <= %(newest)s""",
+    ("active", "scheduled", "deferred", "dead_lettered"),
+)
 
 
 class Deletion(Subject, Protocol):
@@ -71,7 +65,7 @@ class Deletion(Subject, Protocol):
 
 class SQLiteDeletion(SQLite, Deletion):
     WAITING_IDS = Statement(f"""
-        SELECT id FROM {WAITING}
+        SELECT id FROM ({WAITING}) AS waiting
          WHERE id NOT IN (SELECT value FROM json_each(%(kept)s))
          LIMIT %(limit)s
     """)
@@ -86,7 +80,7 @@ class SQLiteDeletion(SQLite, Deletion):
 
 class PostgreSQLDeletion(PostgreSQL, Deletion):
     WAITING_IDS = Statement(f"""
-        SELECT id FROM {WAITING}
+        SELECT id FROM ({WAITING}) AS waiting
          WHERE id <> ALL(%(kept)s::bigint[])
          LIMIT %(limit)s
     """)

@@ -7,12 +7,20 @@ from typing import Protocol
 from ...store import FeatureStore, for_connection
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import Released
-from ...store.base.rules import OF_WORKER, TASK_TYPES, UNFINISHED
+from ...store.base.rules import OF_WORKER, TASK_TYPES, UNFINISHED, union_of_states
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement
 from ...store.base.subject import Subject
 from ...store.leases import postgresql, sqlite
 from ...store.leases.common import NO_LEASE
+
+# A state that is not selected is not read. The addition keeps the planner from walking the ids.
+IDS_IN_STATE = union_of_states(
+    """SELECT id FROM mqlite_messages
+        WHERE queue = %(queue)s AND state = '{state}' AND id + 0 <= %(newest)s
+          AND (CAST(%(state)s AS text) IS NULL OR CAST(%(state)s AS text) = '{state}')""",
+    ("locked", "active", "scheduled", "deferred"),
+)
 
 
 class Discard(Subject, Protocol):
@@ -72,26 +80,7 @@ class Discard(Subject, Protocol):
                     store.cancellations.write(cancellation)
         return [(Released._make(columns), description) for *columns, description in rows]
 
-    # Served by the partial index of each state. A state that is not asked for is not read. The
-    # addition keeps the planner from walking the ids.
-    UNFINISHED_IDS: Statement = Statement("""
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'locked' AND id + 0 <= %(newest)s
-           AND (CAST(%(state)s AS text) IS NULL OR CAST(%(state)s AS text) = 'locked')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active' AND id + 0 <= %(newest)s
-           AND (CAST(%(state)s AS text) IS NULL OR CAST(%(state)s AS text) = 'active')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'scheduled' AND id + 0 <= %(newest)s
-           AND (CAST(%(state)s AS text) IS NULL OR CAST(%(state)s AS text) = 'scheduled')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'deferred' AND id + 0 <= %(newest)s
-           AND (CAST(%(state)s AS text) IS NULL OR CAST(%(state)s AS text) = 'deferred')
-         LIMIT %(limit)s
-    """)
+    UNFINISHED_IDS: Statement = Statement(f"{IDS_IN_STATE} LIMIT %(limit)s")
 
     def unfinished_ids(
         self, queue: str, state: str | None, *, newest: int, limit: int

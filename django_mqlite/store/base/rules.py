@@ -1,5 +1,7 @@
 """The numbers, conditions and column lists that every store uses."""
 
+from collections.abc import Iterable
+
 from ...message import CELERY, CELERY_RETRY, TASK
 from ...message.task_properties import REPLY_TO
 from ...types import TEXT_OPTIONS, WORKER_TOKEN
@@ -106,3 +108,11 @@ BATCH_ROWS = f"""coalesce(
           LIMIT 1),
         %(limit)s)"""
 """The number of rows of `due` in a batch: `limit`, or fewer if their `size` reaches BATCH_BYTES."""
+
+
+STATES = ("active", "locked", "scheduled", "deferred", "completed", "dead_lettered")
+
+
+def union_of_states(select: str, states: Iterable[str] = STATES) -> str:
+    """Repeat the SELECT for each `{state}`, because each partial index covers only one state."""
+    return " UNION ALL ".join(select.format(state=state) for state in states)

@@ -13,6 +13,17 @@ from ..base.statement import Statement, Template
 from ..base.subject import Subject
 from ..leases.common import NO_LEASE
 
+# The assignments of an abandon, given the `delivery_limit` of the message `m`.
+RETRY_OR_DEAD_LETTER = """
+    state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'
+                 WHEN %(delay)s > 0 THEN 'scheduled'
+                 ELSE 'active' END,
+    visible_at = %(now)s
+        + CASE WHEN m.delivery_count >= delivery_limit THEN 0 ELSE %(delay)s END,
+    finished_at = CASE WHEN m.delivery_count >= delivery_limit THEN %(now)s ELSE 0 END,
+    dead_letter_reason =
+        CASE WHEN m.delivery_count >= delivery_limit THEN 'MaxDeliveryCountExceeded' END"""
+
 
 class Settle(Subject, Protocol):
     REPLAYED: Statement

@@ -8,6 +8,7 @@ from ..base.rows import SettleResult
 from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
 from ..base.statement import Statement
 from . import common
+from .common import RETRY_OR_DEAD_LETTER
 
 ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
 
@@ -116,14 +117,7 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
     # keeps its place while it waits.
     ABANDON = Statement(f"""
         UPDATE mqlite_messages AS m
-           SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'
-                            WHEN %(delay)s > 0 THEN 'scheduled'
-                            ELSE 'active' END,
-               visible_at = %(now)s
-                   + CASE WHEN m.delivery_count >= delivery_limit THEN 0 ELSE %(delay)s END,
-               finished_at = CASE WHEN m.delivery_count >= delivery_limit THEN %(now)s ELSE 0 END,
-               dead_letter_reason =
-                   CASE WHEN m.delivery_count >= delivery_limit THEN 'MaxDeliveryCountExceeded' END,
+           SET {RETRY_OR_DEAD_LETTER},
                dead_letter_description =
                    CASE WHEN m.delivery_count >= delivery_limit
                         THEN coalesce(%(error)s::jsonb ->> 'message',

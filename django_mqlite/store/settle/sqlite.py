@@ -11,6 +11,7 @@ from ..base.sqlite import ERRORS, SQLite
 from ..base.statement import Connection, Statement
 from ..leases.common import Leases
 from . import common
+from .common import RETRY_OR_DEAD_LETTER
 
 ERRORS_OR_NULL = f"CASE WHEN errors IS NOT NULL THEN {ERRORS} END"
 
@@ -129,14 +130,7 @@ class SQLiteSettle(SQLite, common.Settle):
     # keeps its place while it waits.
     ABANDON = Statement(f"""
         UPDATE mqlite_messages AS m NOT INDEXED
-           SET state = CASE WHEN m.delivery_count >= delivery_limit THEN 'dead_lettered'
-                            WHEN %(delay)s > 0 THEN 'scheduled'
-                            ELSE 'active' END,
-               visible_at = %(now)s
-                   + CASE WHEN m.delivery_count >= delivery_limit THEN 0 ELSE %(delay)s END,
-               finished_at = CASE WHEN m.delivery_count >= delivery_limit THEN %(now)s ELSE 0 END,
-               dead_letter_reason =
-                   CASE WHEN m.delivery_count >= delivery_limit THEN 'MaxDeliveryCountExceeded' END,
+           SET {RETRY_OR_DEAD_LETTER},
                dead_letter_description =
                    CASE WHEN m.delivery_count >= delivery_limit
                         THEN coalesce(json_extract(%(error)s, '$.message'),

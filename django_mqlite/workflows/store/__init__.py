@@ -1,6 +1,6 @@
 """The SQL of the table of steps. `common` declares it, and each database has a module."""
 
-from ...store.base.statement import Connection
+from ...store import FeatureStore
 from .common import Steps
 from .postgresql import PostgreSQLSteps
 from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, INTERRUPTION, STATE, Counts, Row
@@ -20,6 +20,4 @@ __all__ = [
 ]
 
 
-def steps_of(connection: Connection) -> Steps:
-    """Return the store of the connection."""
-    return (SQLiteSteps if connection.vendor == "sqlite" else PostgreSQLSteps)(connection)
+steps_of = FeatureStore[Steps](SQLiteSteps, PostgreSQLSteps)

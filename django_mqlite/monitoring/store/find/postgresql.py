@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ....message.mail import MAIL
 from ....store.base.postgresql import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 from ....store.base.rows import MessageRow
-from ....store.base.rules import IS_RETRY, TASK_TYPES
+from ....store.base.rules import IS_RETRY, TASK_TYPES, union_of_states
 from ....store.base.statement import Statement
 from . import common
 from .lists import Criteria, PageCursor
@@ -15,6 +15,11 @@ from .lists import Criteria, PageCursor
 IS_LATER = """coalesce((SELECT enqueued_at >= %(at)s FROM mqlite_messages
                           WHERE id >= (low + high) / 2
                           ORDER BY id LIMIT 1), true)"""
+
+BROWSED_IDS = union_of_states("""
+    SELECT +id AS id FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = '{state}' AND id >= %(from_id)s
+       AND (%(state)s::text IS NULL OR %(state)s = '{state}')""")
 
 # A plain message matches only if its subject is the text of the search.
 MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s::text)
@@ -303,33 +308,9 @@ class PostgreSQLFind(PostgreSQL, common.Find):
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep PostgreSQL
     # from walking the primary key, which would read the rows of other queues.
-    BROWSE_SIZES = Statement("""
+    BROWSE_SIZES = Statement(f"""
         SELECT m.id, length(m.body)
-          FROM (SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'active' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'active')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'locked' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'locked')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'scheduled' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'scheduled')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'deferred' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'deferred')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'completed' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'completed')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'dead_lettered' AND id >= %(from_id)s
-                   AND (%(state)s::text IS NULL OR %(state)s = 'dead_lettered')
-                 ORDER BY id
-                 LIMIT %(limit)s) AS page
+          FROM ({BROWSED_IDS} ORDER BY id LIMIT %(limit)s) AS page
           JOIN mqlite_messages AS m ON m.id = page.id
          ORDER BY page.id
     """)

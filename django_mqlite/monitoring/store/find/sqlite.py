@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from ....message.mail import MAIL
 from ....store.base.rows import MessageRow
-from ....store.base.rules import IS_RETRY, TASK_TYPES
+from ....store.base.rules import IS_RETRY, TASK_TYPES, union_of_states
 from ....store.base.sqlite import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 from ....store.base.statement import Statement
 from . import common
@@ -14,6 +14,11 @@ from . import common
 IS_LATER = """coalesce((SELECT enqueued_at FROM mqlite_messages
                                     WHERE id >= (low + high) / 2
                                     ORDER BY id LIMIT 1) >= %(at)s, 1)"""
+
+BROWSED_IDS = union_of_states("""
+    SELECT +id AS id FROM mqlite_messages
+     WHERE queue = %(queue)s AND state = '{state}' AND +id >= %(from_id)s
+       AND (%(state)s IS NULL OR %(state)s = '{state}')""")
 
 # A plain message matches only if its subject is the text of the search.
 MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s)
@@ -250,33 +255,9 @@ class SQLiteFind(SQLite, common.Find):
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep SQLite from
     # walking the primary key, which would read the rows of other queues.
-    BROWSE_SIZES = Statement("""
+    BROWSE_SIZES = Statement(f"""
         SELECT m.id, length(m.body)
-          FROM (SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'active' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'active')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'locked' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'locked')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'scheduled' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'scheduled')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'deferred' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'deferred')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'completed' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'completed')
-                 UNION ALL
-                SELECT +id AS id FROM mqlite_messages
-                 WHERE queue = %(queue)s AND state = 'dead_lettered' AND +id >= %(from_id)s
-                   AND (%(state)s IS NULL OR %(state)s = 'dead_lettered')
-                 ORDER BY id
-                 LIMIT %(limit)s) AS page
+          FROM ({BROWSED_IDS} ORDER BY id LIMIT %(limit)s) AS page
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = page.id
          ORDER BY page.id
     """)
