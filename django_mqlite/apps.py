@@ -17,12 +17,12 @@ from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends
 from .logs import enable_loggers, escape_tracebacks
-from .monitoring.observer import MonitoringExtension
+from .monitoring.extension import MonitoringExtension
 from .queue.delivery.failure_logs import connect_logging
 from .queue.upkeep.copies import note_loaded_row, record_first_fingerprint
 from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
-from .schedules.dispatcher import SchedulesExtension
+from .schedules.extension import SchedulesExtension
 from .sqlite3.introspection import skip_collations
 from .store import VENDORS
 from .topics.match_counts import TopicsExtension

@@ -8,7 +8,7 @@ Operations use the database that the routers choose for writing, or that of `db_
 
 from django.db import models
 
-from .access_keys import KeyOperations, KeyT
+from .access_keys.keys import KeyOperations, KeyT
 from .monitoring.inspection.find import FindOperations
 from .monitoring.statistics.queues import QueueStatsOperations
 from .operations.activate import ActivateOperations

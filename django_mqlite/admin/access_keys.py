@@ -19,7 +19,7 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
-from ..access_keys import checked_patterns
+from ..access_keys.keys import checked_patterns
 from ..conf import get_settings
 from ..exceptions import MqliteError
 from ..models import AccessKey

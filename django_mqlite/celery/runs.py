@@ -65,7 +65,7 @@ class TaskRun:
     is_in_body: bool = False
     is_replacing: bool = False
     is_collecting: bool = False
-    """True from the end of the body until the commit."""
+    """True from the end of the body until the commit: writes are collected for the settle."""
     successors: list[Write] = field(default_factory=list)
     """The retry or the replacement that the body has published."""
     writes: list[Write] = field(default_factory=list)

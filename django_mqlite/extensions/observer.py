@@ -17,7 +17,7 @@ Write = Callable[[BaseDatabaseWrapper, int], None]
 """A function that writes in an open transaction, given its connection and its time."""
 
 Stacks = Mapping[str, list[str]]
-"""The fingerprints of the running leases, by the stack of their handlers."""
+"""The lease fingerprints of running handlers, grouped by stack trace."""
 
 
 class Children(Protocol):
@@ -50,7 +50,7 @@ class Observer(Protocol):
     def heartbeat(
         self, record: WorkerRecord, stacks: Stacks, *, is_last: bool
     ) -> AbstractContextManager[tuple[WorkerRecord, Write]]:
-        """Surround a heartbeat. Yield the record to store, and a write for its transaction."""
+        """Wrap a heartbeat. Yield the record to store, and a write for its transaction."""
 
     def poll(self) -> None:
         """Do any periodic work that is due."""

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..access_keys import known_key
+from ..access_keys.keys import known_key
 from ..exceptions import MqliteError
 from ..models import AccessKey
 from ..types import RIGHTS, Right

@@ -15,7 +15,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..exceptions import HandlersNotImported
-from ..extensions import Extension
 from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
@@ -53,13 +52,6 @@ TaskMessage = tuple[str | None, int]
 """The subject and the sequence number of a task's message."""
 
 _epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
-
-
-class MonitoringExtension(Extension):
-    label = "mqlite_monitoring"
-
-    def observer(self, using: str) -> Observer:
-        return WorkerMonitor(using)
 
 
 class WorkerMonitor(Observer):

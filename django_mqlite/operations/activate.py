@@ -1,4 +1,4 @@
-"""Make messages claimable ahead of their time: scheduled ones, and deferred ones."""
+"""Make deferred messages claimable."""
 
 from collections.abc import Iterable, Sequence
 
@@ -6,7 +6,6 @@ from ..queue.support.base import M, Operations
 from ..queue.support.batches import Progress, change_ids
 from ..queue.support.decorator import async_twin, operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
-from ..store import for_connection
 from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, State
@@ -16,23 +15,6 @@ from .store.activate import activate_store
 
 
 class ActivateOperations(Operations[M]):
-    @operation(retries=True)
-    def run_now(self, id: int | str) -> bool:
-        """Make a scheduled message due now; return False if the message is not scheduled.
-
-        This includes messages that wait for a retry. The message keeps its place in its group and
-        its expiry time.
-        """
-        if (number := sequence_number(self.connection, id, UNFINISHED)) is None:
-            return False
-        with write_transaction(self.database) as (connection, now):
-            activated = for_connection(connection).sweeps.run_now(number, now=now)
-            if activated:
-                notify_after_commit(self.connection)
-        return activated
-
-    arun_now = async_twin(run_now)
-
     @operation
     def activate(self, id: int | str, *, queue: str | None = None) -> bool:
         """Make a deferred message active again; return False if it is not deferred.

@@ -1,4 +1,4 @@
-"""The dispatcher: enqueues the ticks of recurring schedules when they are due."""
+"""Decide when the ticks of recurring schedules are due; `ticks.py` enqueues them."""
 
 import time
 from collections.abc import Mapping
@@ -8,7 +8,6 @@ from functools import cache
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported
-from ..extensions import Extension
 from ..extensions.tasks import get_known_tasks
 from ..handlers.discovery import log_broken_modules
 from ..handlers.periodic import all_schedules, may_lack_schedules
@@ -189,10 +188,3 @@ class Dispatcher:
 
 def _is_this_process(worker: WorkerRecord) -> bool:
     return identity_of(worker) == this_process()
-
-
-class SchedulesExtension(Extension):
-    label = "mqlite_schedules"
-
-    def dispatcher(self, using: str) -> Dispatcher:
-        return Dispatcher.of_project(using)

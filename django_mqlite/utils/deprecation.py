@@ -19,7 +19,7 @@ MOVED: Final = {
     "django_mqlite.clock.use_clock": "django_mqlite.timing.use_clock",
     "django_mqlite.drafts.MessageOptions": "django_mqlite.message.MessageOptions",
     "django_mqlite.types.MinuteTally": "django_mqlite.types.PeriodTally",
-    "django_mqlite.verbs.keys.NewKey": "django_mqlite.access_keys.NewKey",
+    "django_mqlite.verbs.keys.NewKey": "django_mqlite.verbs.access_keys.NewKey",
 }
 """The new path of each name, by its old path."""
 

@@ -12,10 +12,10 @@ class Engine(NamedTuple):
     has_short_transactions: bool = False
     """True if the server ends a transaction after a few seconds."""
     query_cost: int = 1
-    """The factor by which background work polls less often, and in smaller batches."""
+    """Background work multiplies its intervals and divides its batch sizes by this factor."""
     max_message_bytes: int | None = None
     max_statement_bytes: int = 16 * 1024 * 1024
-    """The size of the messages in one INSERT. The driver copies each value that it binds."""
+    """The maximum size of the messages in one INSERT. The driver copies each bound value."""
 
 
 ENGINES = {"sqlite": Engine("sqlite", is_remote=False), "postgresql": Engine("postgresql")}

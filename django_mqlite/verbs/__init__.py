@@ -1,4 +1,4 @@
-"""The former paths of `access_keys.NewKey`, which programs of earlier releases import."""
+"""The public import paths of NewKey."""
 
 from ..utils.deprecation import former_module
 

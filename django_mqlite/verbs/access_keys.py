@@ -1,5 +1,5 @@
-"""The path of NewKey in versions 0.3 and 0.4."""
+"""The public path of NewKey. The code is in `access_keys/keys.py`."""
 
-from ..access_keys import NewKey
+from ..access_keys.keys import NewKey
 
 __all__ = ["NewKey"]

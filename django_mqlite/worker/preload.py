@@ -17,6 +17,7 @@ MODULES = (
     "django_mqlite.transactions.libsql",
     "django_mqlite.transactions.sqlite",
     "encodings.ascii",
+    "encodings.idna",
     "opentelemetry.trace.propagation.tracecontext",
 )
 WITH_PSYCOPG = (

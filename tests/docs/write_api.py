@@ -125,7 +125,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     "": {
         "django_mqlite.message.MessageOptions": "",
         "django_mqlite.schedules.ScheduleOptions": "",
-        "django_mqlite.access_keys.NewKey": "",
+        "django_mqlite.verbs.access_keys.NewKey": "",
         "django_mqlite.conf.sqlite_options": "",
         "django_mqlite.routers.MqliteRouter": "",
         "django_mqlite.middleware.LocaleMiddleware": "",

@@ -7,7 +7,9 @@ import sys
 from importlib.util import find_spec
 
 from django_mqlite.checks import registry
+from django_mqlite.extensions import extensions
 from django_mqlite.management import cli
+from django_mqlite.worker.preload import MODULES, WITH_PSYCOPG
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 
@@ -65,6 +67,14 @@ def run(code, database):
 def test_forbidden_modules_exist():
     """A misspelled or renamed module is never imported, so the next tests would miss it."""
     assert [name for name in FOR_WORKERS_AND_COMMANDS if find_spec(name) is None] == []
+
+
+def test_preloaded_modules_exist():
+    """preload() ignores errors, so it would skip a renamed module silently."""
+    names = [name for app in extensions.values() for name in app.worker_modules]
+
+    assert "django_mqlite.monitoring.observer" in names
+    assert [name for name in (*names, *MODULES, *WITH_PSYCOPG) if find_spec(name) is None] == []
 
 
 def test_web_process_imports_no_worker_and_no_library_for_it(database):

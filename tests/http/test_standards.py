@@ -89,7 +89,7 @@ def test_failed_authentication_reveals_nothing_about_the_database(
     local, monkeypatch, caplog, error
 ):
     monkeypatch.setattr(
-        "django_mqlite.access_keys.KeyOperations.authenticate", fail_with(error), raising=True
+        "django_mqlite.access_keys.keys.KeyOperations.authenticate", fail_with(error), raising=True
     )
 
     response = local.post("ListQueues", headers={"Authorization": "Bearer mqk_" + "0" * 64})

@@ -68,7 +68,7 @@ def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None
 
 
 def add_to_chord(backend: BaseBackend, group_id: str, result: Any) -> None:
-    """Make the chord wait for one more member, by subtracting one from its ended members."""
+    """Make the chord wait for one more member, by decrementing its finished count."""
     write_records(lambda rows: rows.count_members(str(group_id), -1), backend.app)
 
 
@@ -77,7 +77,7 @@ def on_chord_part_return(
 ) -> None:
     """Store a member's outcome and count it once. After a redrive, only replace its failure.
 
-    Celery copies a chord's errbacks to inner chords. `errbacks` have run there and must not repeat.
+    Celery copies a chord's errbacks to inner chords. `errbacks` lists those that already ran there.
     """
     if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return

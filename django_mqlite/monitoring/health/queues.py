@@ -146,10 +146,7 @@ def _occupants(survey: Survey, calls: list[RunningMessage]) -> tuple[str, str]:
 
 def _backlog_texts(survey: Survey, queue: str) -> Iterator[str]:
     trend = trend_of(survey.using, queue)
-    facts = [
-        trend.forecast if trend else "",
-        majority_of(survey.using, queue).text(),
-    ]
+    facts = [trend.forecast if trend else "", majority_of(survey.using, queue).text()]
     if any(facts):
         yield _("Backlog: %(facts)s.") % {"facts": "; ".join(filter(None, facts))}
 

@@ -107,8 +107,15 @@ class Discard(Subject, Protocol):
         return sorted(id for (id,) in rows)
 
 
-SELECTED = f"""(%(error_class)s IS NULL OR error_class = %(error_class)s)
-           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})"""
+# The class of the last error and the task are read from each row.
+SELECTED_IDS = union_of_states(
+    f"""SELECT id FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = '{{state}}'
+           AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
+           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})
+           AND (%(state)s IS NULL OR %(state)s = '{{state}}')""",
+    ("locked", "active", "scheduled", "deferred"),
+)
 
 
 class SQLiteDiscard(SQLite, Discard):
@@ -132,24 +139,7 @@ class SQLiteDiscard(SQLite, Discard):
         RETURNING {sqlite.RELEASED_COLUMNS}, dead_letter_description
     """)
 
-    # Served by the same indexes. The class of the last error and the task are read from each row.
-    UNFINISHED_IDS_OF_CLASS = Statement(f"""
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'locked' AND {SELECTED}
-           AND (%(state)s IS NULL OR %(state)s = 'locked')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active' AND {SELECTED}
-           AND (%(state)s IS NULL OR %(state)s = 'active')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'scheduled' AND {SELECTED}
-           AND (%(state)s IS NULL OR %(state)s = 'scheduled')
-         UNION ALL
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'deferred' AND {SELECTED}
-           AND (%(state)s IS NULL OR %(state)s = 'deferred')
-    """)
+    UNFINISHED_IDS_OF_CLASS = Statement(SELECTED_IDS)
 
 
 class PostgreSQLDiscard(PostgreSQL, Discard):

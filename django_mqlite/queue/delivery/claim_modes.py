@@ -4,8 +4,8 @@ A round trip cannot enforce limits, so each queue is in one of three modes:
 
 - *direct*, the initial mode: a round trip claims from it.
 - *declined*: it has limits or is missing, so the whole claim needs a transaction.
-- *watched*: it was declined, but is empty. A round trip only checks that it still is, so that one
-  idle queue with limits does not slow down all the others.
+- *watched*: it was declined, but is empty. A round trip accepts it while it is empty or has no
+  limits, so that one idle queue with limits does not slow down all the others.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,8 +14,8 @@ from typing import Literal
 from ...limits import QueueLimits
 
 WATCH_INTERVAL = 1.0
-"""Seconds between two attempts to watch declined queues. A queue only seems empty if its messages
-wait for their limit keys. Each attempt to watch it wastes a round trip, which declines it again."""
+"""Seconds between two attempts to watch declined queues. A queue can look empty while its messages
+wait for limits per key. Each attempt to watch it wastes a round trip, which declines it again."""
 
 
 class ClaimModes:

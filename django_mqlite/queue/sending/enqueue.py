@@ -1,4 +1,4 @@
-"""Enqueue messages."""
+"""Enqueue messages, and make a scheduled one due."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Unpack
@@ -7,16 +7,18 @@ from ...conf import get_settings
 from ...exceptions import DuplicateConflict
 from ...handlers.middleware import with_middleware_properties
 from ...message import Draft, MessageOptions, new_message
+from ...store import for_connection
 from ...store.base.rows import MessageRow, Stored
 from ...transactions import write_lock, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
-from ...types import NewMessage
+from ...types import UNFINISHED, NewMessage
 from ...utils.foreign_code import safe_repr
 from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import checked_text, suggestion
 from ..support.base import MessageT, Operations, duplicate_of, from_rows, from_stored
 from ..support.decorator import async_twin, operation
+from ..support.message_ids import sequence_number
 from .enqueue_rows import (
     Duplicate,
     size_of,
@@ -95,6 +97,23 @@ class EnqueueOperations(Operations[MessageT]):
         ]
 
     aenqueue_many = async_twin(enqueue_many)
+
+    @operation(retries=True)
+    def run_now(self, id: int | str) -> bool:
+        """Make a scheduled message due now; return False if the message is not scheduled.
+
+        This includes messages that wait for a retry. The message keeps its place in its group and
+        its expiry time.
+        """
+        if (number := sequence_number(self.connection, id, UNFINISHED)) is None:
+            return False
+        with write_transaction(self.database) as (connection, now):
+            activated = for_connection(connection).sweeps.run_now(number, now=now)
+            if activated:
+                notify_after_commit(self.connection)
+        return activated
+
+    arun_now = async_twin(run_now)
 
     @operation(retries=True)
     def _store_many(

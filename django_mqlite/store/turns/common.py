@@ -198,7 +198,7 @@ class Turns(Subject, Protocol):
         return in_claim_order(rows)
 
     def withdraw(self, ids: Sequence[int]) -> None:
-        """Make candidates unadmitted until the end of any kind of lease marks their key dirty.
+        """Make candidates unadmitted until a lease or a cancellation lease of their key ends.
 
         The key is not marked now: admit() ignores cancellation leases and would readmit them.
         """

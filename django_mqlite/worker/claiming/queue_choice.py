@@ -45,7 +45,7 @@ GUESS_FOR = 2 * MAX_POLL_INTERVAL
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """The claim of one poll: its queues in order, and the free slots, in all and by queue."""
+    """The claim of one poll: its queues in order, and the free slots, in total and per queue."""
 
     queues: Sequence[str] = ()
     limit: int = 0
@@ -102,15 +102,20 @@ class QueueChoice:
         # A round trip checks that the watched queues are empty before it settles. It would miss a
         # message that these settles make claimable, such as the next one of a group.
         self._modes.record_expected(chain(expected, (s.message.queue for s in settlements)))
-        # Outcomes other than completions need a transaction with statements for each queue.
+
+        # Guess. Outcomes other than completions need a transaction with statements for each queue.
         is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
         expects_work = free and (was_woken or settlements)
         if expects_work and is_one_statement and self._can_guess and (queues := self._guess(full)):
             limit = min(free, most_per_statement())
             return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
+
+        # Go on with the backlog, or only settle if no slot is free.
         if settlements and (has_backlog or not free):
             self._sweeps.run_soon()
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
+
+        # Query the queues, unless nothing has changed since the last query.
         if not knows_commits:
             self.notice_commit()
         if not (free and (expected or self._is_due)):
@@ -203,7 +208,7 @@ class QueueChoice:
     def _can_guess(self) -> bool:
         """True if a claim may replace the query.
 
-        On a server, a claim from queues that are empty or have no limits is one statement, which
+        On PostgreSQL, a claim from empty or unlimited queues is one statement, which
         writes nothing if it finds nothing.
         """
         return (
@@ -264,7 +269,7 @@ class QueueChoice:
         return dict.fromkeys(unread, UNLIMITED) | limits
 
     def _wait_for_limits(self, waits_ms: list[int]) -> None:
-        """Check limited queues again after the shortest wait, and each second for clock changes."""
+        """Recheck limited queues after the shortest wait, at most 1 s in case the clock jumps."""
         seconds = min(min(waits_ms) / 1_000, MAX_POLL_INTERVAL) if waits_ms else math.inf
         self._limits_open_at = time.monotonic() + seconds
 

@@ -32,6 +32,7 @@ from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
+from ..preload import preload
 from ..shutdown import Shutdown
 from .database_check import DatabaseCheck
 from .late_leases import LateLeases
@@ -258,6 +259,7 @@ class Reaper:
 
         The process is registered like a worker without queues, so that operators can see it.
         """
+        preload()
         errors, check = DatabaseErrors(self._using), DatabaseCheck(self._using, shutdown)
         entry = WorkerEntry(WorkerOptions(using=self._using, queues=(), threads=0))
         with watched(self._using, shutdown), service_connection(self._using):

@@ -20,7 +20,7 @@ JSON_KEYS = {
 
 
 class RunState(NamedTuple):
-    """The JSON in a run's row STATE. docs/internals.md shows the failure that each field prevents.
+    """The JSON in a run's STATE row. docs/internals.md shows the failure that each field prevents.
 
     `begun`: steps whose function was called, so they may have had an effect even if not recorded.
     `interrupted`: begun steps that have neither returned nor raised, including the running one.
@@ -29,7 +29,7 @@ class RunState(NamedTuple):
     `is_shielded`: a cancellation must not end the current wait or the unfinished children.
     `is_receiving`: the run is waiting in receive(), so every new event must wake it.
     `owes_compensation`: the last delivery ended with a failed compensation, its own or a child's.
-    `after_new_step`: a deployment has added a step before these, which the run had already reached.
+    `after_new_step`: steps that the run had reached when a deployment inserted one before them.
     `safe_new_steps`: new steps that look_ahead.py has shown not to replace a recorded step.
     `first_cleanup`: the step that began to undo the run after an error between two steps.
     `warning`: a text for operators if the last delivery's code did not match the recorded steps.
