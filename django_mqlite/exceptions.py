@@ -371,7 +371,7 @@ class MoveUnfinished(MqliteError):
 
 
 class CopiedDatabase(MqliteError):
-    """The database seems to be a copy with the original's unfinished work. Nothing was claimed."""
+    """The database seems to be a copy, whose work the original may run. Nothing was claimed."""
 
     def __init__(self, database: str, *, home: str, location: str) -> None:
         self.database = database
@@ -379,9 +379,10 @@ class CopiedDatabase(MqliteError):
         original = "" if home in ("", location) else f" of {home}"
         super().__init__(
             f"Database {database!r} ({location}) seems to be a copy{original}: both its location "
-            "and SECRET_KEY have changed. Its unfinished work is not run, because the original may "
-            f"run it too. To delete that work, run `manage.py mqlite clear-copy{option}`. If this "
-            f"database replaces the original, run `manage.py mqlite adopt-copy{option}` instead."
+            "and SECRET_KEY have changed. Its work is not run, because the original may run it "
+            "too. If it is the original or replaces it, add the old key to SECRET_KEY_FALLBACKS, "
+            f"or run `manage.py mqlite adopt-copy{option}`. If it is a copy for staging or "
+            f"development, `manage.py mqlite clear-copy{option}` deletes the original's work in it."
         )
 
 

@@ -63,8 +63,10 @@ def refusal(using: str) -> CopiedDatabase | None:
 
 
 def _refusal(using: str, recorded: Fingerprint, location: Location) -> CopiedDatabase | None:
-    is_guarded = get_settings().refuse_copies
-    if is_guarded and recorded.is_foreign(location) and store.has_work(connections[using]):
+    if not (get_settings().refuse_copies and recorded.is_foreign(location)):
+        return None
+    # A snapshot of the server is never adopted, because it may be the original behind a tunnel.
+    if recorded.location.shares_storage(location) or store.has_work(connections[using]):
         return CopiedDatabase(using, home=recorded.location.address, location=location.address)
     return None
 
@@ -106,12 +108,10 @@ def refuse_copy_when_due(using: str) -> None:
 def _take_over(using: str, recorded: Fingerprint, location: Location) -> Fingerprint | None:
     """Raise CopiedDatabase, or adopt a copy in which nothing would run again.
 
-    Return None for a snapshot of the server, which may also be the original behind a tunnel.
+    Return None if the guard is off, and workers of the original may be using this database.
     """
     if error := _refusal(using, recorded, location):
         raise error
-    if recorded.location.shares_storage(location) and get_settings().refuse_copies:
-        return None
     if _worker_of_original(using, recorded, location):
         return None
     if get_settings().refuse_copies:

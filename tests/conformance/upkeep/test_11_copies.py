@@ -15,6 +15,7 @@ from django.db import connections
 
 from django_mqlite import CopiedDatabase
 from django_mqlite.models import AccessKey, Message, MetaEntry, Schedule
+from django_mqlite.monitoring.health import find_problems
 from django_mqlite.queue.upkeep import copies
 from django_mqlite.queue.workers import register
 from django_mqlite.testing import drain
@@ -349,13 +350,15 @@ def test_production_under_another_address_is_left_alone(
     other_address()
     settings.SECRET_KEY = "of a laptop"
 
-    start()
+    with pytest.raises(CopiedDatabase, match=r"SECRET_KEY_FALLBACKS.*adopt-copy.*clear-copy"):
+        start()  # although the queue is empty
+    assert [problem.code for problem in find_problems(ALIAS)] == ["copied_database"]
     production.enqueue("jobs")
 
     for command in ["clear-copy", *["adopt-copy"] * has_worker]:
         with pytest.raises(CommandError, match="be the original"):
             mqlite(command, "--yes")
-    with pytest.raises(CopiedDatabase):  # in the running process, as after a second snapshot
+    with pytest.raises(CopiedDatabase):
         copies.refuse_copy(ALIAS)
     assert fingerprint() == before
 
