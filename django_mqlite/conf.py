@@ -97,6 +97,8 @@ class Settings:
     admin_body: Callable[..., Any] | None = None
     admin_masked_keys: tuple[str, ...] = ()
     health_max_age_ms: int = 60_000
+    health_slow_age_ms: int = 900_000
+    health_queue_ages: Mapping[str, int] = field(default_factory=dict)
     listen: bool | Mapping[str, Any] = True
     refuse_copies: bool = True
     reuse_sessions: bool = True
@@ -129,17 +131,25 @@ def get_settings() -> Settings:
             with mistakes.collected():
                 values[attribute] = read(raw[name], f"MQLITE[{name!r}]")
     mistakes.raise_any()
+    values["queues"], values["health_queue_ages"] = values.get("queues", ({}, {}))
+    if "health_max_age_ms" in values:
+        values["health_slow_age_ms"] = values["health_max_age_ms"]
     return Settings(**values)
 
 
-def _queues(raw: Any, where: str) -> dict[str, QueueConfig]:
+def _queues(raw: Any, where: str) -> tuple[dict[str, QueueConfig], dict[str, int]]:
+    """Return the configuration of each queue, and any `health_max_age`, which is not stored."""
     _check_names(raw, raw, where)
-    queues, mistakes = {}, Mistakes()
+    queues, ages, mistakes = {}, {}, Mistakes()
     for name, options in raw.items():
+        stored = dict(options) if isinstance(options, Mapping) else options
         with mistakes.collected():
-            queues[_queue_name(name, where)] = declared_config(name, options, f"{where}[{name!r}]")
+            if isinstance(stored, dict) and (age := stored.pop("health_max_age", None)) is not None:
+                ages[name] = _duration(1_000)(age, f"{where}[{name!r}]['health_max_age']")
+        with mistakes.collected():
+            queues[_queue_name(name, where)] = declared_config(name, stored, f"{where}[{name!r}]")
     mistakes.raise_any()
-    return queues
+    return queues, ages
 
 
 def declared_config(name: str, options: Any, where: str) -> QueueConfig:
@@ -376,6 +386,10 @@ def _max_in_flight(value: object, where: str) -> int:
         ) from error
 
 
+def _only_declared(value: object, where: str) -> dict[str, Any]:
+    raise ImproperlyConfigured(f"{where} is not stored with the queue: set it in MQLITE['QUEUES'].")
+
+
 def _column(column: str, read: Callable[[Any, str], Any]) -> Callable[[Any, str], dict[str, Any]]:
     """Return a reader for an option that sets one column."""
     return lambda value, where: {column: read(value, where)}
@@ -400,6 +414,7 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "max_in_flight_per_key": _column("max_in_flight_per_key", _max_in_flight),
     "rate_per_key": partial(_rate, "key_rate"),
     "fair": _column("fair", read_flag),
+    "health_max_age": _only_declared,
 }
 """The readers of the options; each returns the columns that its option sets."""
 

@@ -47,7 +47,7 @@ messages_purged = Signal()
 `using` set."""
 
 problem_began = Signal()
-"""Work has stopped for longer than MQLITE['HEALTH_MAX_AGE']. Sent once by one worker, with only
+"""Work has stopped, or has been slow for too long. Sent once by one worker, with only
 `using` and `problem`, which has `code`, `text`, `advice`, `queue`, `task` and `schedule`."""
 
 problem_ended = Signal()

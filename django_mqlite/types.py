@@ -278,8 +278,9 @@ class WorkerRecord:
     `prefetch`: how many messages it may claim beyond its slots.
     `unknown_tasks`: the tasks with a call that it has postponed, because its code cannot run it.
     `import_errors`: the errors of the modules with tasks or schedules that it cannot import.
+    `is_stopping`: it no longer claims, and waits for its running calls.
     `alerts`: it can check for problems and announce them.
-    `succeeded_at`: the time of its last completion in each queue.
+    `succeeded_at`: the time of its last completion, or suspension of a workflow, in each queue.
     `retry_errors`: the class of the last exception for which each Celery task has called retry().
     """
 
@@ -304,6 +305,7 @@ class WorkerRecord:
     retry_errors: Mapping[str, str] = field(default_factory=dict, hash=False)
     succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
     prefetch: int = 0
+    is_stopping: bool = False
 
 
 class LostRun(NamedTuple):

@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Callable
 from itertools import filterfalse
 
+import django
 import pytest
 from django.apps import apps
 from django.core.management.commands import flush
@@ -66,7 +67,7 @@ ON_BOTH_DATABASES = (
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_metrics",
     "integration/monitoring/test_problems", "integration/monitoring/test_production",
-    "integration/monitoring/test_quiet_problems",
+    "integration/monitoring/test_quiet_", "integration/monitoring/test_slow_work",
     "integration/monitoring/test_sentry",
     "integration/monitoring/test_tracing",
     "integration/testing/test_drain",
@@ -203,3 +204,8 @@ def group_queue(clock, make_queue):
 @pytest.fixture
 def strict_queue(clock, make_queue):
     return make_queue("strict", ordering_mode="strict_fifo")
+
+
+@pytest.fixture
+def admins(settings):
+    settings.ADMINS = ["ops@example.com" if django.VERSION >= (6,) else ("Ops", "ops@example.com")]

@@ -8,7 +8,9 @@ from typing import Any
 
 from ..handlers.known_tasks import Enqueue, KnownTask
 from ..message import CELERY
+from ..models import Message
 from ..utils.foreign_code import signature_of
+from .envelope import TASK_LIMITS, TIME_LIMITS, limit_ms, request_of
 from .project import celery_app, import_tasks, is_broker_of, queue_of
 from .sending.by_name import sender_of
 
@@ -46,6 +48,23 @@ def signature_named(name: str) -> Signature | None:
         return None
     import_tasks(app)
     return _signature_of(app.tasks[name]) if name in app.tasks else None
+
+
+def declared_limit_ms(message: Message) -> int:
+    """Return the longer of the hard and the soft limit of the call or its task, or 0."""
+    import_tasks(app := celery_app())
+    task, copied = app.tasks.get(message.subject), (message.properties or {}).get(TASK_LIMITS, "")
+    sent = request_of(bytes(message.body), message.queue).get("timelimit") or (None, None)
+    limits = [0]
+    for name, of_call in zip(TIME_LIMITS, sent, strict=True):
+        # Celery copies annotations for "*" to each task, and since 5.7 the settings as well.
+        defaults = [a.get("*", {}).get(name) for a in app.annotations if isinstance(a, dict)]
+        defaults.append(app.conf.get(dict(app.Task.from_config).get(name, "")))
+        if of_call and name not in copied.split():
+            limits.append(limit_ms(of_call, name) or 0)
+        elif (of_task := getattr(task, name, None)) not in defaults:
+            limits.append(limit_ms(of_task, name) or 0)
+    return max(limits)
 
 
 def _signature_of(task: Any) -> Signature | None:

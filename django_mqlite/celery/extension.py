@@ -13,7 +13,7 @@ from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..recurrence import Schedule
 from .beat import beat_schedules
-from .catalog import known_tasks, signature_named
+from .catalog import declared_limit_ms, known_tasks, signature_named
 from .envelope import request_of
 from .project import celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
@@ -37,6 +37,7 @@ class CeleryExtension(Extension):
     queues = staticmethod(routed_queues)
     created_queues = staticmethod(created_queues)
     known_tasks = staticmethod(known_tasks)
+    declared_limit_ms = staticmethod(declared_limit_ms)
     signature_named = staticmethod(signature_named)
     progress_bar = staticmethod(progress_bar)
     progress_report = staticmethod(read_report)

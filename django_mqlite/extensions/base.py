@@ -80,6 +80,10 @@ class Extension:
         """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
         return None
 
+    def declared_limit_ms(self, message: "Message") -> int:
+        """Return the time limit of the call or its task, or 0. A default does not count."""
+        return 0
+
     def queues(self) -> Iterable[str]:
         """Return the queues that its tasks need. A worker serves them by default."""
         return ()

@@ -13,7 +13,7 @@ from django.utils.module_loading import import_string
 
 from ..conf import get_settings
 from ..exceptions import HandlersNotImported, NoHandler
-from ..handlers import Handler
+from ..handlers import Handler, get_handlers
 from ..handlers.known_tasks import Enqueue, KnownTask
 from ..handlers.periodic import all_schedules
 from ..handlers.retries import postpone
@@ -150,6 +150,15 @@ def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     if message.queue in _scheduled_queues():
         add_scheduled_for(message)
     return handlers.get(message.queue) or Handler(queue=message.queue, function=_raise_no_handler)
+
+
+def declared_limit_ms(message: "Message") -> int:
+    """Return the time limit that the call, its task or its handler declares, or 0."""
+    with suppress(Exception):  # the message may be damaged, and the project's modules broken
+        if extension := extension_for(message.content_type):
+            return extension.declared_limit_ms(message)
+        return get_handlers()[message.queue].timeout_ms or 0
+    return 0
 
 
 def add_scheduled_for(message: "Message", run_after: datetime | None = None) -> None:

@@ -14,7 +14,7 @@ from django.views.decorators.http import require_safe
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import MqliteError
-from ..monitoring.health import lasting_problems, refusal_problems
+from ..monitoring.health import lasting_problems
 from ..routers import queue_alias
 
 KEPT_MS = 5_000
@@ -43,9 +43,7 @@ class Verdict:
 
     def _check(self, using: str) -> bool:
         try:
-            return not (
-                refusal_problems(using) or lasting_problems(using, loaded_at=self._loaded_at)
-            )
+            return not lasting_problems(using, loaded_at=self._loaded_at)
         except (Error, MqliteError):
             return False
 

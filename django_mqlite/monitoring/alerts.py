@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from django.db import InterfaceError, OperationalError, connections
 from django.utils import translation
-from django.utils.log import AdminEmailHandler
 
 from .. import timing
 from ..conf import get_settings
@@ -23,9 +22,10 @@ from ..transactions import write_transaction
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import format_duration, printable
 from .health import lasting_problems
-from .health.problems import Problem
+from .health.project import mail_handlers
+from .health.rules import Problem
 from .statistics.deaths import dead_workers
-from .store.health import health_store
+from .store.health import MAILED, health_store
 
 logger = get_logger("django_mqlite.health")
 
@@ -54,6 +54,12 @@ MAX_ALERTS = 200
 
 MAX_QUIET_MS = 30_000
 
+MAIL_INTERVAL_MS = 3_600_000
+"""A problem that returns sooner after its mail is only a warning until then."""
+
+OWN_REPAIRS = ("copied_database", "sequence_behind")
+"""The problems that a running worker ends itself: by stopping, or by a repair."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alert:
@@ -62,11 +68,13 @@ class Alert:
     problem: Problem
     began_at: int
     gone_at: int = 0
+    awaits_mail: bool = False
 
 
 class Changes(NamedTuple):
-    began: list[Alert]
+    began: list[Problem]
     ended: list[Alert]
+    to_mail: list[Problem]
 
 
 def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -> Changes:
@@ -74,7 +82,8 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
 
     A problem ends when it has stayed away for a while, so that one which flickers is one alert.
     """
-    before = health_store(connections[using]).alerts()
+    store = health_store(connections[using])
+    before = store.alerts()
     alerts, now = _parsed(before), timing.now_ms()
     current: dict[str, Problem] = {}
     for problem in problems:
@@ -86,14 +95,25 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
         if key in current or not 0 < alert.gone_at <= quiet_since
     }
     new = [key for key in current if key not in alerts][: MAX_ALERTS - len(kept)]
-    began = {key: Alert(problem=current[key], began_at=now) for key in new}
-    if kept | began == alerts:
-        return Changes([], [])
-    text = json.dumps({key: asdict(alert) for key, alert in (kept | began).items()})
-    with write_transaction(using) as (connection, now):
-        if not health_store(connection).replace_alerts(text, before=before, now=now):
-            return Changes([], [])
-    return Changes(list(began.values()), [alerts[key] for key in alerts if key not in kept])
+    kept |= {key: Alert(problem=current[key], began_at=now, awaits_mail=True) for key in new}
+    due = [current[key] for key in current if key in kept and kept[key].awaits_mail]
+    mailed = store.times(MAILED) if due else {}
+    due = [p for p in due if abs(now - mailed.get(_mail_key(p), 0)) >= MAIL_INTERVAL_MS]
+    kept |= {problem.key: replace(kept[problem.key], awaits_mail=False) for problem in due}
+    if kept == alerts:
+        return Changes([], [], [])
+    text = json.dumps({key: asdict(alert) for key, alert in kept.items()})
+    with write_transaction(using) as (_connection, now):
+        if not store.replace_alerts(text, before=before, now=now):
+            return Changes([], [], [])
+        store.add_times(MAILED, map(_mail_key, due), now=now)
+    ended = [alerts[key] for key in alerts if key not in kept]
+    return Changes([current[key] for key in new], ended, due[:MAX_ERRORS])
+
+
+def _mail_key(problem: Problem) -> str:
+    """Include the code, so that an earlier backlog does not delay the mail about a lost worker."""
+    return f"{problem.code} {problem.key}"
 
 
 def _parsed(text: str | None) -> dict[str, Alert]:
@@ -104,6 +124,7 @@ def _parsed(text: str | None) -> dict[str, Alert]:
                 problem=Problem(**row["problem"]),
                 began_at=int(row["began_at"]),
                 gone_at=int(row["gone_at"]),
+                awaits_mail=bool(row.get("awaits_mail")),
             )
             for key, row in json.loads(text or "{}").items()
         }
@@ -172,9 +193,11 @@ class Alerts:
         if newest is None or newest.worker != self._worker:
             return
         with translation.override(None):
-            problems = lasting_problems(self._using, loaded_at=newest.started_at)
+            problems = lasting_problems(
+                self._using, loaded_at=newest.started_at, ignored=OWN_REPAIRS
+            )
         changes = update_alerts(self._using, problems, max_age_ms=self._max_age_ms)
-        if changes.began or changes.ended:
+        if any(changes):
             # A mail server or a receiver may block, and the caller has to go on claiming.
             arguments = (self._using, changes, self._announcer)
             self._announcer = threading.Thread(
@@ -192,23 +215,22 @@ def _announce(using: str, changes: Changes, previous: threading.Thread | None) -
     if previous:
         previous.join(ANNOUNCE_TIMEOUT)
     try:
-        for number, alert in enumerate(changes.began):
-            level = logging.ERROR if number < MAX_ERRORS else logging.WARNING
-            _log(level, alert.problem, "has begun: %s", str(alert.problem))
-            problem_began.send_robust(Problem, using=using, problem=alert.problem)
+        events = dict.fromkeys(changes.to_mail, "continues")
+        events |= dict.fromkeys(changes.began, "has begun")
+        for problem, event in events.items():
+            level = logging.ERROR if problem in changes.to_mail else logging.WARNING
+            _log(level, problem, f"{event}: %s", str(problem))
+            if problem in changes.began:
+                problem_began.send_robust(Problem, using=using, problem=problem)
         for alert in changes.ended:
             lasted = format_duration(max(1, (alert.gone_at - alert.began_at) // 1000) * 1000)
-            _log(
-                logging.INFO,
-                alert.problem,
-                "has ended after %s. It began as: %s",
-                lasted,
-                alert.problem.text,
-            )
+            template = "has ended after %s. It began as: %s"
+            _log(logging.INFO, alert.problem, template, lasted, alert.problem.text)
             problem_ended.send_robust(Problem, using=using, problem=alert.problem)
-        if logger.isEnabledFor(logging.ERROR):  # last, because a mail server may never answer
-            for alert in changes.began[:MAX_ERRORS]:
-                _mail_admins(alert.problem)
+        # This comes last, because a mail server may never answer.
+        if logger.isEnabledFor(logging.ERROR) and not mail_handlers(logger.name):
+            for problem in changes.to_mail:
+                _mail_admins(f"problem {problem.code} {events[problem]}: {printable(str(problem))}")
     finally:
         connections.close_all()
 
@@ -219,17 +241,11 @@ def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
     logger.log(level, template, *map(printable, texts), extra={"problem": problem.code, **names})
 
 
-def _mail_admins(problem: Problem) -> None:
-    """Use the handler with which Django mails its own errors, unless the project has set one."""
-    own: logging.Logger | None = logger.logger
-    while own is not None:
-        if any(isinstance(handler, AdminEmailHandler) for handler in own.handlers):
-            return
-        own = own.parent if own.propagate else None
-    text = f"problem {problem.code} has begun: {printable(str(problem))}"
+def _mail_admins(text: str) -> None:
+    """Use the handlers with which Django mails its own errors."""
     record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, text, None, None)
-    for handler in logging.getLogger("django").handlers:
-        if isinstance(handler, AdminEmailHandler) and handler.filter(record):
+    for handler in mail_handlers("django"):
+        if handler.filter(record):
             try:
                 handler.emit(record)  # handle() would hold a lock that the process needs to exit
             except Exception as error:  # noqa: BLE001 - the project's mail backend

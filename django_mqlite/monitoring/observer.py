@@ -19,7 +19,7 @@ from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
 from ..handlers.retries import LONGEST_POSTPONEMENT_MS
-from ..queue.workers import parse_object
+from ..queue.workers import parse_object, parse_worker
 from ..store.base.rows import Released
 from ..timing import epoch_ms
 from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
@@ -84,7 +84,8 @@ class WorkerMonitor(Observer):
 
         The run ends with the handler, so that a wait for the database does not make it look slow.
         """
-        if message.delivery.is_suspended:
+        if message.delivery.is_suspended:  # it leaves no other sign that its queue is moving
+            self._succeeded_at[message.queue] = ended_ms or timing.now_ms()
             return
         if message.state == State.DEAD_LETTERED and _only_reports_death(message, outcome):
             self._counter.add_outcome(message.queue, message.state)
@@ -96,7 +97,10 @@ class WorkerMonitor(Observer):
             state = State.SCHEDULED
             self._retry_errors[message.subject or ""] = message.delivery.retry_error
         started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms
-        self._ended.append((message.queue, state, message.visible_at, started_ms, now, task))
+        due_at = message.visible_at
+        if due_at and message.enqueued_at:
+            due_at = max(due_at, message.enqueued_at)  # the caller may have chosen a past time
+        self._ended.append((message.queue, state, due_at, started_ms, now, task))
         if len(self._ended) >= COUNT_BATCH:
             self._add_ended()
 
@@ -203,8 +207,8 @@ class WorkerMonitor(Observer):
         statistics_store(connection).delete_stacks(worker)
         if row and died:
             record_dead_worker(connection, worker, row, now=now)
-        elif row:
-            health_store(connection).write_stop(now=now)
+        elif row and (record := parse_worker(worker, *row)):
+            health_store(connection).write_stop(record.queues, now=now)
         if counters := checked_counters(parse_object(text)):
             keep_counters(connection, counters, now=now)
 

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Any
 
 from ..extensions import Extension
 from ..extensions.tasks import imported_backends
-from ..message import TASK
+from ..message import TASK, timeout_ms_of
 from .backend import MqliteBackend, prepare_call
-from .catalog import known_tasks
+from .catalog import defined_tasks, known_tasks
 from .compat import is_observed, task_backends
 from .from_messages import lacks_task, readable_result
 from .runner import handler_of
@@ -31,6 +31,11 @@ class TaskExtension(Extension):
     def call_of(self, message: "Message") -> Mapping[str, Any]:
         result = readable_result(message)
         return {"args": result.args, "kwargs": result.kwargs}
+
+    def declared_limit_ms(self, message: "Message") -> int:
+        if any(task.module_path == message.subject for task in defined_tasks()):
+            return handler_of(message).timeout_ms or 0
+        return timeout_ms_of(message) or 0  # a stored name must not be imported
 
     def observes_completions(self) -> bool:
         return is_observed("task_finished")

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from django_mqlite.checks import doctor
-from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.monitoring.health import project as project_rules
 from tests.support.pages import blocks_of, calls_of
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
@@ -118,7 +118,7 @@ def test_restored_replica_is_drained_and_replicated_again(database, recipe):
 
 
 def test_doctor_advises_the_setting_of_the_recipe(database, recipe, monkeypatch):
-    monkeypatch.setattr(storage_rules, "LARGE_WAL", -1)
+    monkeypatch.setattr(project_rules, "LARGE_WAL", -1)
 
     with recipe.replicating():
         recipe.wait_replicated([])
@@ -131,7 +131,7 @@ def test_doctor_advises_the_setting_of_the_recipe(database, recipe, monkeypatch)
 
 def test_litestream_truncates_at_the_threshold_of_the_recipe(database, recipe):
     threshold = ENTRY["truncate-page-n"] * database.scalar("PRAGMA page_size")
-    assert threshold < storage_rules.LARGE_WAL
+    assert threshold < project_rules.LARGE_WAL
 
     with recipe.replicating(), database.other_program() as reader:
         recipe.wait_replicated([])

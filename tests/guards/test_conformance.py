@@ -39,7 +39,7 @@ RULES_OF_SECTION = {
     26: 42,
     27: 12,
     28: 12,
-    29: 3,
+    29: 4,
 }
 RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
 

@@ -138,6 +138,9 @@ EXPECTED = {
         "INDEX mqlite_messages_key (queue=? AND <expr>>?)",
         "INDEX mqlite_messages_waiting (queue=? AND line>?)",
     },
+    "key_usage.NEXT_OF_KEY": {
+        "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>?)"
+    },
     "key_usage.DUE_BY_KEY": {BY_ID, "INDEX mqlite_messages_key (queue=?)"},
     "key_usage.UNTRACKED_DUE_SINCE": {HEADS},
     "find.IDS_BY_STATE": EACH_STATE,

@@ -10,7 +10,6 @@ from django_mqlite.http.errors import refusal_of
 from django_mqlite.http.metrics import render
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.health import health
-from django_mqlite.monitoring.health.problems import STUCK
 from django_mqlite.monitoring.statistics.task_stats import task_stats
 from django_mqlite.queue.support import batches
 from django_mqlite.task_facts import task_facts
@@ -163,7 +162,7 @@ def test_run_that_is_only_delayed_still_blocks_like_any_message(clock):
     order.using(group_id="customer").enqueue()
     clock.advance(3_600)
 
-    assert [problem.code for problem in health("default").found] == [STUCK]
+    assert [problem.code for problem in health("default").found] == ["stuck"]
 
 
 def test_woken_run_is_not_late_by_the_length_of_its_wait(clock):

@@ -8,9 +8,7 @@ from django.utils.translation import gettext, ngettext
 
 from ...models import Message
 from ...monitoring.inspection.shown_calls import load_small_calls
-from ...monitoring.inspection.task_warnings import longest_running, task_warnings
-from ...queue.workers import split_by_life
-from ...types import State, TaskWarning
+from ...types import TaskWarning
 from ...utils.formatting import format_duration
 from ..charts import grouped
 from ..formatting import printable
@@ -26,10 +24,7 @@ def calls_context(
 ) -> tuple[list[StatusItem], list[dict[str, Any]]]:
     """Return the warnings for the status line, and the rows of the longest-running calls."""
     using = Message.objects.database
-    busy = {row.stats.queue for row in situation.overviews if row.stats.counts[State.LOCKED]}
-    running = [call for call in longest_running(using) if call.queue in busy] if busy else []
-    live, _lost = split_by_life(situation.workers)
-    warnings = task_warnings(using, situation.overviews, live, running)
+    warnings, running = situation.health.task_warnings, situation.running
     if not (
         isinstance(message_admin, MessageColumns) and message_admin.has_view_permission(request)
     ):

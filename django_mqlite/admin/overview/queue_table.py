@@ -8,17 +8,7 @@ from django.utils.html import format_html, format_html_join
 from django.utils.translation import gettext
 
 from ...limits import KeyLimits
-from ...monitoring.health.problems import (
-    CRASHING,
-    HUNG,
-    IN_DOUBT,
-    LATE,
-    SKIPPING,
-    STUCK,
-    TASK_FAILS,
-    UNKNOWN,
-    UNSERVED,
-)
+from ...monitoring.health.rules import SCOPES, TASK
 from ...monitoring.inspection.find import BLOCKED, RETRYING
 from ...monitoring.inspection.plain_states import NOT_DUE, WAITING
 from ...monitoring.statistics.backlog import Trend
@@ -103,6 +93,8 @@ def status_of(overview: QueueOverview, situation: Situation, urls: Urls) -> Stat
     name = overview.stats.queue
     label, level = _condition(overview, situation.problems_of(name))
     details = [*_behind(overview, situation.now, urls), *limits_of(overview)]
+    if level != ALARM and situation.has_finding(name):
+        level = WARNING
     if name in situation.health.silent_subscriptions:
         level = level if level == ALARM else WARNING
         details.append(
@@ -124,17 +116,16 @@ def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
     is_working = is_due or overview.stats.counts[State.LOCKED] > 0
     conditions = [
         (overview.stats.paused, gettext("paused"), WARNING),
-        (UNSERVED in problems, gettext("no worker"), ALARM),
-        (STUCK in problems, gettext("stuck"), ALARM),
-        (bool(problems & {TASK_FAILS, CRASHING, UNKNOWN}), gettext("failing"), ALARM),
-        (bool(problems & {HUNG, IN_DOUBT, SKIPPING}), gettext("stuck"), ALARM),
-        (overview.is_busy, gettext("all slots busy"), ALARM if LATE in problems else WARNING),
+        ("unserved" in problems, gettext("no worker"), ALARM),
+        (any(SCOPES[code] == TASK for code in problems), gettext("failing"), ALARM),
+        (bool(problems - {"late"}), gettext("stuck"), ALARM),
+        (overview.is_busy, gettext("all slots busy"), ALARM if "late" in problems else WARNING),
         (
             is_due and overview.stats.limits.room == 0,
             gettext("at its limit"),
-            ALARM if LATE in problems else WARNING,
+            ALARM if "late" in problems else WARNING,
         ),
-        (LATE in problems, gettext("late"), ALARM),
+        ("late" in problems, gettext("late"), ALARM),
         (overview.workers > 0 and is_working, gettext("working"), PLAIN),
         (overview.workers > 0 and overview.stats.retrying > 0, gettext("retrying"), WARNING),
         (overview.workers > 0, gettext("idle"), PLAIN),
@@ -234,7 +225,7 @@ def _due_for(overview: QueueOverview, problems: set[str], now: int) -> tuple[str
     if overview.stats.due_since_ms is None:
         return "", QUIET
     age = _rough(max(0, now - overview.stats.due_since_ms))
-    level = ALARM if problems & {UNSERVED, LATE} else QUIET
+    level = ALARM if problems & {"unserved", "late"} else QUIET
     return gettext("for %(time)s") % {"time": age}, level
 
 

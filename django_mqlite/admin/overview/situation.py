@@ -10,10 +10,12 @@ from ... import timing
 from ...exceptions import QueueNotFound
 from ...models import Queue
 from ...monitoring.health import Health, health_of
-from ...monitoring.health.problems import BROKEN_CODE, Problem
+from ...monitoring.health.rules import HINT, Finding, Problem
+from ...monitoring.health.survey import Survey
 from ...monitoring.inspection.plain_states import PlainCounts, plain_counts
 from ...monitoring.statistics.deaths import dead_workers
-from ...queue.workers import registered_workers, split_by_life
+from ...monitoring.store.calls import RunningMessage
+from ...queue.workers import split_by_life
 from ...types import QueueOverview, WorkerRecord
 
 ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
@@ -57,6 +59,7 @@ class Situation:
     """The registered workers, of which some may be gone."""
     dead: Sequence[WorkerRecord]
     """The workers that died in the last hour."""
+    running: Sequence[RunningMessage]
     now: int
 
     @classmethod
@@ -66,8 +69,8 @@ class Situation:
         `restricted`: show nothing of other queues, and only the workers that serve one of these.
         """
         using = Queue.objects.database
-        workers = registered_workers(using)
-        live, _lost = split_by_life(workers)
+        survey = Survey(using)
+        workers, live = survey.workers, survey.live
         dead = dead_workers(using, workers)
         try:
             counted = Queue.objects.overview(live, queue=min(names) if len(names) == 1 else None)
@@ -76,18 +79,27 @@ class Situation:
         overviews = [row for row in counted if row.stats.queue in names]
         if restricted:
             workers, dead = _within(workers, names), _within(dead, names)
-        health = health_of(overviews, workers, using=using, dead=dead)
+        health = health_of(survey, overviews, [*split_by_life(workers)[1], *dead])
         if restricted:
-            found = tuple(problem for problem in health.found if _concerns(problem, names))
-            health = replace(health, found=found, paused_schedules=())
+            findings = tuple(f for f in health.findings if _concerns(f.details, names))
+            health = replace(health, findings=findings, paused_schedules=())
         return cls(
             overviews=overviews,
             counts=plain_counts(using, [row.stats for row in overviews]),
             health=health,
             workers=workers,
             dead=dead,
+            running=[call for call in survey.running if call.queue in names],
             now=timing.now_ms(),
         )
+
+    @property
+    def findings(self) -> list[Finding]:
+        """The findings, without the warnings about calls, which not every user may see."""
+        return [finding for finding in self.health.findings if finding.rule.kind != HINT]
+
+    def has_finding(self, queue: str) -> bool:
+        return any(finding.details.queue == queue for finding in self.findings)
 
     def problems_of(self, queue: str) -> set[str]:
         """Return the codes of the queue's problems."""
@@ -96,7 +108,7 @@ class Situation:
 
 def _concerns(problem: Problem, names: Collection[str]) -> bool:
     """Return whether the problem is about one of these queues, or about the database."""
-    if problem.schedule or problem.code == BROKEN_CODE:
+    if problem.schedule or problem.code == "broken_code":
         return False
     return problem.queue in ("", *names)
 

@@ -2,10 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from django.utils.translation import gettext, gettext_lazy, ngettext
+from django.utils.translation import gettext, ngettext
 
-from ...monitoring.health import problems
-from ...monitoring.health.problems import Problem
+from ...monitoring.health.rules import Finding
 from ...monitoring.inspection.find import RETRYING
 from ..charts import grouped
 from ..formatting import printable
@@ -15,28 +14,6 @@ PROBLEMS = "?problems=1"
 """The overview of the queues with problems."""
 
 MAX_NAMED = 5
-
-TITLES = {
-    problems.UNSERVED: gettext_lazy("no worker serves queue %(queue)s"),
-    problems.LATE: gettext_lazy("queue %(queue)s is late"),
-    problems.STUCK: gettext_lazy("queue %(queue)s is stuck behind a message"),
-    problems.HUNG: gettext_lazy("a call hangs in queue %(queue)s"),
-    problems.TASK_FAILS: gettext_lazy("work keeps failing in queue %(queue)s"),
-    problems.CRASHING: gettext_lazy("a message kills the workers of queue %(queue)s"),
-    problems.UNKNOWN: gettext_lazy("workers lack a task of queue %(queue)s"),
-    problems.IN_DOUBT: gettext_lazy("a run is in doubt in queue %(queue)s"),
-    problems.OVERDUE: gettext_lazy("schedule %(schedule)s is overdue"),
-    problems.NOT_LOADED: gettext_lazy("workers lack schedule %(schedule)s"),
-    problems.FAILING: gettext_lazy("schedule %(schedule)s cannot enqueue its message"),
-    problems.SKIPPING: gettext_lazy("schedule %(schedule)s drops its ticks"),
-    problems.BROKEN_CODE: gettext_lazy("tasks or schedules cannot be loaded"),
-    problems.COPY: gettext_lazy("workers refuse the database as a copy"),
-    problems.SEQUENCE_BEHIND: gettext_lazy("new messages get ids that are too low"),
-    problems.LOW_DISK_SPACE: gettext_lazy("the disk is nearly full"),
-    problems.WAL_TOO_LARGE: gettext_lazy("the write-ahead log is too large"),
-    problems.OLD_TRANSACTION: gettext_lazy("a transaction has been open for too long"),
-}
-"""A title names no task or message, which a user may lack the permission to see."""
 
 
 def status_line(
@@ -48,19 +25,19 @@ def status_line(
 
 
 def problem_details(situation: Situation, urls: Urls) -> list[StatusItem]:
-    """Return the cause and the next step of the first problems, each with its message's page."""
+    """Return the cause and the next step of the first findings, each with its message's page."""
     return [
         StatusItem(
             printable(str(problem)),
-            ALARM,
+            ALARM if is_problem else WARNING,
             f"{urls.messages}{problem.message}/change/" if problem.message else "",
         )
-        for problem in situation.health.found[:MAX_NAMED]
+        for _rule, problem, is_problem in situation.findings[:MAX_NAMED]
     ]
 
 
 def _alarms(situation: Situation, urls: Urls) -> Iterator[StatusItem]:
-    titles = list(dict.fromkeys(_title(problem, urls) for problem in situation.health.found))
+    titles = list(dict.fromkeys(_title(f, urls) for f in situation.findings if f.is_problem))
     yield from titles[:MAX_NAMED]
     if count := len(titles[MAX_NAMED:]):
         text = ngettext("%(count)s more problem", "%(count)s more problems", count)
@@ -74,21 +51,23 @@ def _alarms(situation: Situation, urls: Urls) -> Iterator[StatusItem]:
         yield _counted(text, count, ALARM, urls.of_recent_dead_letters())
 
 
-def _title(problem: Problem, urls: Urls) -> StatusItem:
-    text = str(TITLES[problem.code]) % {"queue": problem.queue, "schedule": problem.schedule}
+def _title(finding: Finding, urls: Urls) -> StatusItem:
+    rule, problem, is_problem = finding
+    text = str(rule.title) % {"queue": problem.queue, "schedule": problem.schedule}
     url = urls.schedules if problem.schedule else problem.queue and PROBLEMS
-    return StatusItem(printable(text), ALARM, url)
+    return StatusItem(printable(text), ALARM if is_problem else WARNING, url)
 
 
 def _warnings(situation: Situation, urls: Urls) -> Iterator[StatusItem]:
     health = situation.health
+    yield from [_title(f, urls) for f in situation.findings if not f.is_problem][:MAX_NAMED]
     if count := len(health.lost_workers):
         text = ngettext("%(count)s worker is gone", "%(count)s workers are gone", count)
         yield _counted(text, count, WARNING, "#mqlite-workers")
     if count := health.retrying:
         text = ngettext("%(count)s message is retrying", "%(count)s messages are retrying", count)
         yield _counted(text, count, WARNING, urls.of_messages(state=RETRYING))
-    if busy := [queue for queue in health.busy_queues if not situation.problems_of(queue)]:
+    if busy := [queue for queue in health.busy_queues if not situation.has_finding(queue)]:
         text = ngettext(
             "queue %(names)s waits for a free slot",
             "queues %(names)s wait for a free slot",

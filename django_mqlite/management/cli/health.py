@@ -5,8 +5,11 @@ from collections.abc import Iterator
 from dataclasses import asdict
 
 from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bug
+from django_mqlite.models import Queue
 from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.health.rules import Finding
 from django_mqlite.monitoring.health.schedules import MAX_LISTED
+from django_mqlite.monitoring.statistics.task_stats import task_stats
 from django_mqlite.queue.upkeep.storage import DatabaseFile, DatabaseServer
 from django_mqlite.routers import queue_alias
 from django_mqlite.timing import milliseconds, now_ms
@@ -24,7 +27,7 @@ HEALTH = (
 
 
 def _add_health_arguments(parser: ArgumentParser) -> None:
-    text = "report work that has stopped for longer than this (HEALTH_MAX_AGE, or 60s)"
+    text = "fail for work that is stopped or slow for longer (default: HEALTH_MAX_AGE)"
     parser.add_argument("--max-age", type=seconds, metavar="DURATION", help=text)
     text = "also exit with 1 if a task's run time or failure rate has jumped"
     parser.add_argument("--fail-on-jumps", action="store_true", help=text)
@@ -35,30 +38,26 @@ def _health(options: Options, output: Output) -> None:
     max_age = options["max_age"]
     max_age_ms = None if max_age is None else milliseconds(max_age, "--max-age")
     result = health(using, max_age_ms=max_age_ms)
-    jumps = [(task.name, jump) for task in result.jumped_tasks for jump in task.jumps]
-    problems, named = list(result.problems), {problem.message for problem in result.found}
-    advice = {problem.text: f"\n    {printable(problem.advice)}" for problem in result.found}
-    warnings = [str(warning) for warning in result.task_warnings if warning.id not in named]
-    for name, jump in jumps:
-        (problems if options["fail_on_jumps"] else warnings).append(f"Task {name}: {jump}.")
+    queues = {"", *Queue.objects.using(using).values_list("name", flat=True)}
+    tasks = task_stats(using, includes=lambda task, queue: queue in queues)
+    jumps = [(task.name, jump) for task in tasks for jump in task.jumps]
+    jumped = [f"Task {name}: {jump}." for name, jump in jumps]
+    label, level = ("PROBLEM", ERROR) if options["fail_on_jumps"] else ("WARNING", WARNING)
+    problems = [*result.problems, *(jumped if options["fail_on_jumps"] else ())]
     document = {
         "healthy": not problems,
         "problems": problems,
         "details": list(map(asdict, result.found)),
+        "warnings": [asdict(f.details) for f in result.findings if not f.is_problem],
         **{name: getattr(result, name) for name in HEALTH},
         "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
         "task_warnings": [warning._asdict() for warning in result.task_warnings],
     }
-    verdict = ("healthy, with warnings", WARNING) if result.task_warnings else ("healthy", SUCCESS)
+    verdict = ("healthy, with warnings", WARNING) if result.findings else ("healthy", SUCCESS)
     text = [
-        *(
-            [
-                output.colored(f"PROBLEM: {printable(problem)}", ERROR) + advice.get(problem, "")
-                for problem in problems
-            ]
-            or [output.colored(*verdict)]
-        ),
-        *(output.colored(f"WARNING: {printable(warning)}", WARNING) for warning in warnings),
+        *([] if problems else [output.colored(*verdict)]),
+        *(finding_text(finding, output) for finding in result.findings),
+        *(output.colored(f"{label}: {printable(jump)}", level) for jump in jumped),
         f"oldest due message: {_ago(result.oldest_due_age)}",
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
@@ -77,6 +76,12 @@ def _health(options: Options, output: Output) -> None:
         age = format_duration(result.oldest_transaction_age * 1000)
         text.append(f"oldest transaction that vacuum waits for: {age}")
     output.answer(document, "\n".join(text), failed=bool(problems))
+
+
+def finding_text(finding: Finding, output: Output) -> str:
+    label, level = ("PROBLEM", ERROR) if finding.is_problem else ("WARNING", WARNING)
+    text, advice = printable(finding.details.text), printable(finding.details.advice)
+    return output.colored(f"{label}: {text}", level) + f"\n    {advice}"
 
 
 def _some(names: tuple[str, ...]) -> str:

@@ -150,9 +150,11 @@ DETAILS = {
         With --json, each task also has its last 20 runs, and a `trend` by hour or by 5 minutes.
     """,
     "health": f"""
-        A problem is a queue whose messages wait, a task, handler or mail that keeps failing or
-        hangs, a schedule that does not run, a broken module, or a fault of the database. Each is
-        named with its cause and the next step.
+        Stopped work is a problem after 60 s, and slow work after 15 minutes. --max-age replaces
+        both, but not a queue's own `health_max_age`.
+
+        With --json, `details` and `warnings` have `code`, `text`, `advice`, `queue`, `task`,
+        `schedule` and `message`. Ages are in seconds, and sizes in bytes.
 
         Some figures are informational and do not affect the exit code. `retrying` counts messages
         that wait for a retry, and `recent_dead_letters` the dead letters of the last hour.

@@ -9,7 +9,6 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
-from django.db.models import QuerySet
 
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.extensions import workflow_extensions
@@ -17,8 +16,8 @@ from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
-from django_mqlite.monitoring.health import find_problems
-from django_mqlite.monitoring.health.problems import BROKEN_CODE, COPY, Problem
+from django_mqlite.monitoring.health.rules import FATAL, Problem, examine
+from django_mqlite.monitoring.health.survey import Survey
 from django_mqlite.monitoring.inspection.plain_states import attach_waits
 from django_mqlite.monitoring.inspection.task_warnings import Stack, stack_of
 from django_mqlite.routers import queue_alias
@@ -39,6 +38,7 @@ from django_mqlite.utils.validation import MAX_TEXT, checked_id
 from ..terminal.arguments import Options, Subcommand, add_id, sequence_number
 from ..terminal.output import Output, cell, lines
 from . import schedules
+from .health import finding_text
 from .hooks import command_hooks
 from .message_formats import document, explanation_document
 
@@ -75,11 +75,10 @@ def _add_why_arguments(parser: ArgumentParser) -> None:
 def _why(options: Options, output: Output) -> None:
     if (status := _schedule(options)) is not None:
         why = explanation_document(status.explanation)
-        problems = _problems(
-            options, lambda p: p.schedule == status.name or p.message == (status.last_message or 0)
-        )
-        answer = {"schedule": status.name, **why, "problems": list(map(asdict, problems))}
-        output.answer(answer, "\n".join([schedules.explained(status), *map(_line, problems)]))
+        name, last = status.name, status.last_message or 0
+        keys, text = _findings(options, output, lambda p: p.schedule == name or p.message == last)
+        text.insert(0, schedules.explained(status))
+        output.answer({"schedule": name, **why, **keys}, "\n".join(text))
         return
     messages = Message.objects.db_manager(options["database"])
     other_names = ", and no recurring schedule has this name"
@@ -87,12 +86,13 @@ def _why(options: Options, output: Output) -> None:
         other_names += f" unless a broken module declares it. {printable(errors[0])}"
     id = sequence_number(messages, options["id"], other_names=other_names)
     explanation = messages.explain(id)
-    answer, text = {"id": id, **explanation_document(explanation)}, [_explained(id, explanation)]
-    problems = _problems_of_message(
-        options, messages.using(messages.database).filter(pk=checked_id(id))
-    )
-    answer["problems"] = list(map(asdict, problems))
-    text += map(_line, problems)
+    rows = messages.using(messages.database).filter(pk=checked_id(id))
+    keys, text = {"problems": [], "warnings": []}, []
+    if row := rows.exclude(state=State.COMPLETED).values_list("queue", "subject").first():
+        subjects = [row, (row[0], "")]
+        keys, text = _findings(options, output, lambda p: (p.queue, p.task) in subjects)
+    answer = {"id": id, **explanation_document(explanation), **keys}
+    text.insert(0, _explained(id, explanation))
     if explanation.facts["state"] == State.LOCKED and (stack := _stack(messages.database, id)):
         answer["stack"] = {"text": stack.text, "sampled_at": iso(stack.sampled_at)}
         at = format_time(stack.sampled_at, now=now_ms())
@@ -100,19 +100,17 @@ def _why(options: Options, output: Output) -> None:
     output.answer(answer, "\n".join(text))
 
 
-def _problems(options: Options, applies: Callable[[Problem], bool]) -> list[Problem]:
-    """Return the problems that apply, and those that stop all work."""
-    problems = find_problems(options["database"] or queue_alias())
-    return [p for p in problems if p.code in (COPY, BROKEN_CODE) or applies(p)]
-
-
-def _problems_of_message(options: Options, rows: QuerySet[Message]) -> list[Problem]:
-    row = rows.exclude(state=State.COMPLETED).values_list("queue", "subject").first()
-    return _problems(options, lambda p: p.queue == row[0] and p.task in ("", row[1])) if row else []
-
-
-def _line(problem: Problem) -> str:
-    return f"PROBLEM: {printable(problem.text)}\n    {printable(problem.advice)}"
+def _findings(
+    options: Options, output: Output, applies: Callable[[Problem], bool]
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the findings that apply, and those that stop all work, as JSON and as text."""
+    findings = examine(Survey(options["database"] or queue_alias()))
+    findings = [f for f in findings if f.rule.kind == FATAL or applies(f.details)]
+    document = {
+        "problems": [asdict(finding.details) for finding in findings if finding.is_problem],
+        "warnings": [asdict(finding.details) for finding in findings if not finding.is_problem],
+    }
+    return document, [finding_text(finding, output) for finding in findings]
 
 
 def _import_errors() -> list[str]:

@@ -11,7 +11,6 @@ from django_mqlite import timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.models import Queue
 from django_mqlite.monitoring.health import find_problems
-from django_mqlite.monitoring.health.problems import LATE, STUCK, UNSERVED
 from django_mqlite.monitoring.inspection.plain_states import PlainCounts, plain_counts
 from django_mqlite.monitoring.statistics.backlog import Trend, format_per_minute, trends
 from django_mqlite.timing import iso
@@ -169,12 +168,12 @@ def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]
 
 def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -> list[object]:
     stats, counts = queue.stats, queue.stats.counts
-    is_late = not problems.isdisjoint((LATE, UNSERVED))
+    is_late = not problems.isdisjoint(("late", "unserved"))
     busy = f"{queue.busy}/{queue.slots}" if queue.slots else None
     return [
         stats.queue,
         plain.ready,
-        _marked(stats.blocked, ERROR, STUCK in problems),
+        _marked(stats.blocked, ERROR, "stuck" in problems),
         plain.running,
         plain.scheduled,
         _marked(stats.retrying, WARNING, stats.retrying > 0),
@@ -182,7 +181,7 @@ def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -
         counts[State.COMPLETED],
         _marked(counts[State.DEAD_LETTERED], ERROR, counts[State.DEAD_LETTERED] > 0),
         _marked(age(stats.due_since_ms), ERROR, is_late),
-        _marked(queue.workers, ERROR, UNSERVED in problems),
+        _marked(queue.workers, ERROR, "unserved" in problems),
         _marked(busy, WARNING, queue.is_busy),
         queue.completed,
         _marked(queue.failed, WARNING, queue.failed > 0),

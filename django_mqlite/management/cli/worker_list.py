@@ -28,7 +28,7 @@ DEATH_COLUMNS: tuple[Column | str, ...] = (
 def _worker_row(worker: WorkerRecord, state: str, busy: int) -> list[object]:
     return [
         worker.worker,
-        Marked(state, "" if state == "live" else ERROR),
+        Marked(state, "" if state in ("live", "stopping") else ERROR),
         ago(worker.seen_at),
         f"{busy}/{worker.slots}" if worker.queues and state != "dead" else None,
         worker.prefetch or None,
@@ -41,7 +41,8 @@ def _worker_row(worker: WorkerRecord, state: str, busy: int) -> list[object]:
 def _worker_document(worker: WorkerRecord, state: str, busy: int) -> dict[str, Any]:
     return {
         "worker": worker.worker,
-        "live": state == "live",
+        "live": state in ("live", "stopping"),
+        "stopping": state == "stopping",
         "host": worker.host,
         "pid": worker.pid,
         "queues": list(worker.queues),
@@ -89,7 +90,8 @@ def _state(worker: WorkerRecord) -> str:
     identity = identity_of(worker)
     if identity.is_here and identity.is_dead(seen_at=worker.seen_at):
         return "dead"
-    return "live" if is_live(worker, now=timing.now_ms()) else "lost"
+    state = "stopping" if worker.is_stopping else "live"
+    return state if is_live(worker, now=timing.now_ms()) else "lost"
 
 
 def _workers(options: Options, output: Output) -> None:

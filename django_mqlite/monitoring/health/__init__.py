@@ -1,33 +1,17 @@
-"""The health of the queues: what an operator has to act on, and what to keep an eye on.
-
-find_problems() is the one definition of a problem, for the commands, the overview, the metrics, the
-alerts and the view for uptime monitors.
-"""
+"""The health of the queues: the findings of the rules, and figures for a monitoring system."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
-
-from django.db import connections
-from django.utils.translation import gettext as _
 
 from ... import timing
 from ...queue.support.base import get_model
-from ...queue.upkeep.copies import refusal
 from ...queue.upkeep.storage import disk_free, oldest_transaction, wal_bytes
-from ...queue.workers import registered_workers, split_by_life
 from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
-from ...transactions import ids
 from ...types import QueueOverview, TaskWarning, WorkerRecord
-from ..inspection.task_warnings import longest_running, task_warnings
 from ..statistics.deaths import dead_workers
-from ..statistics.task_stats import TaskStats, task_stats
-from .failures import failure_problems
-from .problems import COPY, NOT_LOADED, SEQUENCE_BEHIND, Problem
-from .queues import queue_problems
-from .schedules import ScheduleSurvey
-from .storage import storage_problems
+from .rules import ALARMS, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
 SILENT_AFTER_MS = 3_600_000
@@ -35,16 +19,12 @@ SILENT_AFTER_MS = 3_600_000
 
 
 def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]:
-    """Return the work that should have happened for longer than `max_age_ms`. Reads only.
-
-    The default age is MQLITE['HEALTH_MAX_AGE']. Paused queues and schedules are ignored.
-    """
-    survey = Survey(using, max_age_ms=max_age_ms)
-    return [*refusal_problems(using), *_problems(survey, ScheduleSurvey(survey))]
+    """Return the problems; `max_age_ms` replaces MQLITE['HEALTH_MAX_AGE']. Reads only."""
+    return [f.details for f in examine(Survey(using, max_age_ms=max_age_ms)) if f.is_problem]
 
 
-def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
-    """Return the problems for a process that has run since `loaded_at`, without the refusals.
+def lasting_problems(using: str, *, loaded_at: int, ignored: Sequence[str] = ()) -> list[Problem]:
+    """Return the problems for a process that has run since `loaded_at`, without `ignored` codes.
 
     During a deployment, its schedules may differ from those of the workers, so `not_loaded` has a
     grace period. Without a live worker, a new process does not restart that period; otherwise,
@@ -52,58 +32,20 @@ def lasting_problems(using: str, *, loaded_at: int) -> list[Problem]:
     """
     survey = Survey(using)
     starts = [worker.started_at for worker in survey.live]
-    deployed_at = max(loaded_at, *starts) if starts else min(loaded_at, survey.last_stop)
-    is_settled = survey.is_old(deployed_at)
-    problems = _problems(survey, ScheduleSurvey(survey))
-    return [problem for problem in problems if is_settled or problem.code != NOT_LOADED]
-
-
-def _problems(survey: Survey, schedules: ScheduleSurvey) -> list[Problem]:
-    failures = list(failure_problems(survey))
-    return [
-        *storage_problems(survey.using),
-        *queue_problems(survey),
-        *failures,
-        *schedules.of_failed_ticks(failures),
-        *schedules.problems(),
-    ]
-
-
-def refusal_problems(using: str, *, thorough: bool = False) -> list[Problem]:
-    """Return the problems that a running worker ends itself: by stopping, or by a repair."""
-    problems = []
-    if copy := refusal(using):
-        advice = _(
-            "If processes of one site differ in both SECRET_KEY and the database's address, set "
-            "MQLITE['REFUSE_COPIES'] to False."
-        )
-        problems.append(Problem(code=COPY, text=str(copy), advice=advice))
-    if lag := ids.find_lag(connections[using], thorough=thorough):
-        text = _("New messages get ids that are too low: %(lag)s.") % {"lag": lag}
-        problems.append(Problem(code=SEQUENCE_BEHIND, text=text, advice=ids.ADVICE))
-    return problems
+    if not survey.is_old(max(loaded_at, *starts) if starts else min(loaded_at, survey.last_stop)):
+        ignored = [*ignored, "not_loaded"]
+    findings = examine(survey, (rule for rule in ALARMS if rule.code not in ignored))
+    return [finding.details for finding in findings if finding.is_problem]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Health:
-    """Facts for a monitoring system. Ages are in seconds, None without a due message or worker.
+    """The findings, and the figures that `mqlite health --help` defines. Ages are in seconds.
 
-    `wal_bytes` is None on a server. `oldest_transaction_age` is the age of the oldest transaction
-    that keeps vacuum from removing deleted rows, None on SQLite.
-
-    `disk_free` is None without a file. What follows it is no problem in itself. `retrying` messages
-    are scheduled after a failed delivery, `recent_dead_letters` died in the last hour, and
-    `busy_queues` have due messages that wait for a slot. `lost_workers` have not been seen for a
-    minute, or died in the last hour. `silent_subscriptions` have a filter that has matched none of
-    the published messages, or they are at least an hour old and have had no message in the last
-    day, unlike another subscription of the same topic. Paused queues count only for
-    `retrying` and `recent_dead_letters`.
-
-    `jumped_tasks` have become much slower or fail much more often, and `task_warnings` are about
-    single calls. Only health() reads these two.
+    Paused queues count only for `retrying` and `recent_dead_letters`.
     """
 
-    found: tuple[Problem, ...]
+    findings: tuple[Finding, ...]
     oldest_due_age: float | None
     last_poll_age: float | None
     live_workers: int
@@ -117,8 +59,11 @@ class Health:
     paused_schedules: tuple[str, ...]
     lost_workers: tuple[str, ...]
     silent_subscriptions: tuple[str, ...]
-    jumped_tasks: tuple[TaskStats, ...] = ()
-    task_warnings: tuple[TaskWarning, ...] = ()
+    task_warnings: tuple[TaskWarning, ...]
+
+    @property
+    def found(self) -> tuple[Problem, ...]:
+        return tuple(finding.details for finding in self.findings if finding.is_problem)
 
     @property
     def problems(self) -> tuple[str, ...]:
@@ -131,40 +76,22 @@ class Health:
 
 
 def health(using: str, *, max_age_ms: int | None = None) -> Health:
-    """Return the problems of find_problems(), and other facts about the queues. Reads only."""
-    workers = registered_workers(using)
-    live, _lost = split_by_life(workers)
-    overviews = get_model("Queue").objects.db_manager(using).overview(live)
-    dead = dead_workers(using, workers)
-    queues = {"", *(overview.stats.queue for overview in overviews)}
-    tasks = task_stats(using, includes=lambda task, queue: queue in queues)
-    return replace(
-        health_of(overviews, workers, using=using, max_age_ms=max_age_ms, dead=dead),
-        jumped_tasks=tuple(task for task in tasks if task.jumps),
-        task_warnings=tuple(task_warnings(using, overviews, live, longest_running(using))),
-    )
+    """Return the findings and the figures of all queues. Reads only."""
+    survey = Survey(using, max_age_ms=max_age_ms)
+    overviews = get_model("Queue").objects.db_manager(using).overview(survey.live)
+    return health_of(survey, overviews, [*survey.silent, *dead_workers(using, survey.workers)])
 
 
 def health_of(
-    overviews: Sequence[QueueOverview],
-    workers: Iterable[WorkerRecord],
-    *,
-    using: str,
-    max_age_ms: int | None = None,
-    dead: Iterable[WorkerRecord] = (),
+    survey: Survey, overviews: Sequence[QueueOverview], lost: Iterable[WorkerRecord]
 ) -> Health:
-    """Return all problems, and the facts of health() about these queues and their database.
-
-    `workers` are the registered workers, live or not. `dead` are those that died in the last hour.
-    """
-    survey = Survey(using, max_age_ms=max_age_ms)
-    schedules, now = ScheduleSurvey(survey), timing.now_ms()
-    live, lost = split_by_life(workers)
+    """Return all findings, and the figures of these queues, `lost` workers and their database."""
+    using, now, queues = survey.using, timing.now_ms(), {row.stats.queue for row in overviews}
     active = [overview for overview in overviews if not overview.stats.paused]
     due_since = [at for overview in active if (at := overview.stats.due_since_ms) is not None]
-    polls = [now - worker.seen_at for worker in live if worker.queues]
+    polls = [now - worker.seen_at for worker in survey.live if worker.queues]
     return Health(
-        found=(*refusal_problems(using), *_problems(survey, schedules)),
+        findings=tuple(examine(survey, (rule for rule in RULES if rule.kind != SETUP))),
         oldest_due_age=(now - min(due_since)) / 1000 if due_since else None,
         last_poll_age=min(polls) / 1000 if polls else None,
         live_workers=len(polls),
@@ -175,9 +102,10 @@ def health_of(
         recent_dead_letters=sum(overview.stats.recent_dead_letters for overview in overviews),
         busy_queues=tuple(overview.stats.queue for overview in active if overview.is_busy),
         paused_queues=tuple(row.stats.queue for row in overviews if row.stats.paused),
-        paused_schedules=tuple(schedules.paused),
-        lost_workers=tuple(worker.worker for worker in (*lost, *dead)),
+        paused_schedules=survey.schedules.paused,
+        lost_workers=tuple(worker.worker for worker in lost),
         silent_subscriptions=tuple(_silent_subscriptions(overviews, using=using, now=now)),
+        task_warnings=tuple(w for w in survey.task_warnings if w.queue in queues),
     )
 
 

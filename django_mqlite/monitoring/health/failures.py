@@ -1,11 +1,10 @@
-"""The problems of tasks, handlers and mail whose calls start, but do not succeed."""
+"""The checks for tasks, handlers and mail whose calls start, but do not succeed."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import islice
 from operator import itemgetter
+from typing import Any
 
-from django.db import connections
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
@@ -20,8 +19,7 @@ from ...types import State
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
-from .problems import CRASHING, IN_DOUBT, TASK_FAILS, UNKNOWN, Problem
-from .survey import Survey
+from .survey import Survey, Symptom
 
 MIN_FAILED = 3
 """Fewer calls that fail may have bad arguments, while their task works."""
@@ -31,48 +29,45 @@ MAX_EXPLAINED = 10
 
 INTENDED_ENDS = ("Discarded", "Cancelled", "WaitTimeout")
 CRASHES = ("WorkerDied", "LeaseExpired")
+INTERRUPTIONS = {"InDoubt", "TimeoutError", *CRASHES}
 FAULTS_OF_ONE_MAIL = (
     "SMTPRecipientsRefused", "SMTPDataError", "AnymailRecipientsRefused", "MailUnconfirmed",
 )  # fmt: skip
 
 
-def failure_problems(survey: Survey) -> Iterator[Problem]:
-    """Yield at most one problem for each task and queue."""
+def _by_task(survey: Survey) -> list[list[FailedMessage]]:
     calls: dict[tuple[str, str], list[FailedMessage]] = defaultdict(list)
-    for message in survey.failures:
+    for message in survey.failures.values():
         if message.reason not in INTENDED_ENDS:
             calls[message.queue, message.task or ""].append(message)
-    for _key, failed in sorted(calls.items()):
-        problem = _unknown(survey, failed) or _in_doubt(survey, failed) or _failing(survey, failed)
-        if problem:
-            yield problem
+    return [calls[key] for key in sorted(calls)]
 
 
-def _unknown(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
-    """Return a problem if workers keep postponing a call because their code cannot run it."""
-    workers = [worker for worker in survey.live if failed[0].task in worker.unknown_tasks]
-    postponed = [call for call in failed if call.uncounted_retries and not call.finished_at]
-    extension = extension_for(failed[0].content_type)
-    if postponed and extension and extension.lacks_task(failed[0].task or ""):
-        workers = workers or survey.serving(failed[0].queue)  # a new one has not tried it yet
-    if not (workers and postponed):
-        return None
-    module = (failed[0].task or "").rpartition(".")[0]
-    if any(error.startswith(f"Module {module!r}") for error in workers[0].import_errors):
-        return None  # the broken module is the problem
-    first = min(postponed, key=_postponed_since)
-    if not survey.is_old(since := _postponed_since(first)):
-        return None
-    words = {"task": first.task, "time": survey.age(since), "worker": workers[0].worker}
+def unknown_task(survey: Survey) -> Iterator[Symptom]:
+    """Yield the tasks whose calls workers keep postponing, because their code cannot run them."""
     text = _(
         "Task %(task)s has been postponed for %(time)s: worker %(worker)s lacks it, or has another "
         "version of it."
     )
-    advice = _(
-        "Restart the workers with code that has the task, or discard its calls. If you have "
-        "renamed a Django task, list its old name in `former_names`."
+    for failed in _by_task(survey):
+        postponed = [call for call in failed if call.uncounted_retries and not call.finished_at]
+        if not (postponed and (task := failed[0].task)):
+            continue
+        first = min(postponed, key=_postponed_since)
+        workers = [worker for worker in survey.live if task in worker.unknown_tasks]
+        if (extension := extension_for(first.content_type)) and extension.lacks_task(task):
+            workers = workers or survey.serving(first.queue)  # a new one has not tried it yet
+        broken = f"Module {task.rpartition('.')[0]!r}"  # another rule reports that
+        if workers and not any(error.startswith(broken) for error in workers[0].import_errors):
+            words = _words(first) | {"worker": workers[0].worker}
+            yield survey.symptom(text, rename_advice(), _postponed_since(first), **words)
+
+
+def rename_advice() -> str:
+    return _(
+        "Restart the workers with code that has the task. If you have renamed it, list its old "
+        "name in `former_names`, or keep that as a Celery task's `name`."
     )
-    return _problem(UNKNOWN, first, text % words, advice)
 
 
 def _postponed_since(call: FailedMessage) -> int:
@@ -81,56 +76,49 @@ def _postponed_since(call: FailedMessage) -> int:
     return max(call.enqueued_at, call.visible_at - sum(delays))
 
 
-def _in_doubt(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
-    """Return a problem if a workflow's run waits for an operator, however well the others do."""
-    dead = (run for run in failed if run.has_workflow_role and run.state == State.DEAD_LETTERED)
-    interrupted = (
-        run
-        for run in dead
-        if survey.is_old(run.finished_at)
-        and {run.reason, run.error_class} & {"InDoubt", "TimeoutError", *CRASHES}
+def in_doubt(survey: Survey) -> Iterator[Symptom]:
+    """Yield the workflows with a run that waits for an operator, however well the others do."""
+    text = _(
+        "Run #%(id)d of %(task)s has stopped at step “%(step)s”, which was interrupted and may "
+        "have had its effect."
     )
-    for run in islice(interrupted, MAX_EXPLAINED):
-        explanation = explain(connections[survey.using], run.id, quote_errors=False)
-        if explanation.code == "in_doubt":
-            words = {"id": run.id, "task": run.task, "step": explanation.facts["step"]}
-            text = _(
-                "Run #%(id)d of %(task)s has stopped at step “%(step)s”, which was interrupted and "
-                "may have had its effect."
-            )
-            advice = _("Check that, and use `manage.py mqlite resume-run %(id)d`.")
-            return _problem(IN_DOUBT, run, text % words, advice % words)
-    return None
+    advice = _("Check that, and use `manage.py mqlite resume-run %(id)d`.")
+    for failed in _by_task(survey):
+        runs = [run for run in failed if run.has_workflow_role and run.state == State.DEAD_LETTERED]
+        runs = [run for run in runs if {run.reason, run.error_class} & INTERRUPTIONS]
+        for run in [r for r in runs if survey.is_old(r.finished_at, r.queue)][:MAX_EXPLAINED]:
+            explanation = explain(survey.connection, run.id, quote_errors=False)
+            if explanation.code == "in_doubt":
+                yield survey.symptom(text, advice, step=explanation.facts["step"], **_words(run))
+                break
 
 
-def _failing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
-    """Return a problem if enough calls have kept failing since the last success."""
-    queue, task = failed[0].queue, failed[0].task
-    # Without an exception, Celery's retry() is a way to wait.
-    cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
-    failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in failed]
-    failed = [call for call in failed if call.has_failed and (cause or not _is_retry(call))]
-    if not failed or not survey.is_counted(queue, task):
-        return None
-    if crash := _crashing(survey, [call for call in failed if not call.finished_at]):
-        return crash
-    if len(failed) < MIN_FAILED and not any(map(_is_proof, failed)):
-        return None
-    succeeded_at = survey.last_success(queue, task)
-    streak_at = survey.counts(queue, task).failing_since_ms
-    dated = sorted(_after_success(failed, succeeded_at, streak_at), key=itemgetter(0))
-    proofs = [
-        (since, call)
-        for number, (since, call) in enumerate(dated, 1)
-        if number >= MIN_FAILED or (_is_proof(call) and failing_since(call) > succeeded_at)
-    ]
-    if not proofs:
-        return None
-    since, proof = proofs[0]
-    if not (survey.is_old(since) and survey.has_counts_after(queue, since)):
-        return None
-    calls = [call for _since, call in dated]
-    return _crashing(survey, calls) or task_fails(survey, proof, len(calls), dated[0][0])
+def failing(survey: Survey) -> Iterator[Symptom]:
+    """Yield the tasks with enough calls that have kept failing since the last success."""
+    for calls in _by_task(survey):
+        queue, task = calls[0].queue, calls[0].task
+        # Without an exception, Celery's retry() is a way to wait.
+        cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
+        failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in calls]
+        failed = [c for c in failed if is_failing(survey, c) and (cause or not _is_retry(c))]
+        has_enough = len(failed) >= MIN_FAILED or any(map(is_proof, failed))
+        if not (has_enough and survey.is_counted(queue, task)):
+            continue
+        succeeded_at = survey.last_success(queue, task)
+        streak_at = survey.counts(queue, task).failing_since_ms
+        dated = sorted(_after_success(failed, succeeded_at, streak_at), key=itemgetter(0))
+        for number, (since, call) in enumerate(dated, 1):
+            if number >= MIN_FAILED or (is_proof(call) and failing_since(call) > succeeded_at):
+                if survey.is_old(since, queue) and survey.has_counts_after(queue, since):
+                    yield task_fails(survey, call, len(dated), dated[0][0])
+                break
+
+
+def is_failing(survey: Survey, call: FailedMessage) -> bool:
+    """Return False if a call has had only a brief fault, and its retry is ready or running."""
+    if call.state in (State.ACTIVE, State.LOCKED) and call.first_failure and call.has_failed:
+        return _time(call.last_failure) - failing_since(call) > survey.max_age(call.queue) / 2
+    return bool(call.has_failed) and call.reason not in INTENDED_ENDS
 
 
 def _after_success(
@@ -149,14 +137,12 @@ def _is_retry(call: FailedMessage) -> bool:
     return call.content_type == CELERY and not (call.first_failure or call.finished_at)
 
 
-def _is_proof(call: FailedMessage) -> bool:
-    """Return whether this one failure says more than that a call has bad arguments."""
-    is_outage = call.content_type == MAIL and call.error_class not in FAULTS_OF_ONE_MAIL
-    return bool(
-        schedule_of(parse_object(call.tick_properties))
-        or _keeps_crashing(call)
-        or (is_outage and not call.finished_at)
-    )
+def is_proof(call: FailedMessage) -> bool:
+    """Return whether this one call shows more than bad arguments or an occasional retry."""
+    if call.content_type == MAIL:
+        return call.error_class not in FAULTS_OF_ONE_MAIL and not call.finished_at
+    is_lasting = call.finished_at or call.delivery_count > 1
+    return bool(is_lasting and schedule_of(parse_object(call.tick_properties)))
 
 
 def _keeps_crashing(call: FailedMessage) -> bool:
@@ -179,21 +165,26 @@ def failing_since(call: FailedMessage, streak_at: int = 0) -> int:
     return min(call.enqueued_at, streak_at or call.enqueued_at)  # Celery retries as a new message
 
 
-def _crashing(survey: Survey, failed: Sequence[FailedMessage]) -> Problem | None:
-    crashing = [c for c in failed if _keeps_crashing(c) and survey.is_old(failing_since(c))]
-    if not crashing:
-        return None
-    call = max(crashing, key=lambda call: call.delivery_count)
-    words = {"subject": _subject(call), "id": call.id, "attempts": call.delivery_count}
+def crashing(survey: Survey) -> Iterator[Symptom]:
     text = _(
         "%(subject)s kills its worker: #%(id)d has had %(attempts)d attempts, and the process died "
         "or stopped responding in the last one."
     )
     advice = _(
         "`manage.py mqlite workers` lists the processes that died. Correct the cause, and "
-        "redrive or discard #%(id)d."
+        "redrive #%(id)d if it has failed."
     )
-    return _problem(CRASHING, call, text % words + _last_death(survey, call.id), advice % words)
+    for failed in _by_task(survey):
+        queue, task = failed[0].queue, failed[0].task
+        calls = [c for c in failed if _keeps_crashing(c) and survey.is_old(failing_since(c), queue)]
+        succeeded_at = survey.last_success(queue, task) if calls else 0
+        calls = [
+            call for call in calls if not call.finished_at or failing_since(call) > succeeded_at
+        ]
+        if calls and survey.is_counted(queue, task):
+            call = max(calls, key=lambda call: call.delivery_count)
+            words = {"attempts": call.delivery_count, "death": _last_death(survey, call.id)}
+            yield survey.symptom(text + "%(death)s", advice, None, **words, **_words(call))
 
 
 def _last_death(survey: Survey, id: int) -> str:
@@ -205,17 +196,9 @@ def _last_death(survey: Survey, id: int) -> str:
     return facts and _(" Its last process: %(facts)s.") % {"facts": facts}
 
 
-def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Problem:
-    """Return the problem of `count` messages that fail, of which `call` is an example."""
+def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Symptom:
+    """Return the symptom of `count` messages that fail, of which `call` is an example."""
     error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
-    words = {
-        "subject": _subject(call),
-        "time": survey.age(since),
-        "count": count,
-        "id": call.id,
-        "error": error or "abandon()",
-        "queue": call.queue,
-    }
     text = ngettext(
         "%(subject)s has not succeeded for %(time)s: it has failed at least %(count)d time, "
         "#%(id)d with %(error)s.",
@@ -224,8 +207,8 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
         count,
     )
     advice = _(
-        "`manage.py mqlite show %(id)d` has the error. Correct the cause; then redrive or purge "
-        "any dead letters of queue %(queue)s."
+        "`manage.py mqlite show %(id)d` has the error. Correct the cause; then redrive any "
+        "dead letters of queue %(queue)s."
     )
     if call.reason == "TTLExpired":
         advice = _(
@@ -239,21 +222,16 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> P
             "Check the mail server and its settings; `manage.py mqlite show %(id)d` has the "
             "error. Waiting mail then leaves by itself; redrive any dead letters."
         )
-    return _problem(TASK_FAILS, call, text % words, advice % words)
+    error = error or "abandon()"
+    return survey.symptom(text, advice, since, count=count, error=error, **_words(call))
 
 
-def _subject(call: FailedMessage) -> str:
-    names = {"queue": call.queue, "task": call.task}
-    if call.content_type == MAIL:
-        return _("Sending mail from queue %(queue)s") % names
+def _words(call: FailedMessage) -> dict[str, Any]:
+    names = {"queue": call.queue, "task": call.task, "id": call.id}
+    subject = _("Task %(task)s") if call.task else _("The handler of queue %(queue)s")
     if schedule := schedule_of(parse_object(call.tick_properties)):
-        text = _("Schedule %(schedule)s (%(target)s)")
-        return text % {"schedule": schedule, "target": call.task or call.queue}
-    return (_("Task %(task)s") if call.task else _("The handler of queue %(queue)s")) % names
-
-
-def _problem(code: str, call: FailedMessage, text: str, advice: str) -> Problem:
-    task = call.task or ""
-    return Problem(
-        code=code, queue=call.queue, task=task, message=call.id, text=text, advice=advice
-    )
+        subject = _("Schedule %(schedule)s (%(target)s)")
+    if call.content_type == MAIL:
+        subject = _("Sending mail from queue %(queue)s")
+    subject %= names | {"schedule": schedule, "target": call.task or call.queue}
+    return names | {"subject": subject}

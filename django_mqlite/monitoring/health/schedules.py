@@ -1,33 +1,28 @@
-"""The problems of recurring schedules, and of the modules that declare them."""
+"""The checks of recurring schedules, of the modules that declare them, and of expiring work."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from datetime import datetime
-from functools import cached_property
 from itertools import islice
 
-from django.core.exceptions import ImproperlyConfigured
 from django.utils.translation import gettext as _
 
-from ...exceptions import MqliteError
-from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
-from ...queue.upkeep.dropped_ticks import Drops, dropped_ticks, key_of_queue
+from ...handlers.periodic import import_errors
+from ...queue.upkeep.dropped_ticks import key_of_queue
 from ...queue.workers import parse_object
 from ...recurrence import Schedule, schedule_of
-from ...schedules.records import StoredSchedules, stored_schedules
 from ...schedules.runtime import read_entry
-from ...schedules.statuses import runtime_findings
 from ...schedules.store import schedules_store
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
+from ..inspection.explain.context import commands_for
 from ..store.explain import explain_store
 from ..store.health import FailedMessage
-from .failures import INTENDED_ENDS, failing_since, task_fails
-from .problems import BROKEN_CODE, FAILING, LATE, NOT_LOADED, OVERDUE, SKIPPING, Problem
-from .queues import outlasts_its_queue
-from .survey import DEAD_LETTERS_COUNT_MS, RESTART_MS, Survey
+from .calls import is_usual
+from .failures import MIN_FAILED, failing_since, is_failing, is_proof, task_fails
+from .queues import stack_advice
+from .survey import DEAD_LETTERS_COUNT_MS, Survey, Symptom
 
 MAX_LISTED = 10
 """The most schedules that are named for one kind of problem, if there can be thousands."""
@@ -39,132 +34,123 @@ MIN_SKIPPED = 10
 """A slow run may make a schedule skip fewer ticks in a row."""
 
 
-class ScheduleSurvey:
-    """The schedules of this code and of the database. Reads only."""
-
-    def __init__(self, survey: Survey) -> None:
-        self._survey = survey
-        self._store = schedules_store(survey.connection)
-        self._declared: Mapping[str, Schedule] = {}
-        try:
-            self._declared, self._errors = all_schedules(), import_errors()
-            self._may_lack = may_lack_schedules()
-        except (ImproperlyConfigured, MqliteError) as error:
-            self._errors, self._may_lack = [str(error)], True
-        due_before = survey.now - min(survey.max_age_ms, RESTART_MS)
-        self._paused_created, self._failing, self._due = runtime_findings(
-            survey.using, due_before=due_before
-        )
-
-    @cached_property
-    def _stored(self) -> StoredSchedules:
-        return stored_schedules(self._survey.using)
-
-    def _is_paused(self, name: str) -> bool:
-        return bool((latest := self._stored.latest(name)) and latest.paused)
-
-    @property
-    def paused(self) -> list[str]:
-        return [*filter(self._is_paused, sorted(self._declared)), *self._paused_created]
-
-    def problems(self) -> Iterator[Problem]:
-        """Yield the problems. A schedule that stops because of broken code is named with that."""
-        declared = [
-            problem
-            for name, schedule in sorted(self._declared.items())
-            if not self._is_paused(name)
-            and (problem := _problem_of(self._survey, schedule, self._stored.records.get(name)))
-        ]
-        of_workers = [
-            _("In worker %(worker)s: %(error)s") % {"worker": worker.worker, "error": error}
-            for worker in self._survey.live
-            for error in worker.import_errors
-            if error not in self._errors
-        ]
-        stopped = [p for p in declared if of_workers and p.code in (OVERDUE, NOT_LOADED)]
-        missing = self._missing()
-        if errors := [*self._errors, *of_workers] or (
-            import_errors(of_any_module=True) if missing else []
-        ):
-            yield _broken(errors[0], [*missing, *(problem.schedule for problem in stopped)])
-        yield from (problem for problem in declared if problem not in stopped)
-        yield from self._of_created()
-        yield from islice(self._of_dropped_ticks(), MAX_LISTED)
-
-    def of_failed_ticks(self, known: Iterable[Problem]) -> Iterator[Problem]:
-        """Yield the schedules whose last ticks fail although their task succeeds for others."""
-        failing = {(problem.queue, problem.task) for problem in known}
-        ticks: dict[str, dict[str, FailedMessage]] = defaultdict(dict)
-        for call in self._survey.failures:
-            properties = parse_object(call.tick_properties)
-            is_new = call.has_failed and (call.queue, call.task or "") not in failing
-            if is_new and call.reason not in INTENDED_ENDS and (name := schedule_of(properties)):
-                ticks[name][properties["scheduled_for"]] = call
-        problems = (self._of_last_ticks(name, ticks[name]) for name in sorted(ticks)[:MAX_EXAMINED])
-        yield from islice(filter(None, problems), MAX_LISTED)
-
-    def _of_last_ticks(self, name: str, failed: Mapping[str, FailedMessage]) -> Problem | None:
-        survey = self._survey
-        schedule, record = self._declared.get(name), self._stored.records.get(name)
-        if schedule is None and (text := self._store.runtime_entry(name)):
-            with suppress(TypeError, ValueError):  # another rule reports a damaged schedule
-                if entry := read_entry(name, text):
-                    schedule, record = entry.schedule(), entry.record
-        if schedule is None or record is None or record.paused:
-            return None
-        streak = _last_failed(survey, schedule, record, failed)
-        if not (streak and survey.is_old(since := failing_since(streak[0]))):
-            return None
-        return replace(task_fails(survey, streak[-1], len(streak), since), schedule=name)
-
-    def _missing(self) -> list[str]:
-        """Return the stored schedules that a module which cannot be imported may declare."""
-        names = self._stored.records.keys() - self._declared.keys() if self._may_lack else ()
-        return sorted(name for name in names if not self._is_paused(name))
-
-    def _of_created(self) -> Iterator[Problem]:
-        survey = self._survey
-        due = {name: at for name, at in self._due.items() if survey.outlasts_restart(at)}
-        for name, subject in _listed(self._failing):
-            yield _cannot_enqueue(name, subject, self._failing[name])
-        for name, subject in _listed(due):
-            yield _overdue(survey, name, subject, due[name])
-
-    def _of_dropped_ticks(self) -> Iterator[Problem]:
-        survey = self._survey
-        for name, drops in dropped_ticks(survey.using).items():
-            since = drops.streak_since(survey.last_success(drops.queue, drops.task))
-            if not (since and survey.is_old(since) and survey.has_counts_after(drops.queue, since)):
-                continue
-            if drops.queue not in survey.queue_names or not survey.is_counted(*drops[:2]):
-                continue
-            if name == key_of_queue(drops.queue):
-                yield from _expiring(survey, drops, since)
-                continue
-            exists = name in self._declared or self._store.runtime_entry(name)
-            if not exists or name in self.paused:
-                continue
-            words = {"name": name, "time": survey.age(since), "queue": drops.queue}
-            text = _(
-                "Schedule %(name)s has not run for %(time)s: its ticks expire in queue %(queue)s."
-            )
-            advice = _(
-                "Start a worker for that queue, or more of them, or let the ticks live longer."
-            )
-            yield Problem(
-                code=SKIPPING, schedule=name, queue=drops.queue, text=text % words, advice=advice
-            )
+def _declared(survey: Survey) -> Iterator[tuple[str, Schedule, ScheduleRecord | None]]:
+    """Yield the schedules that are not paused, each with its record if a worker has loaded it."""
+    for name, schedule in sorted(survey.schedules.declared.items()):
+        record = survey.schedules.stored.records.get(name)
+        if not survey.schedules.is_paused(name):
+            is_loaded = record and record.definition == schedule.ticks.text
+            yield name, schedule, record if is_loaded else None
 
 
-def _expiring(survey: Survey, drops: Drops, since: int) -> Iterator[Problem]:
-    """Yield the problem of a queue that deletes its expired messages, and completes none."""
-    if survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS:
-        text = _("Queue %(queue)s has completed nothing for %(time)s: its messages expire.")
+def _overdue_ticks(survey: Survey) -> dict[str, int]:
+    ticks = {n: s.ticks.after(r.position) for n, s, r in _declared(survey) if r and not r.error}
+    return {name: at for name, at in ticks.items() if at and survey.outlasts_restart(at)}
+
+
+def _errors_of_workers(survey: Survey) -> list[str]:
+    """Return the import errors that only workers have. They explain why schedules have stopped."""
+    return [
+        _("In worker %(worker)s: %(error)s") % {"worker": worker.worker, "error": error}
+        for worker in survey.live
+        for error in worker.import_errors
+        if error not in survey.schedules.errors
+    ]
+
+
+def broken_code(survey: Survey) -> Iterator[Symptom]:
+    known, of_workers = survey.schedules, _errors_of_workers(survey)
+    missing = known.stored.records.keys() - known.declared.keys() if known.may_lack else ()
+    stopped = sorted(name for name in missing if not known.is_paused(name))
+    if of_workers:
+        stopped += [name for name, _schedule, record in _declared(survey) if not record]
+        stopped += _overdue_ticks(survey)
+    if errors := [*known.errors, *of_workers] or (stopped and import_errors(of_any_module=True)):
+        names = ", ".join(stopped[:MAX_LISTED]) + ", …" * (len(stopped) > MAX_LISTED)
+        text = "%(error)s." + (names and _(" These schedules do not run: %(names)s."))
         advice = _(
-            "Start a worker for that queue, or more of them, or let its messages live longer."
+            "Correct the code and restart the workers. If they do not need the module, add it to "
+            "MQLITE['EXCLUDE_MODULES']."
         )
-        text %= {"queue": drops.queue, "time": survey.age(since)}
-        yield Problem(code=LATE, queue=drops.queue, text=text, advice=advice)
+        yield survey.symptom(text, advice, error=errors[0].rstrip("."), names=names)
+
+
+def _start_advice() -> str:
+    return _("Start `%(command)s` or `manage.py runreaper` with the current code.") % commands_for(
+        ""
+    )
+
+
+def not_loaded(survey: Survey) -> Iterator[Symptom]:
+    for name, schedule, record in _declared(survey):
+        if record is None and not _errors_of_workers(survey):
+            text = _("Schedule %(schedule)s is not dispatched: no worker has loaded it.")
+            if other := survey.schedules.stored.records.get(name):
+                text = _(
+                    "Schedule %(schedule)s is not dispatched as %(ticks)s: the last worker to "
+                    "start has %(stored)s."
+                )
+            words = {"ticks": schedule.ticks.text, "stored": other and other.definition}
+            yield survey.symptom(text, _start_advice(), None, schedule=name, **words)
+
+
+def _listed(declared: Iterable[str], created: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yield the names, each with the subject of a sentence; the last counts those left out."""
+    yield from ((name, name) for name in declared)
+    for number, name in enumerate(islice(created, MAX_LISTED), 1):
+        others = len(created) - number if number == MAX_LISTED else 0
+        words = {"name": name, "count": f"{others:,}"}
+        yield name, _("%(name)s, like %(count)s more,") % words if others else name
+
+
+def cannot_enqueue(survey: Survey) -> Iterator[Symptom]:
+    text = _("Schedule %(subject)s cannot enqueue its message: %(error)s")
+    advice = _("Correct the schedule or its task; `manage.py mqlite schedules %(name)s` shows it.")
+    errors = {name: r.error for name, _schedule, r in _declared(survey) if r and r.error}
+    for name, subject in _listed(errors, survey.schedules.failing):
+        error = errors.get(name) or survey.schedules.failing[name]
+        yield survey.symptom(text, advice, schedule=name, name=name, subject=subject, error=error)
+
+
+def overdue(survey: Survey) -> Iterator[Symptom]:
+    text = _("Schedule %(subject)s has been due for %(time)s, and no worker has dispatched it.")
+    log_advice = _(
+        "Read the workers' log: they may have other code, or an open transaction may hold the "
+        "schedule."
+    )
+    declared = {} if _errors_of_workers(survey) else _overdue_ticks(survey)
+    created = {name: at for name, at in survey.schedules.due.items() if survey.outlasts_restart(at)}
+    for name, subject in _listed(declared, created):
+        advice = log_advice if any(worker.reaps for worker in survey.live) else _start_advice()
+        time = survey.age(declared.get(name) or created[name])
+        yield survey.symptom(text, advice, schedule=name, subject=subject, time=time)
+
+
+def failed_ticks(survey: Survey) -> Iterator[Symptom]:
+    """Return the schedules whose last ticks fail, even if their task succeeds for others."""
+    ticks: dict[str, dict[str, FailedMessage]] = defaultdict(dict)
+    for call in survey.failures.values():
+        properties = parse_object(call.tick_properties)
+        if is_failing(survey, call) and (name := schedule_of(properties)):
+            ticks[name][properties["scheduled_for"]] = call
+    symptoms = (_failed_ticks(survey, name, ticks[name]) for name in sorted(ticks)[:MAX_EXAMINED])
+    return islice(filter(None, symptoms), MAX_LISTED)
+
+
+def _failed_ticks(survey: Survey, name: str, failed: Mapping[str, FailedMessage]) -> Symptom | None:
+    known = survey.schedules
+    schedule, record = known.declared.get(name), known.stored.records.get(name)
+    if schedule is None and (text := schedules_store(survey.connection).runtime_entry(name)):
+        with suppress(TypeError, ValueError):  # another rule reports a damaged schedule
+            if entry := read_entry(name, text):
+                schedule, record = entry.schedule(), entry.record
+    if schedule is None or record is None or record.paused:
+        return None
+    streak = _last_failed(survey, schedule, record, failed)
+    has_enough = len(streak) >= MIN_FAILED or any(map(is_proof, streak))
+    if not (has_enough and survey.is_old(since := failing_since(streak[0]), streak[0].queue)):
+        return None
+    return task_fails(survey, streak[-1], len(streak), since)._replace(schedule=name)
 
 
 def _last_failed(
@@ -187,94 +173,57 @@ def _last_failed(
     return streak if schedules_store(survey.connection).unfinished_state(record.last_id) else []
 
 
-def _listed(names: Mapping[str, object]) -> Iterator[tuple[str, str]]:
-    """Yield the first names, each with the subject of a sentence; the last counts the others."""
-    for number, name in enumerate(islice(names, MAX_LISTED), 1):
-        others = len(names) - number if number == MAX_LISTED else 0
-        words = {"name": name, "count": f"{others:,}"}
-        yield name, _("%(name)s, like %(count)s more,") % words if others else name
+def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
+    """Yield the schedules whose ticks expire, or are skipped because their last run has not ended.
 
-
-def _broken(error: str, schedules: list[str]) -> Problem:
-    text = error.rstrip(".") + "."
-    if schedules:
-        text += _(" These schedules do not run: %(names)s.") % {
-            "names": ", ".join(schedules[:MAX_LISTED]) + ", …" * (len(schedules) > MAX_LISTED)
-        }
-    advice = _(
-        "Correct the code and restart the workers. If they do not need the module, add it to "
-        "MQLITE['EXCLUDE_MODULES']."
+    That `is_slow` behind a running call. Other rules cover a last run that is due.
+    """
+    text = _(
+        "Schedule %(schedule)s has skipped its ticks for %(time)s, because #%(id)d has not ended."
     )
-    return Problem(code=BROKEN_CODE, text=text, advice=advice)
+    for name, schedule, record in _declared(survey):
+        if not (record and record.skipped_tick > record.last_tick):
+            continue
+        tick: int | None = record.last_tick or record.last_at
+        for _number in range(MIN_SKIPPED):
+            tick = tick and schedule.ticks.after(tick)
+        if not (tick and tick <= record.skipped_tick):
+            continue
+        last = explain_store(survey.connection).message_status(record.last_id)
+        if last is None or last.has_workflow_role or last.paused:
+            continue
+        words = {"schedule": name, "queue": last.queue, "id": last.id}
+        if last.state == State.DEFERRED and not is_slow:
+            advice = _("Read `manage.py mqlite why %(id)d`; then run it now or activate it.")
+            yield survey.symptom(text, advice, record.last_at, **words)
+        elif is_slow and (call := next((c for c in survey.long_calls if c.id == last.id), None)):
+            symptom = survey.symptom(text, stack_advice(call), call.locked_at, **words)
+            yield symptom._replace(is_usual=is_usual(survey, call))
+    yield from islice(expiring(survey, is_slow=is_slow, of_ticks=True), MAX_LISTED)
 
 
-def _problem_of(
-    survey: Survey, schedule: Schedule, record: ScheduleRecord | None
-) -> Problem | None:
-    name = schedule.name
-    if record is None or record.definition != schedule.ticks.text:
-        words = {"name": name, "ticks": schedule.ticks.text, "stored": record and record.definition}
-        text = _("Schedule %(name)s is not dispatched: no worker has loaded it.")
-        if record:
-            text = _(
-                "Schedule %(name)s is not dispatched as %(ticks)s: the last worker to start has "
-                "%(stored)s."
-            )
-        return Problem(code=NOT_LOADED, schedule=name, text=text % words, advice=_start_advice())
-    if record.error:
-        return _cannot_enqueue(name, name, record.error)
-    due = schedule.ticks.after(record.position)
-    if due is not None and survey.outlasts_restart(due):
-        return _overdue(survey, name, name, due)
-    return _skipping(survey, schedule, record) if record.skipped_tick > record.last_tick else None
-
-
-def _start_advice() -> str:
-    return _("Start `manage.py runworker` or `manage.py runreaper` with the current code.")
-
-
-def _cannot_enqueue(name: str, subject: str, error: str) -> Problem:
-    words = {"name": name, "subject": subject, "error": error}
-    text = _("Schedule %(subject)s cannot enqueue its message: %(error)s")
-    advice = _("Correct the schedule or its task; `manage.py mqlite schedules %(name)s` shows it.")
-    return Problem(code=FAILING, schedule=name, text=text % words, advice=advice % words)
-
-
-def _overdue(survey: Survey, name: str, subject: str, due: int) -> Problem:
-    text = _("Schedule %(subject)s has been due for %(time)s, and no worker has dispatched it.") % {
-        "subject": subject,
-        "time": survey.age(due),
-    }
-    advice = _start_advice()
-    if any(worker.reaps for worker in survey.live):
-        advice = _(
-            "Read the workers' log: they may have other code, or an open transaction may hold the "
-            "schedule."
+def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterator[Symptom]:
+    """Yield the queues or schedules whose work only expires. That `is_slow` if a worker runs."""
+    text = _("Queue %(queue)s has completed nothing for %(time)s: its messages expire.")
+    if of_ticks:
+        text = _(
+            "Schedule %(schedule)s has not run for %(time)s: its ticks expire in queue %(queue)s."
         )
-    return Problem(code=OVERDUE, schedule=name, text=text, advice=advice)
-
-
-def _skipping(survey: Survey, schedule: Schedule, record: ScheduleRecord) -> Problem | None:
-    """Return a problem if the previous run does not end. Other rules cover one that is due."""
-    tick: int | None = record.last_tick or record.last_at
-    for _number in range(MIN_SKIPPED):
-        tick = tick and schedule.ticks.after(tick)
-    if not (tick and tick <= record.skipped_tick and survey.is_old(record.last_at)):
-        return None
-    last = explain_store(survey.connection).message_status(record.last_id)
-    if last is None or last.has_workflow_role or last.paused:
-        return None
-    running = (call for call in survey.running if call.id == last.id)
-    if last.state != State.DEFERRED and not any(outlasts_its_queue(survey, c) for c in running):
-        return None
-    words = {"name": schedule.name, "time": survey.age(record.last_at), "id": last.id}
-    text = _("Schedule %(name)s has skipped its ticks for %(time)s, because #%(id)d has not ended.")
-    advice = _("Read `manage.py mqlite why %(id)d`, and discard the message if it is stuck.")
-    return Problem(
-        code=SKIPPING,
-        schedule=schedule.name,
-        queue=last.queue,
-        message=last.id,
-        text=text % words,
-        advice=advice % words,
-    )
+    advice = _("Start a worker for that queue, or more of them, or let its messages live longer.")
+    known, store = survey.schedules, schedules_store(survey.connection)
+    for name, drops in known.drops.items():
+        queue, schedule = drops.queue, "" if name == key_of_queue(drops.queue) else name
+        if (bool(schedule), bool(survey.serving(queue))) != (of_ticks, is_slow):
+            continue
+        since = drops.streak_since(survey.last_success(queue, drops.task))
+        if not (since and queue in survey.queues and survey.has_counts_after(queue, since)):
+            continue
+        is_current: object = survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS
+        if schedule:
+            is_current = name in known.declared or store.runtime_entry(name)
+        if is_current and name not in known.paused and survey.is_counted(queue, drops.task):
+            # Once the slots are free again, the wait for the next tick must not count.
+            until = drops.last[-1] if is_slow else survey.now
+            lasted_ms = until - max(since, 0 if is_slow else survey.stops.get(queue, 0))
+            symptom = survey.symptom(text, advice, since, queue=queue, schedule=schedule)
+            yield symptom._replace(lasted_ms=lasted_ms)

@@ -1,21 +1,35 @@
 """The facts that several rules need. Each is read once, and most only if a rule asks for them."""
 
-from contextlib import nullcontext
+import math
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
 from functools import cached_property
+from typing import Any, NamedTuple
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 
 from ... import timing
-from ...conf import get_settings
+from ...conf import InvalidSettings, Settings, get_settings
+from ...exceptions import MqliteError
+from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
+from ...queue.upkeep.dropped_ticks import dropped_ticks
+from ...queue.upkeep.storage import DatabaseFile, DatabaseServer
 from ...queue.workers import registered_workers, split_by_life
-from ...types import Counters, WorkerRecord
+from ...recurrence import Schedule
+from ...schedules.records import StoredSchedules, stored_schedules
+from ...schedules.statuses import runtime_findings
+from ...store import for_connection
+from ...types import BlockingHead, Counters, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
-from ..inspection.task_warnings import longest_running
+from ..inspection.task_warnings import longest_running, task_warnings
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage
-from ..store.health import health_store
+from ..store.health import STOPS, health_store
+from ..store.key_usage import key_usage_store
+from ..store.queue_counts import queue_counts_store
 from ..store.statistics import statistics_store
 
 DEAD_LETTERS_COUNT_MS = 86_400_000
@@ -31,14 +45,55 @@ RESTART_MS = 15_000
 """The time for which due work may have no worker, unless one has just been stopped."""
 
 
+class Symptom(NamedTuple):
+    """The observation of a check. A slow one that `is_usual` stays a warning."""
+
+    text: str
+    advice: str
+    queue: str = ""
+    task: str = ""
+    schedule: str = ""
+    message: int | None = None
+    lasted_ms: float = math.inf
+    is_usual: bool = False
+
+
+class Schedules:
+    """The schedules that this code declares, and the state of those created at run time."""
+
+    def __init__(self, using: str, *, due_before: int) -> None:
+        self._using = using
+        self.declared: Mapping[str, Schedule] = {}
+        try:
+            self.declared, self.errors = all_schedules(), import_errors()
+            self.may_lack = may_lack_schedules()
+        except (ImproperlyConfigured, MqliteError) as error:
+            self.errors, self.may_lack = [str(error)], True
+        paused, self.failing, self.due = runtime_findings(using, due_before=due_before)
+        self.paused = (*filter(self.is_paused, sorted(self.declared)), *paused)
+        self.drops = dropped_ticks(using)
+
+    @cached_property
+    def stored(self) -> StoredSchedules:
+        return stored_schedules(self._using)
+
+    def is_paused(self, name: str) -> bool:
+        return bool((latest := self.stored.latest(name)) and latest.paused)
+
+
 class Survey:
-    """The state of the queues at one time. Reads only."""
+    """The state of the queues that are not paused, at one time. Reads only."""
+
+    database: DatabaseFile | DatabaseServer | None = None
+    """Only `doctor` provides these facts, and its checks may then take longer."""
 
     def __init__(self, using: str, *, max_age_ms: int | None = None) -> None:
-        if max_age_ms is None:
-            max_age_ms = get_settings().health_max_age_ms
-        self.using = using
-        self.max_age_ms = max_age_ms
+        settings = Settings()
+        with suppress(InvalidSettings):  # `doctor` reports them with the system checks
+            settings = get_settings()
+        self.using, self.queue_ages = using, settings.health_queue_ages
+        self._max_age = settings.health_max_age_ms if max_age_ms is None else max_age_ms
+        self._slow_age = settings.health_slow_age_ms if max_age_ms is None else max_age_ms
         self.connection = connections[using]
         self._store = health_store(self.connection)
         self.workers = registered_workers(using)
@@ -51,37 +106,103 @@ class Survey:
             self.queues = self._store.due_queues(now=self.now)
             self.failures = self._store.failures(
                 now=self.now,
-                long_ago=self.now - max_age_ms - 1,
+                long_ago=self.now - self._max_age - 1,
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
                 limit=MAX_READ,
             )
-        self.queue_names = {queue.name for queue in self.queues}
+        self.discarded = for_connection(self.connection).cancellations.stored()
+        self.schedules = Schedules(using, due_before=self.now - min(self._max_age, RESTART_MS))
 
-    def is_old(self, since: int) -> bool:
-        return self.now - since > self.max_age_ms
+    def slow_age(self, queue: str) -> int:
+        """Return the milliseconds after which slow work is a problem."""
+        return self.queue_ages.get(queue, self._slow_age)
+
+    def max_age(self, queue: str = "") -> int:
+        """Return the milliseconds after which stopped work is a problem."""
+        return min(self._max_age, self.slow_age(queue))
+
+    def is_old(self, since: int, queue: str = "") -> bool:
+        return self.now - since > self.max_age(queue)
 
     def age(self, since: int) -> str:
         """Return the time since then as text, in whole seconds."""
         return format_duration(max(1, (self.now - since) // 1000) * 1000)
 
-    def outlasts_restart(self, since: int) -> bool:
+    def symptom(self, text: str, advice: str, since: int | None = None, **words: Any) -> Symptom:
+        """Fill in the texts. The words `queue`, `task`, `schedule` and `id` name the subject."""
+        words.setdefault("time", self.age(since or 0))
+        queue, task, schedule = (words.get(name) or "" for name in ("queue", "task", "schedule"))
+        id, lasted_ms = words.get("id"), math.inf if since is None else self.now - since
+        return Symptom(text % words, advice % words, queue, task, schedule, id, lasted_ms)
+
+    def outlasts_restart(self, since: int, queue: str = "") -> bool:
         """Return whether work has had no worker for too long. A deployment gets more time."""
-        if self.is_old(since):
-            return True
-        return self.now - since > RESTART_MS and self.is_old(self.last_stop)
+        is_waiting = self.now - since > RESTART_MS
+        return self.is_old(since, queue) or (is_waiting and self.is_old(self.last_stop))
 
     @cached_property
     def last_stop(self) -> int:
         return self._store.last_stop()
 
+    @cached_property
+    def stops(self) -> Mapping[str, int]:
+        return self._store.times(STOPS)
+
     def serving(self, queue: str) -> list[WorkerRecord]:
         return [worker for worker in self.live if queue in worker.queues]
 
+    def has_consumer(self, queue: str) -> bool:
+        """Return whether a worker serves the queue, or another program is working on it."""
+        return bool(
+            self.serving(queue)
+            or any(call.queue == queue and not call.is_of_worker for call in self.running)
+            or not self.is_old(self._settles.get((queue, False), 0), queue)
+        )
+
+    def moved_at(self, queue: str) -> int:
+        """Return the time of the queue's last claim, settle or discard that is still known."""
+        times = [call.locked_at for call in self.running if call.queue == queue]
+        times += [call.discarded_at for call in self.discarded if call.queue == queue]
+        times += [worker.succeeded_at.get(queue, 0) for worker in self.live]
+        return max(*times, *(self._settles.get((queue, of_worker), 0) for of_worker in (0, 1)))
+
+    @cached_property
+    def _settles(self) -> Mapping[tuple[str, int], int]:
+        return self._store.last_settles(since=self.now - self._max_age)
+
     @cached_property
     def running(self) -> list[RunningMessage]:
-        """The running messages, the longest first."""
-        has_leases = any(queue.has_leases for queue in self.queues)
-        return longest_running(self.using) if has_leases else []
+        """The running messages, the longest first. Those of paused queues fill slots too."""
+        return longest_running(self.using)
+
+    @cached_property
+    def long_calls(self) -> list[RunningMessage]:
+        calls = self.running if any(queue.has_leases for queue in self.queues.values()) else []
+        return [c for c in calls if c.queue in self.queues and self.is_old(c.locked_at, c.queue)]
+
+    @cached_property
+    def task_warnings(self) -> list[TaskWarning]:
+        return task_warnings(self.using, self.live, self.running)
+
+    @cached_property
+    def heads(self) -> Mapping[str, BlockingHead]:
+        """The head before each queue's oldest blocked message, unless it has to wait itself."""
+        names = {id: name for name, queue in self.queues.items() if (id := queue.oldest_blocked)}
+        heads = queue_counts_store(self.connection).blocking_heads([*names]) if names else {}
+        followers = {id for call in self.discarded for id in call.followers}
+        return {
+            names[i]: h for i, h in heads.items() if not (h.is_waiting_run or h.id in followers)
+        }
+
+    def key_waits_since(self, queue: str, key: str | None) -> int:
+        """Return since when a message has waited for the calls that fill the key, or else now."""
+        if key is None or queue not in self.queues:
+            return self.now
+        starts = [c.locked_at for c in self.running if (c.queue, c.limit_key) == (queue, key)]
+        starts += [c.discarded_at for c in self.discarded if (c.queue, c.limit_key) == (queue, key)]
+        if not 0 < self.queues[queue].max_in_flight_per_key <= len(starts):
+            return self.now
+        return max(key_usage_store(self.connection).next_due_at(queue, key) or self.now, *starts)
 
     @cached_property
     def counters(self) -> Counters:
@@ -115,4 +236,4 @@ class Survey:
         """Return whether the queue's workers would have stored the successes after that time."""
         times = (worker.seen_at for worker in self.serving(queue))
         stored_at = min((at for at in times if self.now - at < FROZEN_AFTER_MS), default=self.now)
-        return stored_at - since > self.max_age_ms / 2
+        return stored_at - since > self.max_age(queue) / 2

@@ -11,7 +11,7 @@ from ...extensions import extensions
 from ...extensions.tasks import extension_for, task_content_types
 from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus
-from ...types import UNFINISHED, QueueOverview, State, TaskWarning, WorkerRecord
+from ...types import UNFINISHED, State, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration, format_precise_duration
 from ..statistics.delivery_stats import OUTCOMES, middle_of_class
 from ..statistics.task_counts import Period, TaskCounts
@@ -42,25 +42,18 @@ def longest_running(using: str) -> list[RunningMessage]:
 
 
 def task_warnings(
-    using: str,
-    overviews: Sequence[QueueOverview],
-    workers: Sequence[WorkerRecord],
-    running: Iterable[RunningMessage],
+    using: str, workers: Sequence[WorkerRecord], running: Iterable[RunningMessage]
 ) -> list[TaskWarning]:
     """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
-    states = {state for row in overviews for state, count in row.stats.counts.items() if count}
     warnings = list(_long_running(using, running))
-    has_suspended = bool(states & {State.SCHEDULED, State.DEFERRED})
-    if has_suspended and task_content_types():
-        warnings += _unknown_tasks(using, workers)
-    for extension in extensions.values() if has_suspended else ():
+    warnings += _unknown_tasks(using, workers) if task_content_types() else ()
+    for extension in extensions.values():
         warnings += extension.warnings(using)
-    queues = {overview.stats.queue for overview in overviews}
     merged: dict[tuple[str, str, str], TaskWarning] = {}
     for warning in warnings:
         first = merged.get(key := (warning.code, warning.task, warning.queue))
         merged[key] = first._replace(calls=first.calls + warning.calls) if first else warning
-    return [warning for warning in merged.values() if warning.queue in queues]
+    return list(merged.values())
 
 
 def warnings_about(

@@ -3,14 +3,16 @@
 import json
 from collections import Counter
 from collections.abc import Collection
+from contextlib import suppress
 from typing import NamedTuple, Protocol
 
+from ...message import CELERY
 from ...message.mail import MAIL
 from ...message.task_properties import CELERY_OWN, WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_AHEAD_TO, IS_HELD, TASK_TYPES
+from ...store.base.rules import COUNT_AHEAD_TO, IS_HELD, OF_WORKER, TASK_TYPES
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
@@ -83,6 +85,18 @@ class RunningMessage(NamedTuple):
     task: str | None
     locked_at: int
     is_run: int | None
+    is_celery: int | None
+    is_of_worker: int
+    worker: str | None
+    limit_key: str | None
+    progress: str | None
+
+    @property
+    def active_at(self) -> int:
+        """The time of its claim, or of its last report of progress."""
+        with suppress(LookupError, OverflowError, TypeError, ValueError):
+            return max(self.locked_at, int(json.loads(self.progress or "{}")["updated_at"]))
+        return self.locked_at
 
 
 class CallGroup(NamedTuple):
@@ -175,7 +189,9 @@ class Calls(Subject, Protocol):
     # Few messages are locked at the same time.
     LONGEST_RUNNING: Statement = Statement(f"""
         SELECT m.id, m.queue, {TASK}, m.locked_at,
-               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%"run"%%'
+               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%"run"%%',
+               m.content_type = '{CELERY}', {OF_WORKER}, m.locked_by, m.limit_key,
+               CAST(m.progress AS TEXT)
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m
          WHERE m.queue = q.name AND m.state = 'locked' AND {IS_HELD}

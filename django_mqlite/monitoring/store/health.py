@@ -3,7 +3,10 @@
 A worker runs these statements at intervals, so none of them counts finished or scheduled messages.
 """
 
+import json
 from abc import abstractmethod
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from ...limits import QueueLimits
@@ -12,11 +15,15 @@ from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.meta import MetaRows
 from ...store.base.postgresql import PostgreSQL
+from ...store.base.rules import OF_WORKER, RECEIPT_LIFE_MS
 from ...store.base.sqlite import SQLite
-from ...store.base.statement import Statement
+from ...store.base.statement import Statement, Template
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
-from .queue_counts import due_behind_keys
+from .queue_counts import CLAIMABLE, DUE_SINCE, due_behind_keys
+
+STOPS, MAILED = "stopped-queues", "alerts-mailed"
+"""The keys of the times at which a queue's worker last stopped, and a problem was last mailed."""
 
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""
@@ -60,15 +67,18 @@ def failures_text(join: str, *, failure_times: str) -> str:
 
 
 class DueQueue(NamedTuple):
-    """The times since which a queue's messages could be claimed, or wait for the reaper."""
+    """The times since which a queue's messages wait for a claim or the reaper; now if none does."""
 
-    name: str
-    claimable_since: int | None
-    unswept_since: int | None
+    claimable_since: int
+    unswept_since: int
     oldest_blocked: int | None
-    held_by_keys: int
+    is_subscription: bool
     has_leases: bool
     limits: QueueLimits
+
+    @property
+    def max_in_flight_per_key(self) -> int:
+        return self.limits.keys.max_in_flight if self.limits.keys else 0
 
 
 class FailedMessage(NamedTuple):
@@ -104,15 +114,13 @@ class Health(MetaRows, Protocol):
 
     # The same times as in the statistics of a queue. Only the first two subqueries read more than
     # one entry of their index.
-    DUE_QUEUES: Statement = Statement(f"""
-        SELECT name,
-               (SELECT min(+visible_at) FROM mqlite_messages
-                 WHERE queue = name AND state = 'active' AND blocked = false),
+    DUE_QUEUES: Statement = Template(f"""
+        SELECT name, kind = 'subscription', updated_at,
+               (SELECT {DUE_SINCE} FROM (SELECT min(+visible_at) AS since {CLAIMABLE}) AS due),
                (SELECT min(+id) FROM mqlite_messages
                  WHERE queue = name AND state = 'active' AND blocked = true),
                CASE WHEN max_in_flight_per_key > 0 OR key_rate_count > 0
-                    THEN (SELECT count(*) FROM mqlite_messages
-                           WHERE queue = name AND state = 'active' AND blocked = false) END,
+                    THEN (SELECT count(*) {CLAIMABLE}) END,
                (SELECT visible_at FROM mqlite_messages
                  WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s
                    AND blocked = false
@@ -125,24 +133,38 @@ class Health(MetaRows, Protocol):
          ORDER BY name
     """)
 
-    def due_queues(self, *, now: int) -> list[DueQueue]:
+    def due_queues(self, *, now: int) -> dict[str, DueQueue]:
         """Return each queue that is not paused, with the times since which its messages wait."""
-        return [self._due_queue(row, now) for row in self.DUE_QUEUES.all(self.connection, now=now)]
+        rows = self.DUE_QUEUES.all(self.connection, now=now)
+        return {row[0]: self._due_queue(row, now) for row in rows}
 
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
-        name, since, blocked, claimable, scheduled, first_expiry, level, taken_at, *columns = row
+        name, is_subscription, changed_at, since, blocked, claimable, scheduled, *rest = row
+        first_expiry, level, taken_at, *columns = rest
         limits = queue_limits(columns, now=now)
-        held, since = due_behind_keys(self.connection, name, limits, claimable, since)
-        if since is not None:
-            since = max(since, _first_token_at(limits, level, taken_at))
-        unswept = [at for at in (scheduled, first_expiry) if at is not None and at <= now]
-        return DueQueue(
-            name, since, min(unswept, default=None), blocked, held, first_expiry is not None, limits
-        )
+        _held, since = due_behind_keys(self.connection, name, limits, claimable, since)
+        # A wait starts over when the queue is resumed, or its limits change.
+        allowed_at = max(_first_token_at(limits, level, taken_at), changed_at * (changed_at <= now))
+        since = now if since is None else max(since, allowed_at)
+        unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
+        return DueQueue(since, unswept, blocked, is_subscription, first_expiry is not None, limits)
+
+    # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
+    LAST_SETTLES: Statement = Statement(f"""
+        SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS}
+          FROM (SELECT queue, lock_token, expires_at FROM mqlite_settlement_receipts
+                 WHERE expires_at >= %(since)s + {RECEIPT_LIFE_MS}
+                 ORDER BY expires_at DESC LIMIT 100000) AS newest
+         GROUP BY 1, 2
+    """)
+
+    def last_settles(self, *, since: int) -> dict[tuple[str, int], int]:
+        """Return the time of the last settle, by queue and by whether a worker has made it."""
+        return {row[:2]: row[2] for row in self.LAST_SETTLES.all(self.connection, since=since)}
 
     def failures(
         self, *, now: int, long_ago: int, died_after: int, limit: int
-    ) -> list[FailedMessage]:
+    ) -> dict[int, FailedMessage]:
         """Return the failed or postponed ones among about `limit` messages of each state.
 
         Each queue adds its newest dead letters, and the newest of those that died `long_ago`.
@@ -155,7 +177,7 @@ class Health(MetaRows, Protocol):
             limit=limit,
             dead_letters=limit // 20,
         )
-        return list({row[0]: FailedMessage._make(row) for row in rows}.values())
+        return {row[0]: FailedMessage._make(row) for row in rows}
 
     def alerts(self) -> str | None:
         """Return the problems that have been announced and have not ended, as JSON."""
@@ -177,8 +199,20 @@ class Health(MetaRows, Protocol):
         text = self._read("stopped") or ""
         return int(text) if text.isdecimal() else 0
 
-    def write_stop(self, *, now: int) -> None:
-        self._write("stopped", str(now), now=now)
+    def write_stop(self, queues: Iterable[str], *, now: int) -> None:
+        self._write("stopped", str(now), now=now)  # its lock also protects the other row
+        self.add_times(STOPS, queues, now=now)
+
+    def times(self, key: str) -> dict[str, int]:
+        """Return the times in STOPS or MAILED; none if another program has damaged them."""
+        with suppress(AttributeError, OverflowError, TypeError, ValueError):
+            return {name: int(at) for name, at in json.loads(self._read(key) or "{}").items()}
+        return {}
+
+    def add_times(self, key: str, names: Iterable[str], *, now: int) -> None:
+        """Set the time of these names to `now`, and forget the times that are over a day old."""
+        times = {name: at for name, at in self.times(key).items() if now - at < 86_400_000}
+        self._write(key, json.dumps(times | dict.fromkeys(names, now)), now=now)
 
 
 def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:

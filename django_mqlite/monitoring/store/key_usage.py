@@ -23,6 +23,7 @@ M_KEY = KEY.format("m.")
 IN_QUEUE = f"mqlite_messages AS m WHERE m.queue = %(queue)s AND {IN_KEY_INDEX}"
 OF_KEY = f"{IN_QUEUE} AND {M_KEY} = 'key:' || %(key)s"
 ACTIVE, LOCKED = "m.state || '' = 'active'", "m.state || '' = 'locked'"
+DUE_AT = "$greatest(visible_at, enqueued_at)"
 FIRST = "ORDER BY m.turn, m.priority DESC, m.id LIMIT %(limit)s"
 
 
@@ -72,6 +73,12 @@ class KeyUsage(Subject, Protocol):
             ahead=[rank[-1] for rank in ranks if rank < own][:COUNT_KEY_AHEAD_TO],
         )
 
+    NEXT_OF_KEY: Statement = Template(f"SELECT {DUE_AT} FROM {OF_KEY} AND {ACTIVE} {FIRST}")
+
+    def next_due_at(self, queue: str, key: str) -> int | None:
+        """Return the time at which the key's next active message became due, if it has one."""
+        return self.NEXT_OF_KEY.integer(self.connection, queue=queue, key=key, limit=1)
+
     # One part reads mqlite_messages_key, and the other mqlite_messages_waiting.
     BUSIEST: Statement = Template(f"""
         SELECT key, sum(waiting), sum(in_flight)
@@ -108,8 +115,8 @@ class KeyUsage(Subject, Protocol):
     # For each key: its active messages, and since when the oldest could be claimed. A reserved
     # message (`turn < 0`) is due with its token, and the others of its key wait for it. The
     # last two columns are totals: of the messages that cannot be claimed, and of all.
-    DUE_BY_KEY: Statement = Statement(f"""
-        SELECT key, active, (SELECT visible_at FROM mqlite_messages WHERE id = next) AS due_since,
+    DUE_BY_KEY: Statement = Template(f"""
+        SELECT key, active, (SELECT {DUE_AT} FROM mqlite_messages WHERE id = next) AS due_since,
                sum(active) FILTER (WHERE next IS NULL) OVER (), sum(active) OVER ()
           FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE {ACTIVE}) AS active,
                        CASE WHEN {M_KEY} >= 'key:' AND %(max_in_flight)s BETWEEN 1
@@ -125,8 +132,8 @@ class KeyUsage(Subject, Protocol):
          LIMIT {OLDEST_KEYS}
     """)
 
-    UNTRACKED_DUE_SINCE: Statement = Statement("""
-        SELECT min(visible_at) FROM mqlite_messages
+    UNTRACKED_DUE_SINCE: Statement = Template(f"""
+        SELECT min({DUE_AT}) FROM mqlite_messages
          WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
     """)
 

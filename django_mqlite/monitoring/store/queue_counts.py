@@ -101,6 +101,15 @@ def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
     )
 
 
+CLAIMABLE = "FROM mqlite_messages WHERE queue = name AND state = 'active' AND $unblocked"
+
+# `since` is the smallest visible_at, but a caller may have chosen a time in the past. The index
+# lacks enqueued_at, so all rows are read only in that case.
+DUE_SINCE = f"""coalesce(
+               (SELECT visible_at {CLAIMABLE} AND visible_at = since AND enqueued_at <= since
+                 ORDER BY priority DESC, id LIMIT 1),
+               (SELECT min($greatest(visible_at, enqueued_at)) {CLAIMABLE}))"""
+
 SHARED_COLUMNS = f"""
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
@@ -126,8 +135,8 @@ SHARED_COLUMNS = f"""
 # they wait for a reaper, and without one nothing else would show it.
 SQLITE_COLUMNS = f"""
            name, paused,
-           (SELECT json_array(count(*), min(visible_at)) FROM mqlite_messages
-             WHERE queue = name AND state = 'active' AND blocked = 0),
+           (SELECT json_array(ready, {DUE_SINCE})
+              FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due),
            (SELECT json_array(count(*), min(id)) FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked = 1),
            (SELECT json_array(count(*), sum(delivery_count > 0)) FROM mqlite_messages
@@ -141,9 +150,9 @@ class SQLiteQueueCounts(SQLite, QueueCounts):
     STATS_OF_QUEUE = Template(f"SELECT {SQLITE_COLUMNS} FROM mqlite_queues WHERE name = %(name)s")
 
     # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
-    BLOCKING_HEADS = Statement(f"""
-        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
-               h.delivery_count + h.uncounted_retries = 0
+    BLOCKING_HEADS = Template(f"""
+        SELECT b.id, $greatest(b.visible_at, b.enqueued_at), h.id, h.state, h.visible_at,
+               h.delivery_count > 0, h.delivery_count + h.uncounted_retries = 0
                AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
                AND instr(h.properties, '"{WORKFLOW_ROLE}"') > 0
           FROM json_each(%(ids)s) AS chosen
@@ -169,8 +178,8 @@ class SQLiteQueueCounts(SQLite, QueueCounts):
 # The same values as SQLITE_COLUMNS, from the same indexes.
 POSTGRESQL_COLUMNS = f"""
            name, paused,
-           (SELECT json_build_array(count(*), min(visible_at))::text FROM mqlite_messages
-             WHERE queue = name AND state = 'active' AND NOT blocked),
+           (SELECT json_build_array(ready, {DUE_SINCE})::text
+              FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due),
            (SELECT json_build_array(count(*), min(+id))::text FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked),
            (SELECT json_build_array(count(*), count(*) FILTER (WHERE delivery_count > 0))::text
@@ -186,9 +195,9 @@ class PostgreSQLQueueCounts(PostgreSQL, QueueCounts):
     )
 
     # Finds the blocked messages by id, and each head by mqlite_messages_head (queue, line).
-    BLOCKING_HEADS = Statement(f"""
-        SELECT b.id, b.visible_at, h.id, h.state, h.visible_at, h.delivery_count > 0,
-               h.delivery_count + h.uncounted_retries = 0
+    BLOCKING_HEADS = Template(f"""
+        SELECT b.id, $greatest(b.visible_at, b.enqueued_at), h.id, h.state, h.visible_at,
+               h.delivery_count > 0, h.delivery_count + h.uncounted_retries = 0
                AND (h.state = 'deferred' OR h.state = 'scheduled' AND h.errors IS NOT NULL)
                AND strpos(h.properties::text, '"{WORKFLOW_ROLE}"') > 0
           FROM mqlite_messages AS b

@@ -192,7 +192,10 @@ def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, no
         partial(store.turns.delete_chosen, queue),
     )
     step = 1 if store.claim.has_groups(queue) else claim.limit
-    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
+    claimed = _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
+    if claimed.rows:  # without a lease or a receipt, `health` would report that nobody consumes
+        store.settle.write_commit_receipt(secrets.token_hex(16), now=now, queue=queue)
+    return claimed
 
 
 def _once_per_attempt(

@@ -26,6 +26,9 @@ KEPT_MS = 8 * 86_400_000
 
 MAX_SCHEDULES = 100
 
+MAX_GAP_MS = 900_000
+"""A drop after a longer gap counts as the first, or yesterday's drops would date today's."""
+
 
 class Drops(NamedTuple):
     """The times of a schedule's first and last drops. `task` is None for a plain message."""
@@ -38,7 +41,7 @@ class Drops(NamedTuple):
     def streak_since(self, succeeded_at: int) -> int:
         """Return since when the schedule has only dropped its ticks, or 0."""
         is_streak = len(self.last) >= MIN_DROPPED and self.last[0] > succeeded_at
-        return max(self.first, succeeded_at) if is_streak else 0
+        return min(max(self.first, succeeded_at), self.last[0]) if is_streak else 0
 
 
 class Tick(NamedTuple):
@@ -89,6 +92,7 @@ def record_drops(connection: BaseDatabaseWrapper, ticks: Sequence[Tick], *, now:
     for tick in ticks:
         before = drops.pop(tick.schedule, Drops(tick.queue, tick.task, now, ()))
         last = [*before.last, now][-MIN_DROPPED:]
-        drops[tick.schedule] = Drops(tick.queue, tick.task, before.first, last)
+        first = before.first if before.last and now - before.last[-1] <= MAX_GAP_MS else now
+        drops[tick.schedule] = Drops(tick.queue, tick.task, first, last)
     newest = dict(list(drops.items())[-MAX_SCHEDULES:])
     for_connection(connection).sweeps.write_dropped_ticks(json.dumps(newest), now=now)

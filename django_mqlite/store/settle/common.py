@@ -52,13 +52,13 @@ class Settle(Subject, Protocol):
     WRITE_COMMIT_RECEIPT: Statement = Statement("""
         INSERT INTO mqlite_settlement_receipts
                (message, lock_token, queue, verb, arguments, expires_at)
-        VALUES (0, %(token)s, '', 'complete', '', %(expires_at)s)
+        VALUES (0, %(token)s, %(queue)s, 'complete', '', %(expires_at)s)
         ON CONFLICT DO NOTHING
     """)
 
-    def write_commit_receipt(self, token: str, *, now: int) -> bool:
+    def write_commit_receipt(self, token: str, *, now: int, queue: str = "") -> bool:
         """Write a receipt for a whole transaction; return False if it has been committed before."""
-        values = {"token": token, "expires_at": now + RECEIPT_LIFE_MS}
+        values = {"token": token, "queue": queue, "expires_at": now + RECEIPT_LIFE_MS}
         return self.WRITE_COMMIT_RECEIPT.run(self.connection, **values) > 0
 
     REPLACE_BODY: Statement = Statement(

@@ -40,7 +40,11 @@ class WorkerEntry:
         self._options = options
         self._process = this_process()
         self._started_at = timing.now_ms()
-        self._next_write = 0.0
+        self._next_write, self._is_stopping = 0.0, False
+
+    def set_stopping(self) -> None:
+        """Register the worker as stopping at the next refresh()."""
+        self._next_write, self._is_stopping = 0.0, True
 
     def set_queues(self, queues: tuple[str, ...]) -> None:
         """Register the worker for these queues at the next refresh()."""
@@ -72,6 +76,7 @@ class WorkerEntry:
             in_flight=min(in_flight, slots),  # a slot may just have passed to another message
             started_at=self._started_at,
             reaps=options.reaper,
+            is_stopping=self._is_stopping,
         )
         with self.observer.heartbeat(record, stacks, is_last=is_last) as (full_record, write):
             register(options.using, full_record, write)

@@ -10,7 +10,7 @@ from django.test import Client
 from django.urls import reverse
 
 from django_mqlite.models import DeadLetter, Message, Subscription
-from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.queue.workers import register
 from tests.integration.admin.pages import hidden_in, text_of
 from tests.integration.mqlite_command.calls import failed, mqlite
@@ -53,7 +53,7 @@ def planted(clock, make_queue, monkeypatch):
     served = ("orders", "webhooks", "newsletter", "thumbnails", "all-orders", "german")
     register("default", record("web-1:1", queues=served))
     claim_one("all-orders").complete()
-    monkeypatch.setattr(storage_rules, "disk_free", lambda using: 12_000_000)
+    monkeypatch.setattr(project_rules, "disk_free", lambda using: 12_000_000)
     return {"lost": lost, "starving": starving, "head": head, "blocked": blocked, "poison": poison}
 
 

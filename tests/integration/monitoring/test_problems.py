@@ -11,7 +11,7 @@ from django.test import RequestFactory
 from django.test.utils import CaptureQueriesContext
 from django.utils.log import AdminEmailHandler, log_response
 
-from django_mqlite import ScheduleNotFound, enqueue, timing
+from django_mqlite import ScheduleNotFound, enqueue, handlers, timing
 from django_mqlite.checks.doctor import diagnose
 from django_mqlite.extensions.tasks import extension_for
 from django_mqlite.http import health as view
@@ -21,7 +21,7 @@ from django_mqlite.message.mail import MAIL
 from django_mqlite.models import DeadLetter, Message, Queue, Schedule
 from django_mqlite.monitoring.alerts import Alerts, update_alerts
 from django_mqlite.monitoring.health import find_problems, lasting_problems
-from django_mqlite.monitoring.health.problems import Problem
+from django_mqlite.monitoring.health.rules import Problem
 from django_mqlite.queue.upkeep.storage import oldest_transaction
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register, unregister
@@ -271,7 +271,7 @@ def test_run_in_doubt_is_a_problem_until_an_operator_decides(clock, make_queue):
 
 
 @pytest.mark.parametrize(
-    ("longest", "seconds", "expected"), [(2, 95, []), (2, 105, ["hung"]), (900, 800, [])]
+    ("longest", "seconds", "expected"), [(2, 935, []), (2, 945, ["hung"]), (900, 1_700, [])]
 )
 def test_call_hangs_if_it_far_outlasts_every_earlier_one(clock, longest, seconds, expected):
     succeed(ms=2_000, count=30)
@@ -291,7 +291,7 @@ def test_handler_that_hangs_is_judged_by_its_queue(clock):
     entry.remove()
     enqueue("jobs", None)
     claim_one("jobs", worker="w1")
-    clock.advance(91)
+    clock.advance(931)
 
     assert codes() == ["hung"]
 
@@ -300,7 +300,7 @@ def test_call_that_reports_progress_does_not_hang(clock):
     succeed(count=3)
     enqueue_call(TASK)
     message = claim_one("jobs", worker="w1")
-    clock.advance(600)
+    clock.advance(1_000)
     assert codes() == ["hung"]
 
     message.set_progress(0.5)
@@ -333,7 +333,7 @@ def test_backlog_behind_max_in_flight_is_late_only_if_nothing_starts(clock, make
         enqueue("limited", None)
     clock.advance(600)
     claim_one("limited", worker="w1")
-    clock.advance(60)
+    clock.advance(900)
     assert codes(queues=("limited",)) == []
 
     clock.advance(1)
@@ -349,13 +349,13 @@ def test_first_call_ever_that_delays_its_group_or_key_is_named(clock, make_queue
     make_queue("shared", lock_duration=3_600, **options)
     first, _second = (enqueue("shared", None, **{key: "customer-7"}) for _ in range(2))
     claim_one("shared", worker="w1")
-    clock.advance(90)
+    clock.advance(900)
     assert codes(queues=("shared",)) == []
 
     clock.advance(1)
 
     (problem,) = problems(queues=("shared",))
-    assert problem.text.endswith(f"wait for #{first.pk}, which has been running for 1 min 31 s.")
+    assert problem.text.endswith(f"wait for #{first.pk}, which has been running for 15 min 1 s.")
 
 
 def test_missing_reaper_is_named(clock):
@@ -376,8 +376,10 @@ def test_silent_worker_is_named(clock):
     assert "Worker frozen was last seen 1 min 1 s ago." in failed("health")
 
 
-@pytest.mark.parametrize(("died", "seconds"), [(True, 15), (False, 60)], ids=["crash", "stop"])
-def test_deployment_gets_more_time_than_a_crash(clock, died, seconds):
+@pytest.mark.parametrize(("died", "seconds"), [(True, 60), (False, 300)], ids=["crash", "stop"])
+def test_deployment_gets_more_time_than_a_crash(settings, monkeypatch, clock, died, seconds):
+    monkeypatch.setitem(handlers._handlers, "jobs", handlers.Handler(queue="jobs", function=print))
+    settings.MQLITE = {"HEALTH_MAX_AGE": 300}
     register("default", record())
     unregister("default", "w1", died=died)
     enqueue("jobs", None)
@@ -408,13 +410,13 @@ def tick(settings, clock):
 
 def test_expired_tick_is_dropped_quietly_until_that_is_the_rule(tick, clock, caplog):
     seen = []
-    for _ in range(3):
+    for _ in range(17):
         tick()
         clock.advance(11)
         assert expire("default", limit=10) == 1
         seen.append(codes())
 
-    assert seen == [[], [], ["skipping"]]
+    assert seen == [[]] * 16 + [["skipping"]]
     assert not Message.objects.exists()
     assert [line for line in caplog.records if line.levelno >= logging.WARNING] == []
     Schedule.objects.pause("ping")
@@ -444,13 +446,13 @@ def test_queue_whose_messages_are_all_deleted_as_expired_is_late(clock, make_que
     make_queue("brief", default_ttl=10, dead_letter_on_expire=False)
     for _ in range(7):
         enqueue("brief", None)
-        clock.advance(11)
+        clock.advance(160)
         expire("default", limit=10)
     assert find_problems("default") == [], "another program may consume it"
 
     (problem,) = problems(queues=("brief",))
 
-    assert problem.text == "Queue brief has completed nothing for 1 min 6 s: its messages expire."
+    assert problem.text == "Queue brief has completed nothing for 16 min: its messages expire."
 
 
 @pytest.mark.parametrize(
@@ -548,7 +550,7 @@ UNSERVED, LATE = (Problem(code=c, queue="jobs", text=c, advice="") for c in ("un
 def test_problem_that_flickers_or_changes_its_cause_is_one_alert(clock):
     changes = []
     for current in ([UNSERVED], [LATE], [], [LATE], [], [], [], [], [LATE]):
-        began, ended = update_alerts("default", current, max_age_ms=60_000)
+        began, ended, _ = update_alerts("default", current, max_age_ms=60_000)
         changes.append("+" * len(began) + "-" * len(ended))
         clock.advance(15)
 
@@ -561,7 +563,7 @@ def test_slower_of_two_workers_announces_nothing():
         assert update_alerts("default", [LATE], max_age_ms=60_000).began
         yield LATE
 
-    assert update_alerts("default", found_meanwhile(), max_age_ms=60_000) == ([], [])
+    assert update_alerts("default", found_meanwhile(), max_age_ms=60_000) == ([], [], [])
 
 
 def check(worker):
@@ -583,7 +585,7 @@ def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
             check(name)
         counts.append(len(queries))
 
-    assert counts == [1, 7 + 4 * (connection.vendor == "postgresql")]
+    assert counts == [1, 8 + 4 * (connection.vendor == "postgresql")]
     assert not {query["sql"].split()[0] for query in queries} & {"INSERT", "UPDATE", "DELETE"}
 
 

@@ -62,7 +62,7 @@ def start_worker(db):
 
 
 @pytest.fixture
-def healthy_machine(monkeypatch):
+def healthy_machine(admins, monkeypatch):
     """The database is safe and the disk has space, wherever the tests run."""
     from django.db import connection  # noqa: PLC0415 - nothing before the apps are ready
 

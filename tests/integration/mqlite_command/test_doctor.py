@@ -11,7 +11,7 @@ from django.db import OperationalError, connection
 
 from django_mqlite.checks import doctor
 from django_mqlite.models import Message
-from django_mqlite.monitoring.health import storage as storage_rules
+from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.operations import database_file
 from django_mqlite.queue.upkeep import storage as storage_module
 from tests.support.sessions import Session
@@ -136,7 +136,7 @@ def test_file_above_a_threshold_is_a_warning_with_advice(db, monkeypatch, facts,
     storage = storage_module.storage("default")
     values = {name: getattr(storage, name) for name in storage.__slots__} | facts
     monkeypatch.setattr(doctor, "storage", lambda using: storage_module.DatabaseFile(**values))
-    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: values["wal_size"])
+    monkeypatch.setattr(project_rules, "wal_bytes", lambda using: values["wal_size"])
 
     findings = doctor.diagnose("default", thorough=False).findings
 
@@ -155,7 +155,8 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
     (tmp_path / directory).mkdir()
     file = replace(storage_module.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
     monkeypatch.setattr(doctor, "storage", lambda using: file)
-    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: file.wal_size)
+    monkeypatch.setattr(project_rules, "database_path", lambda using: file.path)
+    monkeypatch.setattr(project_rules, "wal_bytes", lambda using: file.wal_size)
 
     (finding,) = doctor.diagnose("default", thorough=False).findings
 
@@ -166,10 +167,11 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
 
 def test_queue_without_a_worker_is_a_warning(queue, clock, start_worker):
     Message.objects.enqueue("jobs", 1)
-    clock.advance(59)
+    clock.advance(61)
 
     (finding,) = doctor.diagnose("default", thorough=False).findings
     start_worker("jobs")
+    Message.objects.claim("jobs")
 
     assert finding.text == "Queue jobs has work that is due, but no live worker serves it."
     assert mqlite("doctor").startswith("No problems found.")
@@ -198,7 +200,7 @@ def test_unreadable_database_is_an_error_with_advice(db, monkeypatch, error, adv
 @pytest.mark.django_db(transaction=True)
 def test_doctor_reports_a_writer_that_is_idle_in_a_transaction(monkeypatch):
     """Between two statements, it has a transaction id but no snapshot."""
-    monkeypatch.setattr(storage_rules, "LONG_TRANSACTION", 0)
+    monkeypatch.setattr(project_rules, "LONG_TRANSACTION", 0)
 
     with closing(Session(connection)) as writer:
         writer.begin()

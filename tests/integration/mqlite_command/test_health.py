@@ -5,10 +5,11 @@ import json
 import pytest
 from django.db import connection
 
+from django_mqlite import handlers
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import health
-from django_mqlite.monitoring.health import storage as storage_rules
-from django_mqlite.monitoring.health.storage import LARGE_WAL
+from django_mqlite.monitoring.health import project as project_rules
+from django_mqlite.monitoring.health.project import LARGE_WAL
 from django_mqlite.monitoring.health.survey import RESTART_MS
 from django_mqlite.queue.workers import LIVE_WITHIN_MS
 from django_mqlite.utils.engines import engine_of
@@ -19,6 +20,11 @@ from .calls import answer, failed, mqlite
 RESTART = RESTART_MS / 1_000
 UNSERVED = "Queue jobs has work that is due, but no live worker serves it."
 LATE = "Queue jobs has had work due for 1 min 1 s: "
+
+
+@pytest.fixture
+def has_handler(monkeypatch):
+    monkeypatch.setitem(handlers._handlers, "jobs", handlers.Handler(queue="jobs", function=print))
 
 
 def problems():
@@ -36,6 +42,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
         "healthy": True,
         "problems": [],
         "details": [],
+        "warnings": [],
         "oldest_due_age": None,
         "last_poll_age": None,
         "live_workers": 0,
@@ -55,14 +62,14 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
 @pytest.mark.sample
 def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
     Message.objects.enqueue("jobs", None)
-    clock.advance(16)
+    clock.advance(61)
 
     document = json.loads(failed("health", "--json"))
     text = failed("health")
 
     assert (document["healthy"], document["problems"]) == (False, [UNSERVED])
-    assert document["oldest_due_age"] == 16
-    advice = "The code has no handler or task for it: add one, or delete the messages."
+    assert document["oldest_due_age"] == 61
+    advice = "Start the program that consumes it, or add a handler or task for it."
     assert document["details"] == [
         {
             "code": "unserved",
@@ -74,7 +81,9 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
             "message": None,
         }
     ]
-    assert text.startswith(f"PROBLEM: {UNSERVED}\n    {advice}\noldest due message: 16 s ago\n")
+    assert text.startswith(
+        f"PROBLEM: {UNSERVED}\n    {advice}\noldest due message: 1 min 1 s ago\n"
+    )
 
 
 @pytest.mark.parametrize(
@@ -88,6 +97,7 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
         (61, [["jobs"]], f"{LATE}its workers do not claim it, although 1 of 1 slots are free."),
     ],
 )
+@pytest.mark.usefixtures("has_handler")
 def test_due_message_is_a_problem_after_a_while(queue, clock, start_worker, age, workers, problem):
     Message.objects.enqueue("jobs", None)
     clock.advance(age)
@@ -138,7 +148,7 @@ def test_waiting_message_is_no_problem(queue, make_queue, clock):
 )
 def test_message_that_only_a_reaper_can_activate_is_due(queue, clock, leave):
     leave()
-    clock.advance(60)
+    clock.advance(91)
 
     found = health("default")
 
@@ -169,10 +179,10 @@ def test_newer_message_does_not_hide_one_that_starves(queue, clock, start_worker
 
 
 def test_large_write_ahead_log_is_a_problem(queue, monkeypatch):
-    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL)
+    monkeypatch.setattr(project_rules, "wal_bytes", lambda using: LARGE_WAL)
     assert problems() == []
 
-    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
+    monkeypatch.setattr(project_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
     assert problems() == ["The write-ahead log is 134,217,729 bytes long."]
 
 
@@ -199,7 +209,8 @@ def test_retries_and_recent_dead_letters_are_facts_and_no_problems(queue, clock)
     assert "retrying messages: 1\ndead letters in the last hour: 1" in text
 
 
-def test_queue_whose_workers_are_all_busy_is_named(queue, clock, start_worker):
+def test_queue_whose_workers_are_all_busy_is_named(settings, queue, clock, start_worker):
+    settings.MQLITE = {"HEALTH_MAX_AGE": 60}
     start_worker("jobs")
     Message.objects.enqueue("jobs", None)
     claim_one("jobs", worker="serves ('jobs',)", lock_duration=3_600)
@@ -214,8 +225,8 @@ def test_queue_whose_workers_are_all_busy_is_named(queue, clock, start_worker):
     clock.advance(1)
     (problem,) = problems()
     assert problem.startswith(
-        f"{LATE}the slots of its workers (1) are all busy. Queue jobs occupies 1 of them, and "
-        f"#{first_id()} has been running for 1 min 1 s."
+        f"{LATE}the slots of its workers (1) are all busy. Queue jobs has 1 of the slots; "
+        f"#{first_id()} has run for 1 min 1 s."
     )
     assert "queues whose workers are all busy: jobs\n" in failed("health")
 

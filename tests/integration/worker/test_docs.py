@@ -18,7 +18,7 @@ import pytest
 
 from django_mqlite.logs import MessageFilter
 from django_mqlite.management.commands.runworker import Command
-from django_mqlite.monitoring.health.problems import Problem
+from django_mqlite.monitoring.health.rules import Problem
 from example_project.demo.customers import ACCEPTED, Visit, Wish
 from tests.support.pages import block_of, blocks_of
 from tests.support.shop import MANAGE, answers, free_port, migrated_shop

@@ -83,6 +83,8 @@ def test_backlog_of_a_key_at_its_limit_is_not_late(make_queue, clock):
     assert condition() == (2, [])
 
     running.complete()  # and no claim follows, so the key has admitted nothing
+    assert condition() == (0, [])
+    clock.advance(61)
     assert condition() == (0, ["late"])
 
     claim_one("jobs")

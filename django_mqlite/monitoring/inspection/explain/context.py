@@ -1,11 +1,14 @@
 """The facts that explanations are made from."""
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from django.utils.translation import gettext as _
 
+from ....extensions.tasks import extension_for, queues_of_backends
 from ....limits import UNLIMITED, QueueLimits
+from ....message import CELERY
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
@@ -36,10 +39,9 @@ class ExplainContext:
     """The limits of the message's queue; read only if it is active or waits for a token."""
 
     def serving(self, queue: str) -> list[WorkerRecord]:
-        """Return the live workers that serve the queue."""
-        return [
-            worker for worker in self.workers if queue in worker.queues and self.is_live(worker)
-        ]
+        """Return the live workers that still claim from the queue."""
+        serving = (worker for worker in self.workers if queue in worker.queues)
+        return [worker for worker in serving if self.is_live(worker) and not worker.is_stopping]
 
     @property
     def reaper_runs(self) -> bool:
@@ -49,17 +51,25 @@ class ExplainContext:
         return is_live(worker, now=self.now)
 
 
+def commands_for(queue: str) -> dict[str, str]:
+    """Return the `command` that starts a worker for this or any queue, and its queue `flag`."""
+    with suppress(Exception):  # another rule reports a broken module
+        routed = set(celery.queues()) if (celery := extension_for(CELERY)) else set()
+        if queue in routed or (routed and not queues_of_backends()):
+            return {"command": "celery worker" + (queue and f" -Q {queue}"), "flag": "-Q"}
+    return {"command": "manage.py runworker", "flag": "--queues"}
+
+
 def worker_hint(reaper_runs: bool) -> str:
     """Return the end of a sentence about a task or a schedule that waits for the reaper."""
+    if not reaper_runs and commands_for("")["flag"] == "-Q":
+        return _("; start `celery worker`")
     return "" if reaper_runs else _("; start `manage.py runworker` without `--no-reaper`")
 
 
 def reaper_text(reaper_runs: bool) -> dict[str, Any]:
-    if reaper_runs:
-        return {"reaper": _("a reaper is running")}
-    return {
-        "reaper": _("no reaper is running: start `manage.py runworker` or `manage.py runreaper`")
-    }
+    text = _("no reaper is running: start `%(command)s` or `manage.py runreaper`")
+    return {"reaper": _("a reaper is running") if reaper_runs else text % commands_for("")}
 
 
 def explanation_of(

@@ -21,7 +21,7 @@ from ....utils.formatting import (
     state_label,
 )
 from ...statistics.slots import slots_for
-from .context import ExplainContext, explanation_of, reaper_text, worker_hint
+from .context import ExplainContext, commands_for, explanation_of, reaper_text, worker_hint
 from .limit_keys import Reason, debounce_reason
 
 
@@ -141,7 +141,7 @@ def is_expired(message: MessageStatus, context: ExplainContext) -> bool:
 def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation:
     head = context.head
     if head is None:
-        return explanation_of(message, "no_head", _("waits until its line gets a new head"))
+        return explanation_of(message, "no_head", _("waits until its group gets a new head"))
     if not message.line:
         group = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
     elif message.group_id is None:
@@ -169,11 +169,12 @@ def _state_of(head: Explanation) -> str:
 def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.has_handler:
         code = "no_worker"
-        text = _("no live worker serves queue %(queue)s: start `manage.py runworker`")
+        text = _("no live worker serves queue %(queue)s: start `%(command)s`")
     else:
         code = "no_handler"
         text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
-    return explanation_of(message, code, text + _ahead_text(context), ahead=context.ahead)
+    words = commands_for(message.queue)
+    return explanation_of(message, code, text + _ahead_text(context), words, ahead=context.ahead)
 
 
 def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:

@@ -12,8 +12,8 @@ from django.urls import reverse
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
-from django_mqlite.monitoring.health import storage as storage_rules
-from django_mqlite.monitoring.health.storage import LARGE_WAL, LOW_DISK
+from django_mqlite.monitoring.health import project as project_rules
+from django_mqlite.monitoring.health.project import LARGE_WAL, LOW_DISK
 from django_mqlite.monitoring.statistics.deaths import record_deaths
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.queue.workers import register, unregister
@@ -166,7 +166,7 @@ def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
     register("default", record(slots=2))
     for _ in range(3):
         Message.objects.enqueue("jobs", 1)
-    Message.objects.claim("jobs", limit=2, worker="w1", lock_duration=600)
+    Message.objects.claim("jobs", limit=2, worker="w1", lock_duration=3_600)
 
     page = text_of(viewer.get(QUEUES))
     assert facts(page) == ["warn queue jobs waits for a free slot"]
@@ -175,8 +175,12 @@ def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
 
     clock.advance(61)
     register("default", record(slots=2))
+    assert facts(text_of(viewer.get(QUEUES))) == ["warn queue jobs has a backlog"]
+
+    clock.advance(840)
+    register("default", record(slots=2))
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["alarm queue jobs is late"]
+    assert facts(page) == ["alarm queue jobs has a backlog"]
     assert "the slots of its workers (2) are all busy" in page
     assert status(page, "jobs") == ("alarm", "all slots busy")
 
@@ -218,7 +222,7 @@ def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock):
 
 
 def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
-    monkeypatch.setattr(storage_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
+    monkeypatch.setattr(project_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
 
     assert facts(text_of(viewer.get(QUEUES))) == ["alarm the write-ahead log is too large"]
 
@@ -431,7 +435,7 @@ def test_subscription_shows_matched_and_unmatched_publishes(viewer):
 
 
 def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
-    monkeypatch.setattr(storage_rules, "disk_free", lambda using: LOW_DISK - 1)
+    monkeypatch.setattr(project_rules, "disk_free", lambda using: LOW_DISK - 1)
 
     page = text_of(viewer.get(QUEUES))
 
@@ -505,7 +509,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
     on_server = 6 * (connection.vendor == "postgresql")  # its state, and a transaction
-    assert counts[0] == counts[1] <= 22 + on_server
+    assert counts[0] == counts[1] <= 25 + on_server
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):

@@ -13,12 +13,13 @@ from pkgutil import resolve_name
 import psutil
 import pytest
 
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.worker.shutdown import REPEAT_PERIOD
 from tests.support.source import ROOT
 from tests.support.subsets import cross_product
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.conditions import SLOW_EXIT
-from tests.support.workers import wait_all_gone
+from tests.support.workers import ALIAS, wait_all_gone
 
 STOPS = [signal.SIGTERM, signal.SIGINT]
 
@@ -75,7 +76,7 @@ def test_idle_worker_exits_on_a_signal(database, number):
 def test_repeated_term_lets_the_running_handler_finish(database, busy):
     worker, message = busy()
     worker.terminate()
-    worker.wait_said("no more claims")
+    wait_until(lambda: registered_workers(ALIAS)[0].is_stopping, "the worker to show as stopping")
     time.sleep(2 * REPEAT_PERIOD)
 
     worker.terminate()

@@ -1,0 +1,166 @@
+"""The checks for single calls that do not end, and for the work that waits behind them."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from ...extensions.tasks import declared_limit_ms
+from ...queue.support.base import get_model
+from ...store.base.rows import CancellationLease
+from ...types import UNFINISHED, BlockingHead, State
+from ...utils.formatting import format_duration, format_precise_duration
+from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
+from ..statistics.delivery_stats import delivery_totals, middle_of_class
+from ..statistics.task_counts import CLASSES, TaskCounts
+from ..store.calls import RunningMessage
+from ..store.explain import explain_store
+from .failures import MIN_FAILED, failing_since, rename_advice
+from .queues import stack_advice, waiting_queues
+from .survey import Survey, Symptom
+
+
+def _waits_for_discarded(survey: Survey) -> Iterator[tuple[str, int, CancellationLease]]:
+    """Yield each wait for the group, key or slot of a discarded call, with its queue and start."""
+    for call in survey.discarded:
+        for status in map(explain_store(survey.connection).message_status, call.followers):
+            if status and status.state in UNFINISHED and not status.paused:
+                yield status.queue, status.enqueued_at, call
+        if all((c.queue, c.limit_key) != (call.queue, call.limit_key) for c in survey.running):
+            yield call.queue, survey.key_waits_since(call.queue, call.limit_key), call
+    for name, queue, slots in waiting_queues(survey) if survey.discarded else ():
+        blocking = [] if slots.free or slots.calls else slots.discarded
+        if not (queue.limits.free_leases or queue.has_leases):
+            blocking = [call for call in survey.discarded if call.queue == name]
+        yield from ((name, queue.claimable_since, call) for call in blocking)
+
+
+def behind_discarded(survey: Survey) -> Iterator[Symptom]:
+    """Yield the queues that wait for a discarded call, because its thread cannot be ended."""
+    text = _(
+        "Queue %(queue)s has work that has waited for %(time)s behind #%(id)d, which was discarded "
+        "but still runs on worker %(worker)s."
+    )
+    advice = _("Restart worker %(worker)s.")
+    waits = [(name, max(at, c.discarded_at), c) for name, at, c in _waits_for_discarded(survey)]
+    longest = {wait[0]: wait for wait in sorted(waits, reverse=True)}
+    for name, since, call in longest.values():
+        yield survey.symptom(text, advice, since, queue=name, id=call.id, worker=call.worker)
+
+
+def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: Any) -> Symptom:
+    text = _("Queue %(queue)s has messages that wait for #%(id)d, which") + f" {reason}."
+    advice = advice or _("Read `manage.py mqlite why %(id)d`; then run it now or activate it.")
+    return survey.symptom(text, advice, since, **words)
+
+
+def _scheduled_head(survey: Survey, queue: str, head: BlockingHead) -> Symptom:
+    """Date the wait by the head's failure, because a long group may have been moving until then."""
+    failed = survey.failures.get(head.id)
+    since = max(head.blocked_since_ms, failing_since(failed) if failed and head.is_retry else 0)
+    reason = _("is retried in %(time)s") if head.is_retry else _("is due in %(time)s")
+    time = format_duration(max(0, head.visible_at_ms - survey.now))
+    return _behind(survey, reason, since, queue=queue, id=head.id, time=time)
+
+
+def behind_stopped(survey: Survey) -> Iterator[Symptom]:
+    """Yield the groups whose head is deferred, keeps failing, or will not be due in time."""
+    for queue, head in survey.heads.items():
+        failed = survey.failures.get(head.id)
+        is_far = head.visible_at_ms - survey.now > survey.slow_age(queue)
+        if head.state == State.DEFERRED:
+            reason = _("is waiting to be activated")
+            yield _behind(survey, reason, head.blocked_since_ms, queue=queue, id=head.id)
+        elif head.state == State.SCHEDULED and (
+            is_far or (failed and failed.delivery_count >= MIN_FAILED)
+        ):
+            yield _scheduled_head(survey, queue, head)
+
+
+def behind_slow(survey: Survey) -> Iterator[Symptom]:
+    """Yield the worst wait of each queue behind a call of the same group or key."""
+    waits: dict[str, list[Symptom]] = defaultdict(list)
+    for queue, head in survey.heads.items():
+        if head.state == State.SCHEDULED:
+            waits[queue].append(_scheduled_head(survey, queue, head))
+    for call in survey.long_calls:
+        is_head = call.queue in survey.heads and survey.heads[call.queue].id == call.id
+        since = survey.key_waits_since(call.queue, call.limit_key)
+        since = max(call.locked_at, survey.heads[call.queue].blocked_since_ms if is_head else since)
+        if survey.is_old(since, call.queue):
+            words = {"queue": call.queue, "id": call.id, "time": survey.age(call.locked_at)}
+            reason = _("has been running for %(time)s")
+            symptom = _behind(survey, reason, since, stack_advice(call), **words)
+            waits[call.queue].append(symptom._replace(is_usual=is_usual(survey, call)))
+    for symptoms in waits.values():
+        yield max(symptoms, key=lambda symptom: (not symptom.is_usual, symptom.lasted_ms))
+
+
+def is_usual(survey: Survey, call: RunningMessage) -> bool:
+    """Return whether the earlier runs of its queue, or its progress, excuse a wait for this call.
+
+    A queue's own `health_max_age` admits no excuse. Other consumers do not count their runs.
+    """
+    if call.queue in survey.queue_ages:
+        return False
+    classes = delivery_totals(survey.counters, call.queue).run.classes
+    longest_ms = middle_of_class(max((label for label in classes if classes[label]), default=0))
+    usual_ms = LONGER_BY_FACTOR * longest_ms + 1.5 * survey.max_age()
+    is_silent = survey.now - call.active_at > max(usual_ms, survey.slow_age(call.queue))
+    return not (is_silent and any(worker.worker == call.worker for worker in survey.live))
+
+
+def hung(survey: Survey) -> Iterator[Symptom]:
+    """Yield the first call of each task or handler that silently outlasts all earlier ones."""
+    text = _("Call #%(id)d of %(name)s has been running for %(time)s, but usually takes %(usual)s.")
+    tasks: dict[tuple[str, str | None], list[RunningMessage]] = defaultdict(list)
+    for call in survey.long_calls:
+        # Until then, a task has the warning `long_running`.
+        age_ms = survey.slow_age(call.queue) if call.task else 0
+        if not call.is_run and survey.now - call.active_at > age_ms + LONGER_BY_MS:
+            tasks[call.queue, call.task].append(call)
+    for (queue, task), calls in tasks.items():
+        usual = usual_run(survey.counts(queue, task) if task else _counts_of_queue(survey, queue))
+        if usual is None:
+            continue
+        for call in sorted(calls, key=lambda call: call.active_at):
+            since = max(call.locked_at + usual.max_ms, call.active_at + usual.limit_ms)
+            if survey.is_old(since, queue) and not _is_within_limit(survey, call):
+                words = {"queue": queue, "task": task, "name": task or queue, "id": call.id}
+                words["usual"] = format_precise_duration(usual.median_ms)
+                time = survey.age(call.locked_at)
+                yield survey.symptom(text, stack_advice(call), since, time=time, **words)
+                break
+
+
+def _is_within_limit(survey: Survey, call: RunningMessage) -> bool:
+    message = get_model("Message").objects.using(survey.using).filter(pk=call.id).first()
+    return message is None or survey.now - call.locked_at <= declared_limit_ms(message)
+
+
+def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
+    totals = delivery_totals(survey.counters, queue)
+    classes = [totals.run.classes.get(label, 0) for label in range(CLASSES)]
+    return TaskCounts(outcomes=list(totals.outcomes.values()), run_classes=classes)
+
+
+def _warnings(survey: Survey, code: str, advice: str = "") -> Iterator[Symptom]:
+    running = {call.id: call for call in survey.running}
+    for warning in survey.task_warnings:
+        if warning.code == code:
+            next_step = advice or stack_advice(running[warning.id])
+            yield Symptom(str(warning), next_step, warning.queue, warning.task, message=warning.id)
+
+
+def long_running(survey: Survey) -> Iterator[Symptom]:
+    return _warnings(survey, "long_running")
+
+
+def unknown_task(survey: Survey) -> Iterator[Symptom]:
+    return _warnings(survey, "unknown_task", rename_advice())
+
+
+def unused_event(survey: Survey) -> Iterator[Symptom]:
+    advice = "If the name is misspelled, correct the sender and use `manage.py mqlite send-event`."
+    return _warnings(survey, "unused_event", f"{advice} An event for a later step needs no action.")

@@ -1,0 +1,163 @@
+"""The table of rules, which the commands, the overview, the metrics and the alerts all use.
+
+A rule's check yields symptoms, and its kind decides from when on a symptom is a problem.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+from django.utils.translation import gettext_lazy as _
+
+from . import calls, failures, project, queues, schedules
+from .survey import Survey, Symptom
+
+FATAL = "fatal"
+"""No worker can overcome it: a problem at once, and an error in `doctor`."""
+STOPPED = "stopped"
+"""A fact: a problem after the maximum age, or at once if the symptom has no duration."""
+SLOW = "slow"
+"""A judgment: a warning after the maximum age, and a problem after the queue's `health_max_age`."""
+HINT, SETUP = "hint", "setup"
+"""Never problems: a warning about a call, and one that only `doctor` shows."""
+
+QUEUE, TASK, SCHEDULE, PROJECT = "queue {queue}", "task {queue} {task}", "schedule {schedule}", ""
+"""The scopes, as templates of Problem.key. Workers of different releases must agree on them."""
+
+
+class Rule(NamedTuple):
+    code: str
+    kind: str
+    scope: str
+    check: Callable[[Survey], Iterable[Symptom]]
+    title: object = ""
+    """The overview's text. It names no task or message, which a user may not be allowed to see."""
+
+
+# If several rules find a problem with the same subject, only the first one reports it.
+# fmt: off
+RULES = (
+    Rule("copied_database", FATAL, PROJECT, project.copied_database,
+         _("workers refuse the database as a copy")),
+    Rule("sequence_behind", FATAL, PROJECT, project.sequence_behind,
+         _("new messages get ids that are too low")),
+    Rule("low_disk_space", FATAL, PROJECT, project.full_disk, _("the disk is nearly full")),
+    Rule("broken_code", FATAL, PROJECT, schedules.broken_code,
+         _("tasks or schedules cannot be loaded")),
+    Rule("large_wal", STOPPED, PROJECT, project.large_wal, _("the write-ahead log is too large")),
+    Rule("long_transaction", STOPPED, PROJECT, project.long_transaction,
+         _("a transaction has been open for too long")),
+
+    Rule("unserved", STOPPED, QUEUE, queues.unserved, _("no worker serves queue %(queue)s")),
+    Rule("stuck", STOPPED, QUEUE, calls.behind_discarded,
+         _("queue %(queue)s waits for a discarded call")),
+    Rule("late", STOPPED, QUEUE, queues.unswept, _("queue %(queue)s is late")),
+    Rule("late", STOPPED, QUEUE, queues.unclaimed, _("queue %(queue)s is late")),
+    Rule("stuck", STOPPED, QUEUE, calls.behind_stopped,
+         _("queue %(queue)s is stuck behind a message")),
+    Rule("late", SLOW, QUEUE, queues.backlog, _("queue %(queue)s has a backlog")),
+    Rule("stuck", SLOW, QUEUE, calls.behind_slow, _("work in queue %(queue)s waits behind a call")),
+    Rule("hung", SLOW, QUEUE, calls.hung, _("a call in queue %(queue)s takes unusually long")),
+    Rule("late", STOPPED, QUEUE, partial(schedules.expiring, is_slow=False),
+         _("no worker serves queue %(queue)s")),
+    Rule("late", SLOW, QUEUE, partial(schedules.expiring, is_slow=True),
+         _("work expires in queue %(queue)s")),
+
+    Rule("unknown_task", STOPPED, TASK, failures.unknown_task,
+         _("workers lack a task of queue %(queue)s")),
+    Rule("in_doubt", STOPPED, TASK, failures.in_doubt, _("a run is in doubt in queue %(queue)s")),
+    Rule("crashing", STOPPED, TASK, failures.crashing,
+         _("a message kills the workers of queue %(queue)s")),
+    Rule("task_fails", STOPPED, TASK, failures.failing, _("work keeps failing in queue %(queue)s")),
+    Rule("task_fails", STOPPED, TASK, schedules.failed_ticks,
+         _("work keeps failing in queue %(queue)s")),
+
+    Rule("not_loaded", STOPPED, SCHEDULE, schedules.not_loaded,
+         _("workers lack schedule %(schedule)s")),
+    Rule("overdue", STOPPED, SCHEDULE, schedules.overdue, _("schedule %(schedule)s is overdue")),
+    Rule("failing", STOPPED, SCHEDULE, schedules.cannot_enqueue,
+         _("schedule %(schedule)s cannot enqueue its message")),
+    Rule("skipping", STOPPED, SCHEDULE, partial(schedules.lost_ticks, is_slow=False),
+         _("schedule %(schedule)s drops its ticks")),
+    Rule("skipping", SLOW, SCHEDULE, partial(schedules.lost_ticks, is_slow=True),
+         _("schedule %(schedule)s drops its ticks")),
+
+    Rule("long_running", HINT, TASK, calls.long_running),
+    Rule("unknown_task", HINT, TASK, calls.unknown_task),
+    Rule("unused_event", HINT, TASK, calls.unused_event),
+
+    Rule("no_alert_mail", SETUP, PROJECT, project.no_alert_mail),
+    Rule("free_pages", SETUP, PROJECT, project.free_pages),
+    Rule("low_disk_space", SETUP, PROJECT, project.small_disk),
+    Rule("no_autovacuum", SETUP, PROJECT, project.no_autovacuum),
+    Rule("dead_rows", SETUP, PROJECT, project.dead_rows),
+    Rule("few_connections", SETUP, PROJECT, project.few_connections),
+)
+# fmt: on
+
+ALARMS = tuple(rule for rule in RULES if rule.kind not in (HINT, SETUP))
+SCOPES = {rule.code: rule.scope for rule in RULES}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    """Work that should happen and does not. Names that do not apply are "".
+
+    `text` says what has stopped and why, and `advice` what to do next. Both are in the active
+    language, and never quote a body or the text of a task's error.
+    """
+
+    code: str
+    text: str
+    advice: str
+    queue: str = ""
+    task: str = ""
+    schedule: str = ""
+    message: int | None = None
+    """The sequence number of the message to look at first."""
+
+    def __str__(self) -> str:
+        return f"{self.text} {self.advice}"
+
+    @property
+    def key(self) -> str:
+        """The problem's identity, which stays the same if an unserved queue becomes a late one."""
+        template = SCOPES.get(self.code) or self.code
+        return template.format(queue=self.queue, task=self.task, schedule=self.schedule)
+
+
+class Finding(NamedTuple):
+    """The result of a rule: a problem, or else a warning with the same details."""
+
+    rule: Rule
+    details: Problem
+    is_problem: bool
+
+
+def examine(survey: Survey, rules: Iterable[Rule] = ALARMS) -> list[Finding]:
+    """Apply the rules; return the problems, followed by the warnings. Reads only."""
+    findings: list[Finding] = []
+    for rule in rules:
+        problems = [finding.details for finding in findings if finding.is_problem]
+        subjects = {(problem.key, problem.task) for problem in problems}
+        named = {problem.message for problem in problems} if rule.kind == HINT else set()
+        for symptom in rule.check(survey):
+            if symptom.lasted_ms > survey.max_age(symptom.queue) and symptom.message not in named:
+                finding = _finding(survey, rule, symptom)
+                if (finding.details.key, symptom.task) not in subjects:
+                    findings.append(finding)
+    return sorted(findings, key=lambda finding: not finding.is_problem)
+
+
+def _finding(survey: Survey, rule: Rule, symptom: Symptom) -> Finding:
+    details, is_problem = symptom._asdict(), rule.kind in (FATAL, STOPPED)
+    lasted_ms, is_usual = details.pop("lasted_ms"), details.pop("is_usual")
+    if rule.kind == SLOW:
+        is_problem = lasted_ms > survey.slow_age(symptom.queue) and not is_usual
+        setting = f"MQLITE['QUEUES'][{symptom.queue!r}]['health_max_age']"
+        if survey.queues[symptom.queue].is_subscription:  # it cannot be declared there
+            setting = "MQLITE['HEALTH_MAX_AGE']"
+        if is_problem:
+            details["advice"] += _(" If this is normal, raise %(setting)s.") % {"setting": setting}
+    return Finding(rule, Problem(code=rule.code, **details), is_problem)

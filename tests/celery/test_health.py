@@ -1,0 +1,45 @@
+"""The health checks know Celery's time limits, and advise in Celery's words."""
+
+import pytest
+
+from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.health import find_problems
+from django_mqlite.queue.workers import register
+from tests.support import task_runs
+from tests.support.operations import claim_as_worker, record
+
+pytestmark = pytest.mark.rule("29.4")
+
+
+@pytest.mark.parametrize("limit", ["time_limit", "soft_time_limit"])
+@pytest.mark.parametrize("place", ["task", "call", "by name", "setting", "annotation"])
+def test_only_a_limit_of_the_task_or_call_excuses_a_long_run(clock, app, task, limit, place):
+    Queue.objects.configure("celery", lock_duration=36_000)
+    if place == "setting":
+        app.conf[f"task_{limit}"] = 7_200
+    if place == "annotation":
+        app.conf.task_annotations = {"*": {limit: 7_200}}
+        del app.annotations
+    encode = task(lambda: None, **({limit: 7_200} if place in ("task", "by name") else {}))
+    task_runs.record(encode.name, [(0, 10_000, False)] * 3, queue="celery")
+    if place == "by name":
+        app.send_task(encode.name)
+    else:
+        encode.apply_async(**({limit: 7_200} if place == "call" else {}))
+    claim_as_worker("celery")
+    clock.advance(3_600)
+
+    problems = find_problems("default")
+
+    assert [p.code for p in problems] == ["hung"] * (place in ("setting", "annotation"))
+    assert all("`time_limit`" in problem.advice for problem in problems)
+
+
+def test_advice_names_the_command_and_flag_of_celery(clock, add):
+    add.delay(1, 2)
+    clock.advance(16)
+
+    assert find_problems("default")[0].advice == "Start `celery worker -Q celery`."
+    assert "start `celery worker -Q celery`" in Message.objects.get().explain().text
+    register("default", record())
+    assert "`-Q` of a worker" in find_problems("default")[0].advice
