@@ -112,7 +112,7 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
 
 
 def _mail_key(problem: Problem) -> str:
-    """Include the code, so that an earlier backlog does not delay the mail about a lost worker."""
+    """Include the code, so that a backlog that has ended delays no mail about a lost worker."""
     return f"{problem.code} {problem.key}"
 
 

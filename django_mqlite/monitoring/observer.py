@@ -27,7 +27,7 @@ from ..utils.error_text import DEATHS, stored_failures
 from ..utils.process_identity import resident_memory
 from .alerts import Alerts
 from .inspection.shown_calls import is_call
-from .statistics.deaths import record_dead_worker, record_deaths, record_lost_runs
+from .statistics.deaths import has_worked, record_dead_worker, record_deaths, record_lost_runs
 from .statistics.delivery_stats import DeliveryCounter, checked_counters, keep_counters, negated
 from .statistics.task_counter import TaskCounter
 from .store.health import health_store
@@ -208,7 +208,7 @@ class WorkerMonitor(Observer):
         if row and died:
             record_dead_worker(connection, worker, row, now=now)
         elif row and (record := parse_worker(worker, *row)):
-            health_store(connection).write_stop(record.queues, now=now)
+            health_store(connection).write_stop(record.queues * has_worked(record), now=now)
         if counters := checked_counters(parse_object(text)):
             keep_counters(connection, counters, now=now)
 

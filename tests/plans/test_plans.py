@@ -73,7 +73,7 @@ EXPECTED = {
             for s in ("active", "locked", "scheduled", "deferred")
         ),
     },
-    "calls.LONGEST_RUNNING": {LEASES},
+    "calls.LONGEST_RUNNING": {LEASES, "INDEX mqlite_messages_waiting (queue=? AND line=?)"},
     "calls.BACKLOGS": {LEASES, "INDEX mqlite_messages_active (queue=?)"},
     "calls.SAMPLE": {
         BY_ID,

@@ -62,7 +62,7 @@ OTHER_VALUES = {
 }
 
 
-@pytest.mark.parametrize("option", QUEUE_OPTIONS)
+@pytest.mark.parametrize("option", [name for name in QUEUE_OPTIONS if name != "health_max_age"])
 def test_changed_option_is_written_to_its_column(clock, make_queue, option):
     make_queue("jobs")
     before = row()

@@ -222,6 +222,7 @@ WRONG = [
     *((name, 0) for name in ("lock_duration", "dlq_max_age")),
     *((name, value) for name in COUNTS for value in (0, -1, 1.5, True, "5.5", 2**63)),
     ("max_delivery_count", None),
+    ("health_max_age", 60),  # only the settings have it
     *(("dead_letter_on_expire", value) for value in (0, 1, None, "yes")),
     *(("max_in_flight", value) for value in (0, -1, 1.5, True, "5.5", 2**63)),
     *(("rate", value) for value in ("", "100", "0/s", "1/year", 60, (1,), (0, 1), (1, 0))),

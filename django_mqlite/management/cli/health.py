@@ -27,7 +27,7 @@ HEALTH = (
 
 
 def _add_health_arguments(parser: ArgumentParser) -> None:
-    text = "fail for work that is stopped or slow for longer (default: HEALTH_MAX_AGE)"
+    text = "fail if work is stopped or slow for longer than this (default: HEALTH_MAX_AGE)"
     parser.add_argument("--max-age", type=seconds, metavar="DURATION", help=text)
     text = "also exit with 1 if a task's run time or failure rate has jumped"
     parser.add_argument("--fail-on-jumps", action="store_true", help=text)

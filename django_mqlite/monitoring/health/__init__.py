@@ -10,7 +10,6 @@ from ...queue.upkeep.storage import disk_free, oldest_transaction, wal_bytes
 from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
 from ...types import QueueOverview, TaskWarning, WorkerRecord
-from ..statistics.deaths import dead_workers
 from .rules import ALARMS, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
@@ -79,7 +78,7 @@ def health(using: str, *, max_age_ms: int | None = None) -> Health:
     """Return the findings and the figures of all queues. Reads only."""
     survey = Survey(using, max_age_ms=max_age_ms)
     overviews = get_model("Queue").objects.db_manager(using).overview(survey.live)
-    return health_of(survey, overviews, [*survey.silent, *dead_workers(using, survey.workers)])
+    return health_of(survey, overviews, survey.gone)
 
 
 def health_of(
@@ -90,6 +89,8 @@ def health_of(
     active = [overview for overview in overviews if not overview.stats.paused]
     due_since = [at for overview in active if (at := overview.stats.due_since_ms) is not None]
     polls = [now - worker.seen_at for worker in survey.live if worker.queues]
+    counts = [overview.stats.counts for overview in overviews]
+    survey.may_have_waiting = any(count["scheduled"] or count["deferred"] for count in counts)
     return Health(
         findings=tuple(examine(survey, (rule for rule in RULES if rule.kind != SETUP))),
         oldest_due_age=(now - min(due_since)) / 1000 if due_since else None,

@@ -20,6 +20,8 @@ from .failures import MIN_FAILED, failing_since, rename_advice
 from .queues import stack_advice, waiting_queues
 from .survey import Survey, Symptom
 
+EVENT_ADVICE = "Unless a later step reads it, correct the name and use `mqlite send-event`."
+
 
 def _waits_for_discarded(survey: Survey) -> Iterator[tuple[str, int, CancellationLease]]:
     """Yield each wait for the group, key or slot of a discarded call, with its queue and start."""
@@ -67,15 +69,14 @@ def _scheduled_head(survey: Survey, queue: str, head: BlockingHead) -> Symptom:
 def behind_stopped(survey: Survey) -> Iterator[Symptom]:
     """Yield the groups whose head is deferred, keeps failing, or will not be due in time."""
     for queue, head in survey.heads.items():
-        failed = survey.failures.get(head.id)
-        is_far = head.visible_at_ms - survey.now > survey.slow_age(queue)
         if head.state == State.DEFERRED:
             reason = _("is waiting to be activated")
             yield _behind(survey, reason, head.blocked_since_ms, queue=queue, id=head.id)
-        elif head.state == State.SCHEDULED and (
-            is_far or (failed and failed.delivery_count >= MIN_FAILED)
-        ):
-            yield _scheduled_head(survey, queue, head)
+        elif head.state == State.SCHEDULED:
+            symptom, failed = _scheduled_head(survey, queue, head), survey.failures.get(head.id)
+            is_far = symptom.lasted_ms + head.visible_at_ms - survey.now > survey.slow_age(queue)
+            if is_far or (failed and failed.delivery_count >= MIN_FAILED):
+                yield symptom
 
 
 def behind_slow(survey: Survey) -> Iterator[Symptom]:
@@ -85,10 +86,8 @@ def behind_slow(survey: Survey) -> Iterator[Symptom]:
         if head.state == State.SCHEDULED:
             waits[queue].append(_scheduled_head(survey, queue, head))
     for call in survey.long_calls:
-        is_head = call.queue in survey.heads and survey.heads[call.queue].id == call.id
-        since = survey.key_waits_since(call.queue, call.limit_key)
-        since = max(call.locked_at, survey.heads[call.queue].blocked_since_ms if is_head else since)
-        if survey.is_old(since, call.queue):
+        since = call.group_waits_since or survey.key_waits_since(call.queue, call.limit_key)
+        if survey.is_old(since := max(since, call.locked_at), call.queue):
             words = {"queue": call.queue, "id": call.id, "time": survey.age(call.locked_at)}
             reason = _("has been running for %(time)s")
             symptom = _behind(survey, reason, since, stack_advice(call), **words)
@@ -100,7 +99,7 @@ def behind_slow(survey: Survey) -> Iterator[Symptom]:
 def is_usual(survey: Survey, call: RunningMessage) -> bool:
     """Return whether the earlier runs of its queue, or its progress, excuse a wait for this call.
 
-    A queue's own `health_max_age` admits no excuse. Other consumers do not count their runs.
+    A queue's own `health_max_age` always applies. Other consumers do not count their runs.
     """
     if call.queue in survey.queue_ages:
         return False
@@ -145,22 +144,9 @@ def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
     return TaskCounts(outcomes=list(totals.outcomes.values()), run_classes=classes)
 
 
-def _warnings(survey: Survey, code: str, advice: str = "") -> Iterator[Symptom]:
+def warnings(survey: Survey, code: str) -> Iterator[Symptom]:
     running = {call.id: call for call in survey.running}
-    for warning in survey.task_warnings:
-        if warning.code == code:
-            next_step = advice or stack_advice(running[warning.id])
-            yield Symptom(str(warning), next_step, warning.queue, warning.task, message=warning.id)
-
-
-def long_running(survey: Survey) -> Iterator[Symptom]:
-    return _warnings(survey, "long_running")
-
-
-def unknown_task(survey: Survey) -> Iterator[Symptom]:
-    return _warnings(survey, "unknown_task", rename_advice())
-
-
-def unused_event(survey: Survey) -> Iterator[Symptom]:
-    advice = "If the name is misspelled, correct the sender and use `manage.py mqlite send-event`."
-    return _warnings(survey, "unused_event", f"{advice} An event for a later step needs no action.")
+    advice = rename_advice() if code == "unknown_task" else EVENT_ADVICE
+    for warning in (warning for warning in survey.task_warnings if warning.code == code):
+        advice = stack_advice(running[warning.id]) if code == "long_running" else advice
+        yield Symptom(str(warning), advice, warning.queue, warning.task, message=warning.id)

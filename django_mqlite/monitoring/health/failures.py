@@ -19,10 +19,14 @@ from ...types import State
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
+from .queues import is_busy
 from .survey import Survey, Symptom
 
 MIN_FAILED = 3
 """Fewer calls that fail may have bad arguments, while their task works."""
+
+MANY_EXPIRED = 50
+"""This many expired calls of a task count as failures, even if the workers were busy."""
 
 MAX_EXPLAINED = 10
 """The most dead runs of a workflow that are examined."""
@@ -38,7 +42,7 @@ FAULTS_OF_ONE_MAIL = (
 def _by_task(survey: Survey) -> list[list[FailedMessage]]:
     calls: dict[tuple[str, str], list[FailedMessage]] = defaultdict(list)
     for message in survey.failures.values():
-        if message.reason not in INTENDED_ENDS:
+        if message.reason not in INTENDED_ENDS and message.queue in survey.queues:
             calls[message.queue, message.task or ""].append(message)
     return [calls[key] for key in sorted(calls)]
 
@@ -93,13 +97,20 @@ def in_doubt(survey: Survey) -> Iterator[Symptom]:
                 break
 
 
-def failing(survey: Survey) -> Iterator[Symptom]:
-    """Yield the tasks with enough calls that have kept failing since the last success."""
+def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
+    """Yield the tasks with enough calls that have kept failing since the last success.
+
+    `is_slow` selects those with only a few calls that have expired while the workers were busy.
+    """
     for calls in _by_task(survey):
         queue, task = calls[0].queue, calls[0].task
+        expired = [call for call in calls if call.reason == "TTLExpired" and not call.first_failure]
+        is_few = 0 < len(expired) < MANY_EXPIRED
+        was_busy = is_few and is_busy(survey, queue, max(call.finished_at for call in expired))
+        judged = [call for call in calls if (was_busy and call in expired) == is_slow]
         # Without an exception, Celery's retry() is a way to wait.
         cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
-        failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in calls]
+        failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in judged]
         failed = [c for c in failed if is_failing(survey, c) and (cause or not _is_retry(c))]
         has_enough = len(failed) >= MIN_FAILED or any(map(is_proof, failed))
         if not (has_enough and survey.is_counted(queue, task)):
@@ -116,8 +127,11 @@ def failing(survey: Survey) -> Iterator[Symptom]:
 
 def is_failing(survey: Survey, call: FailedMessage) -> bool:
     """Return False if a call has had only a brief fault, and its retry is ready or running."""
-    if call.state in (State.ACTIVE, State.LOCKED) and call.first_failure and call.has_failed:
-        return _time(call.last_failure) - failing_since(call) > survey.max_age(call.queue) / 2
+    if call.state in (State.ACTIVE, State.LOCKED) and call.has_failed:
+        first, last = failing_since(call), _time(call.last_failure) or survey.now
+        if _is_retry(call):
+            first, last = survey.counts(call.queue, call.task).failing_since_ms, call.enqueued_at
+        return last - (first or last) > survey.max_age(call.queue) / 2
     return bool(call.has_failed) and call.reason not in INTENDED_ENDS
 
 

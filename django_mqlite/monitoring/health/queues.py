@@ -6,16 +6,15 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext as _
 
-from ...queue.workers import LIVE_WITHIN_MS
 from ...store.base.rows import CancellationLease
 from ..inspection.explain.context import commands_for
 from ..inspection.explain.message import has_handler
 from ..statistics.backlog import majority_of, trend_of
-from ..statistics.deaths import dead_workers, recent_deaths
+from ..statistics.deaths import recent_deaths
 from ..statistics.slots import leases_in_slots, slots_for
 from ..store.calls import RunningMessage
 from ..store.health import DueQueue
-from .survey import Survey, Symptom
+from .survey import RESTART_MS, Survey, Symptom
 
 REFILL_MS = 5_000
 """The time that a worker gets to fill a slot, for example to replace a child process."""
@@ -26,18 +25,14 @@ def unserved(survey: Survey) -> Iterator[Symptom]:
         since = min(queue.claimable_since, queue.unswept_since)
         if not survey.outlasts_restart(since, name) or survey.has_consumer(name):
             continue
-        since, is_handled = max(since, survey.stops.get(name, 0)), has_handler(survey.using, name)
         # Unlike a worker, another program does not register, and may poll only now and then.
-        if not (survey.outlasts_restart if is_handled else survey.is_old)(since, name):
+        is_handled = has_handler(survey.using, name)
+        if survey.is_restarting(name) or not (is_handled or survey.is_old(since, name)):
             continue
         text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
         advice, words = _("Start `%(command)s`."), commands_for(name)
-        gone = [*dead_workers(survey.using, survey.workers), *survey.silent]
-        if last := max(
-            (w for w in gone if name in w.queues), key=lambda w: w.seen_at, default=None
-        ):
-            if 0 <= survey.now - last.seen_at <= min(LIVE_WITHIN_MS, survey.max_age(name)):
-                continue  # a deployment kills a worker whose call outlasts the grace period
+        gone = [worker for worker in survey.gone if name in worker.queues]
+        if last := max(gone, key=lambda worker: worker.seen_at, default=None):
             words |= {"worker": last.worker, "time": survey.age(last.seen_at)}
             text += _(" Worker %(worker)s was last seen %(time)s ago.")
             advice = _(
@@ -69,7 +64,7 @@ def unswept(survey: Survey) -> Iterator[Symptom]:
 
 
 class Slots(NamedTuple):
-    """The slots for a queue, and what fills them. A worker that is stopping has none to offer."""
+    """The slots for a queue, and what fills them. Those of a stopping worker do not count."""
 
     total: int
     free: int
@@ -103,29 +98,42 @@ def unclaimed(survey: Survey) -> Iterator[Symptom]:
             words["runs"] = ", ".join(map(str, deaths[0].runs[:3]))
             cause = _("its workers keep dying, the last one with %(runs)s")
             advice = _("`manage.py mqlite workers` lists the processes that died.")
-        elif _is_between_claims(survey, name):
+        elif _is_between_claims(survey, name, slots):
             continue
         yield survey.symptom(_late(cause), advice, queue.claimable_since, **words)
 
 
-def _is_between_claims(survey: Survey, queue: str) -> bool:
-    """Return whether a slot is free only because a call has just ended, or its worker is new."""
+def _is_between_claims(survey: Survey, queue: str, slots: Slots) -> bool:
+    """Return whether slots are free only because calls have just ended, or their worker is new."""
     workers = survey.serving(queue)
-    if not survey.is_old(max(survey.moved_at(queue), *(w.started_at for w in workers)), queue):
+    is_new = any(survey.now - w.started_at < min(RESTART_MS, survey.max_age()) for w in workers)
+    if is_new or not survey.is_old(max(survey.moved_at(queue), survey.stops.get(queue, 0)), queue):
         return True
     rivals = {name for w in workers if queue not in w.queue_slots for name in w.queues}
-    return any(survey.now - survey.moved_at(name) < REFILL_MS for name in rivals)
+    busy = {name for name, rival in survey.queues.items() if rival.ready or slots.free == 1}
+    return any(survey.now - survey.moved_at(name) < REFILL_MS for name in rivals & busy)
+
+
+def is_busy(survey: Survey, queue: str, expired_at: int) -> bool:
+    """Return whether the queue has workers that may have been busy when its work last expired."""
+    if not (workers := survey.serving(queue)):
+        return survey.is_restarting(queue)
+    if survey.is_old(expired_at, queue) or not survey.queues[queue].limits.room:
+        return True
+    times = [survey.moved_at(name) for worker in workers for name in worker.queues]
+    is_active = not survey.is_old(max(*times, *(worker.started_at for worker in workers)), queue)
+    return is_active or bool(leases_in_slots(survey.using, queue, workers))
 
 
 def backlog(survey: Survey) -> Iterator[Symptom]:
     for name, queue, slots in waiting_queues(survey):
         since, limits, calls = queue.claimable_since, queue.limits, slots.calls
-        cause = _("it has arrived faster than it is processed")
+        cause = _("its consumers do not keep up")
         advice = _("Add workers or slots, or give slow work its own queue.")
         if survey.serving(name) and not slots.free:
             cause = _("the slots of its workers (%(slots)d) are all busy")
             cause = cause if slots.total else _("its workers are stopping")
-        elif limits.max_in_flight or queue.oldest_blocked or queue.max_in_flight_per_key:
+        elif limits.max_in_flight or queue.max_in_flight_per_key or queue.ready <= slots.free:
             since = max(since, survey.moved_at(name))  # it may move as fast as the project allows
             if not limits.free_leases:
                 cause = _("the slots of its max_in_flight (%(limit)d) are all busy")
@@ -136,7 +144,7 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
         if calls:
             words["name"], words["count"] = Counter(map(_name_of, calls)).most_common(1)[0]
             words |= {"id": calls[0].id, "ran": survey.age(calls[0].locked_at)}
-            text += _(" %(name)s has %(count)d of the slots; #%(id)d has run for %(ran)s.")
+            text += _(" %(name)s uses %(count)d of the slots; #%(id)d has run for %(ran)s.")
             advice = stack_advice(calls[0]) if survey.is_old(calls[-1].locked_at, name) else advice
         trend = trend_of(survey.using, name)
         facts = [trend.forecast if trend else "", majority_of(survey.using, name).text()]
@@ -146,7 +154,8 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
 
 
 def _name_of(call: RunningMessage) -> str:
-    return (_("Task %(task)s") if call.task else _("Queue %(queue)s")) % call._asdict()
+    text = _("Task %(task)s") if call.task else _("The handler of queue %(queue)s")
+    return text % call._asdict()
 
 
 def stack_advice(call: RunningMessage) -> str:

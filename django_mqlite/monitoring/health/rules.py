@@ -60,7 +60,7 @@ RULES = (
     Rule("stuck", SLOW, QUEUE, calls.behind_slow, _("work in queue %(queue)s waits behind a call")),
     Rule("hung", SLOW, QUEUE, calls.hung, _("a call in queue %(queue)s takes unusually long")),
     Rule("late", STOPPED, QUEUE, partial(schedules.expiring, is_slow=False),
-         _("no worker serves queue %(queue)s")),
+         _("work expires in queue %(queue)s")),
     Rule("late", SLOW, QUEUE, partial(schedules.expiring, is_slow=True),
          _("work expires in queue %(queue)s")),
 
@@ -72,6 +72,8 @@ RULES = (
     Rule("task_fails", STOPPED, TASK, failures.failing, _("work keeps failing in queue %(queue)s")),
     Rule("task_fails", STOPPED, TASK, schedules.failed_ticks,
          _("work keeps failing in queue %(queue)s")),
+    Rule("task_fails", SLOW, TASK, partial(failures.failing, is_slow=True),
+         _("work expires in queue %(queue)s")),
 
     Rule("not_loaded", STOPPED, SCHEDULE, schedules.not_loaded,
          _("workers lack schedule %(schedule)s")),
@@ -83,9 +85,9 @@ RULES = (
     Rule("skipping", SLOW, SCHEDULE, partial(schedules.lost_ticks, is_slow=True),
          _("schedule %(schedule)s drops its ticks")),
 
-    Rule("long_running", HINT, TASK, calls.long_running),
-    Rule("unknown_task", HINT, TASK, calls.unknown_task),
-    Rule("unused_event", HINT, TASK, calls.unused_event),
+    Rule("long_running", HINT, TASK, partial(calls.warnings, code="long_running")),
+    Rule("unknown_task", HINT, TASK, partial(calls.warnings, code="unknown_task")),
+    Rule("unused_event", HINT, TASK, partial(calls.warnings, code="unused_event")),
 
     Rule("no_alert_mail", SETUP, PROJECT, project.no_alert_mail),
     Rule("free_pages", SETUP, PROJECT, project.free_pages),

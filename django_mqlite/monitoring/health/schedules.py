@@ -21,7 +21,7 @@ from ..store.explain import explain_store
 from ..store.health import FailedMessage
 from .calls import is_usual
 from .failures import MIN_FAILED, failing_since, is_failing, is_proof, task_fails
-from .queues import stack_advice
+from .queues import is_busy, stack_advice
 from .survey import DEAD_LETTERS_COUNT_MS, Survey, Symptom
 
 MAX_LISTED = 10
@@ -176,7 +176,7 @@ def _last_failed(
 def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
     """Yield the schedules whose ticks expire, or are skipped because their last run has not ended.
 
-    That `is_slow` behind a running call. Other rules cover a last run that is due.
+    `is_slow` selects those behind a running call. Other rules cover a last run that is due.
     """
     text = _(
         "Schedule %(schedule)s has skipped its ticks for %(time)s, because #%(id)d has not ended."
@@ -203,7 +203,7 @@ def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
 
 
 def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterator[Symptom]:
-    """Yield the queues or schedules whose work only expires. That `is_slow` if a worker runs."""
+    """Yield the queues or schedules whose work only expires; with `is_slow`, for lack of slots."""
     text = _("Queue %(queue)s has completed nothing for %(time)s: its messages expire.")
     if of_ticks:
         text = _(
@@ -213,17 +213,16 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
     known, store = survey.schedules, schedules_store(survey.connection)
     for name, drops in known.drops.items():
         queue, schedule = drops.queue, "" if name == key_of_queue(drops.queue) else name
-        if (bool(schedule), bool(survey.serving(queue))) != (of_ticks, is_slow):
+        if bool(schedule) != of_ticks or queue not in survey.queues:
             continue
         since = drops.streak_since(survey.last_success(queue, drops.task))
-        if not (since and queue in survey.queues and survey.has_counts_after(queue, since)):
+        is_streak = since and survey.has_counts_after(queue, since)
+        if not is_streak or is_busy(survey, queue, drops.last[-1]) != is_slow:
             continue
         is_current: object = survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS
         if schedule:
             is_current = name in known.declared or store.runtime_entry(name)
         if is_current and name not in known.paused and survey.is_counted(queue, drops.task):
-            # Once the slots are free again, the wait for the next tick must not count.
-            until = drops.last[-1] if is_slow else survey.now
-            lasted_ms = until - max(since, 0 if is_slow else survey.stops.get(queue, 0))
             symptom = survey.symptom(text, advice, since, queue=queue, schedule=schedule)
-            yield symptom._replace(lasted_ms=lasted_ms)
+            # Once the slots are free again, the wait for the next tick must not count.
+            yield symptom._replace(lasted_ms=drops.last[-1] - since) if is_slow else symptom

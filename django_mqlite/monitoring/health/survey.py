@@ -3,7 +3,7 @@
 import math
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
@@ -24,6 +24,7 @@ from ...types import BlockingHead, Counters, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import longest_running, task_warnings
+from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage
@@ -86,6 +87,8 @@ class Survey:
 
     database: DatabaseFile | DatabaseServer | None = None
     """Only `doctor` provides these facts, and its checks may then take longer."""
+    may_have_waiting = True
+    """False if the caller has counted no scheduled or deferred message."""
 
     def __init__(self, using: str, *, max_age_ms: int | None = None) -> None:
         settings = Settings()
@@ -98,7 +101,7 @@ class Survey:
         self._store = health_store(self.connection)
         self.workers = registered_workers(using)
         self.live, self.silent = split_by_life(self.workers)
-        self.now = timing.now_ms()
+        self.now, self.counts = timing.now_ms(), cache(self._counts)
         # On SQLite, a transaction would take the write lock.
         is_server = self.connection.vendor == "postgresql"
         with transaction.atomic(using) if is_server else nullcontext():
@@ -110,7 +113,9 @@ class Survey:
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
                 limit=MAX_READ,
             )
-        self.discarded = for_connection(self.connection).cancellations.stored()
+        cancellations = for_connection(self.connection).cancellations
+        has_discarded = any(queue.discarded for queue in self.queues.values())
+        self.discarded = cancellations.stored() if has_discarded else []
         self.schedules = Schedules(using, due_before=self.now - min(self._max_age, RESTART_MS))
 
     def slow_age(self, queue: str) -> int:
@@ -148,6 +153,17 @@ class Survey:
     def stops(self) -> Mapping[str, int]:
         return self._store.times(STOPS)
 
+    @cached_property
+    def gone(self) -> list[WorkerRecord]:
+        """The workers that are silent, or have died in the last hour."""
+        return [*self.silent, *dead_workers(self.using, self.workers)]
+
+    def is_restarting(self, queue: str) -> bool:
+        """Return whether a worker has just been stopped, or killed as deployments also do."""
+        times = [w.seen_at for w in self.gone if queue in w.queues and has_worked(w)]
+        is_killed = any(0 <= self.now - at <= min(60_000, self.max_age(queue)) for at in times)
+        return is_killed or not self.is_old(self.stops.get(queue, 0), queue)
+
     def serving(self, queue: str) -> list[WorkerRecord]:
         return [worker for worker in self.live if queue in worker.queues]
 
@@ -182,7 +198,7 @@ class Survey:
 
     @cached_property
     def task_warnings(self) -> list[TaskWarning]:
-        return task_warnings(self.using, self.live, self.running)
+        return task_warnings(self.using, self.live, self.running, has_waiting=self.may_have_waiting)
 
     @cached_property
     def heads(self) -> Mapping[str, BlockingHead]:
@@ -196,13 +212,13 @@ class Survey:
 
     def key_waits_since(self, queue: str, key: str | None) -> int:
         """Return since when a message has waited for the calls that fill the key, or else now."""
-        if key is None or queue not in self.queues:
+        limit = self.queues[queue].max_in_flight_per_key if queue in self.queues else 0
+        if key is None or not limit:
             return self.now
         starts = [c.locked_at for c in self.running if (c.queue, c.limit_key) == (queue, key)]
         starts += [c.discarded_at for c in self.discarded if (c.queue, c.limit_key) == (queue, key)]
-        if not 0 < self.queues[queue].max_in_flight_per_key <= len(starts):
-            return self.now
-        return max(key_usage_store(self.connection).next_due_at(queue, key) or self.now, *starts)
+        due_at = len(starts) >= limit and key_usage_store(self.connection).next_due_at(queue, key)
+        return max(due_at or self.now, *starts)
 
     @cached_property
     def counters(self) -> Counters:
@@ -212,7 +228,7 @@ class Survey:
         """Return whether workers run this work. Other consumers do not count their successes."""
         return bool(task or self.serving(queue) or has_handler(self.using, queue))
 
-    def counts(self, queue: str, task: str | None) -> TaskCounts:
+    def _counts(self, queue: str, task: str | None) -> TaskCounts:
         """Return the counted runs of a task; none for a handler."""
         return from_json(task and statistics_store(self.connection).task_counts(task, queue))
 

@@ -42,12 +42,12 @@ def longest_running(using: str) -> list[RunningMessage]:
 
 
 def task_warnings(
-    using: str, workers: Sequence[WorkerRecord], running: Iterable[RunningMessage]
+    using: str, workers: Sequence[WorkerRecord], running: list[RunningMessage], *, has_waiting: bool
 ) -> list[TaskWarning]:
     """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
     warnings = list(_long_running(using, running))
-    warnings += _unknown_tasks(using, workers) if task_content_types() else ()
-    for extension in extensions.values():
+    warnings += _unknown_tasks(using, workers) if has_waiting and task_content_types() else ()
+    for extension in extensions.values() if has_waiting else ():
         warnings += extension.warnings(using)
     merged: dict[tuple[str, str, str], TaskWarning] = {}
     for warning in warnings:

@@ -195,3 +195,10 @@ def signal_name(death: Death) -> str | None:
 def format_memory(size: int) -> str:
     """Return bytes in the unit of --max-memory; "" if they are not known."""
     return f"{size / 2**20:.0f} MB" if size > 0 else ""
+
+
+def has_worked(worker: WorkerRecord) -> bool:
+    """Return False for a worker that ended soon without a call, as it does in a restart loop."""
+    return bool(
+        worker.in_flight or worker.succeeded_at or worker.seen_at - worker.started_at > 60_000
+    )

@@ -90,6 +90,7 @@ class RunningMessage(NamedTuple):
     worker: str | None
     limit_key: str | None
     progress: str | None
+    group_waits_since: int | None
 
     @property
     def active_at(self) -> int:
@@ -187,11 +188,13 @@ class Calls(Subject, Protocol):
         return list(map(CallGroup._make, self.GROUPS.all(self.connection, limit=limit, **chosen)))
 
     # Few messages are locked at the same time.
-    LONGEST_RUNNING: Statement = Statement(f"""
+    LONGEST_RUNNING: Statement = Template(f"""
         SELECT m.id, m.queue, {TASK}, m.locked_at,
                CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%"run"%%',
                m.content_type = '{CELERY}', {OF_WORKER}, m.locked_by, m.limit_key,
-               CAST(m.progress AS TEXT)
+               CAST(m.progress AS TEXT),
+               (SELECT $greatest(visible_at, enqueued_at) FROM mqlite_messages
+                 WHERE queue = m.queue AND line = m.line AND $blocked ORDER BY id LIMIT 1)
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m
          WHERE m.queue = q.name AND m.state = 'locked' AND {IS_HELD}

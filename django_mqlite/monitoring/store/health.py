@@ -18,9 +18,10 @@ from ...store.base.postgresql import PostgreSQL
 from ...store.base.rules import OF_WORKER, RECEIPT_LIFE_MS
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
+from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
-from .queue_counts import CLAIMABLE, DUE_SINCE, due_behind_keys
+from .queue_counts import READY, due_behind_keys
 
 STOPS, MAILED = "stopped-queues", "alerts-mailed"
 """The keys of the times at which a queue's worker last stopped, and a problem was last mailed."""
@@ -71,6 +72,8 @@ class DueQueue(NamedTuple):
 
     claimable_since: int
     unswept_since: int
+    ready: int
+    discarded: int
     oldest_blocked: int | None
     is_subscription: bool
     has_leases: bool
@@ -115,12 +118,9 @@ class Health(MetaRows, Protocol):
     # The same times as in the statistics of a queue. Only the first two subqueries read more than
     # one entry of their index.
     DUE_QUEUES: Statement = Template(f"""
-        SELECT name, kind = 'subscription', updated_at,
-               (SELECT {DUE_SINCE} FROM (SELECT min(+visible_at) AS since {CLAIMABLE}) AS due),
+        SELECT name, kind = 'subscription', updated_at, {CANCELLATIONS_OF_QUEUE}, {READY},
                (SELECT min(+id) FROM mqlite_messages
                  WHERE queue = name AND state = 'active' AND blocked = true),
-               CASE WHEN max_in_flight_per_key > 0 OR key_rate_count > 0
-                    THEN (SELECT count(*) {CLAIMABLE}) END,
                (SELECT visible_at FROM mqlite_messages
                  WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s
                    AND blocked = false
@@ -139,15 +139,19 @@ class Health(MetaRows, Protocol):
         return {row[0]: self._due_queue(row, now) for row in rows}
 
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
-        name, is_subscription, changed_at, since, blocked, claimable, scheduled, *rest = row
+        name, is_subscription, changed_at, discarded, claimable, blocked, scheduled, *rest = row
         first_expiry, level, taken_at, *columns = rest
         limits = queue_limits(columns, now=now)
-        _held, since = due_behind_keys(self.connection, name, limits, claimable, since)
+        ready, since = json.loads(claimable)
+        _held, since = due_behind_keys(self.connection, name, limits, ready, since)
         # A wait starts over when the queue is resumed, or its limits change.
         allowed_at = max(_first_token_at(limits, level, taken_at), changed_at * (changed_at <= now))
         since = now if since is None else max(since, allowed_at)
         unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
-        return DueQueue(since, unswept, blocked, is_subscription, first_expiry is not None, limits)
+        has_leases = first_expiry is not None
+        return DueQueue(
+            since, unswept, ready, discarded, blocked, is_subscription, has_leases, limits
+        )
 
     # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
     LAST_SETTLES: Statement = Statement(f"""

@@ -103,12 +103,14 @@ def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
 
 CLAIMABLE = "FROM mqlite_messages WHERE queue = name AND state = 'active' AND $unblocked"
 
-# `since` is the smallest visible_at, but a caller may have chosen a time in the past. The index
-# lacks enqueued_at, so all rows are read only in that case.
-DUE_SINCE = f"""coalesce(
-               (SELECT visible_at {CLAIMABLE} AND visible_at = since AND enqueued_at <= since
-                 ORDER BY priority DESC, id LIMIT 1),
-               (SELECT min($greatest(visible_at, enqueued_at)) {CLAIMABLE}))"""
+# The number of claimable messages, and the start of the longest wait. A caller may have chosen a
+# visible_at in the past. The index lacks enqueued_at, so all rows are read only in that case.
+READY = f"""
+    (SELECT CAST($json_array(ready, coalesce(
+                (SELECT visible_at {CLAIMABLE} AND visible_at = since AND enqueued_at <= since
+                  ORDER BY priority DESC, id LIMIT 1),
+                (SELECT min($greatest(visible_at, enqueued_at)) {CLAIMABLE}))) AS text)
+       FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due)"""
 
 SHARED_COLUMNS = f"""
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
@@ -134,9 +136,7 @@ SHARED_COLUMNS = f"""
 # so that a starving message of low priority is noticed. Due schedules and expired leases count too:
 # they wait for a reaper, and without one nothing else would show it.
 SQLITE_COLUMNS = f"""
-           name, paused,
-           (SELECT json_array(ready, {DUE_SINCE})
-              FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due),
+           name, paused, {READY},
            (SELECT json_array(count(*), min(id)) FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked = 1),
            (SELECT json_array(count(*), sum(delivery_count > 0)) FROM mqlite_messages
@@ -177,9 +177,7 @@ class SQLiteQueueCounts(SQLite, QueueCounts):
 
 # The same values as SQLITE_COLUMNS, from the same indexes.
 POSTGRESQL_COLUMNS = f"""
-           name, paused,
-           (SELECT json_build_array(ready, {DUE_SINCE})::text
-              FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due),
+           name, paused, {READY},
            (SELECT json_build_array(count(*), min(+id))::text FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked),
            (SELECT json_build_array(count(*), count(*) FILTER (WHERE delivery_count > 0))::text

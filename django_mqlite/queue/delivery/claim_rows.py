@@ -192,10 +192,7 @@ def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, no
         partial(store.turns.delete_chosen, queue),
     )
     step = 1 if store.claim.has_groups(queue) else claim.limit
-    claimed = _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
-    if claimed.rows:  # without a lease or a receipt, `health` would report that nobody consumes
-        store.settle.write_commit_receipt(secrets.token_hex(16), now=now, queue=queue)
-    return claimed
+    return _once_per_attempt(connection, queue, claim, taking, now=now, step=step)
 
 
 def _once_per_attempt(
@@ -216,6 +213,8 @@ def _once_per_attempt(
     claimed = _take_within(claim, take, step or claim.limit)
     if claimed.rows and claim.attempt_id is not None:
         store.claim.remember_attempt(queue, claim.attempt_id, claimed.rows, now=now)
+    if claimed.rows and step:  # deleted without a lease: show `health` that there is a consumer
+        store.settle.write_commit_receipt(secrets.token_hex(16), now=now, queue=queue)
     return claimed
 
 

@@ -410,13 +410,13 @@ def tick(settings, clock):
 
 def test_expired_tick_is_dropped_quietly_until_that_is_the_rule(tick, clock, caplog):
     seen = []
-    for _ in range(17):
+    for _ in range(3):
         tick()
         clock.advance(11)
         assert expire("default", limit=10) == 1
         seen.append(codes())
 
-    assert seen == [[]] * 16 + [["skipping"]]
+    assert seen == [[], [], ["skipping"]]
     assert not Message.objects.exists()
     assert [line for line in caplog.records if line.levelno >= logging.WARNING] == []
     Schedule.objects.pause("ping")
@@ -446,13 +446,13 @@ def test_queue_whose_messages_are_all_deleted_as_expired_is_late(clock, make_que
     make_queue("brief", default_ttl=10, dead_letter_on_expire=False)
     for _ in range(7):
         enqueue("brief", None)
-        clock.advance(160)
+        clock.advance(11)
         expire("default", limit=10)
     assert find_problems("default") == [], "another program may consume it"
 
     (problem,) = problems(queues=("brief",))
 
-    assert problem.text == "Queue brief has completed nothing for 16 min: its messages expire."
+    assert problem.text == "Queue brief has completed nothing for 1 min 6 s: its messages expire."
 
 
 @pytest.mark.parametrize(
@@ -585,7 +585,7 @@ def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
             check(name)
         counts.append(len(queries))
 
-    assert counts == [1, 8 + 4 * (connection.vendor == "postgresql")]
+    assert counts == [1, 7 + 4 * (connection.vendor == "postgresql")]
     assert not {query["sql"].split()[0] for query in queries} & {"INSERT", "UPDATE", "DELETE"}
 
 

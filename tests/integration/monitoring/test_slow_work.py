@@ -9,6 +9,7 @@ from django.utils.log import AdminEmailHandler
 
 from django_mqlite import enqueue, handlers, task
 from django_mqlite.conf import get_settings
+from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.monitoring.health import find_problems, health
 from django_mqlite.queue.upkeep.sweeps import expire
@@ -139,7 +140,7 @@ def test_wait_starts_over_when_its_queue_is_resumed(clock):
 
 
 def test_free_slot_between_two_quick_calls_is_not_a_stop(clock):
-    (running,) = start()
+    (running,) = start(waiting=5)
     clock.advance(300)
 
     running.complete()
@@ -160,6 +161,28 @@ def test_deployment_during_a_backlog_excuses_only_its_queues(clock, died, queue,
 
     assert [problem.code for problem in find_problems("default")] == expected
     assert codes(started_at=clock.now_ms()) == []
+
+
+@pytest.mark.parametrize("died", [False, True])
+def test_restart_of_a_worker_that_did_nothing_excuses_nothing(clock, died):
+    enqueue("jobs", None)
+    clock.advance(61)
+    register("default", record(started_at=clock.now_ms(), in_flight=0))
+
+    unregister("default", "w1", died=died)
+
+    assert [problem.code for problem in find_problems("default")] == ["unserved"]
+
+
+@pytest.mark.parametrize(("others", "expected"), [(1, ["late"]), (2, [])], ids=["trickle", "flood"])
+def test_only_a_flood_in_another_queue_explains_free_slots(clock, make_queue, others, expected):
+    enqueue("jobs", None)
+    clock.advance(61)
+    Message.objects.enqueue_many(make_queue("other").name, range(others))
+
+    claim_as_worker("other")[0].complete()
+
+    assert codes(queues=("other", "jobs")) == expected
 
 
 def test_worker_that_is_stopping_has_no_free_slots(clock, viewer):
@@ -210,7 +233,46 @@ def test_ticks_that_expired_behind_a_call_do_not_age_after_it(tick, clock):
     assert (codes(), warnings()) == ([], ["skipping"])
 
 
+def test_calls_that_expire_behind_a_long_call_are_a_warning_at_first(clock):
+    start(waiting=0)
+    for number in range(3):
+        enqueue("jobs", number, ttl=30)
+    clock.advance(31)
+    expire("default", limit=10)
+    clock.advance(900)
+    assert (codes(slots=1), warnings()) == ([], ["task_fails"])
+
+    clock.advance(1)
+
+    assert codes(slots=1) == ["task_fails"]
+
+
+def test_ticks_that_expire_behind_a_call_are_a_problem_after_15_minutes(tick, clock):
+    start(waiting=0)
+    seen = []
+
+    for _ in range(17):
+        tick()
+        clock.advance(11)
+        expire("default", limit=10)
+        seen.append(codes(slots=1))
+
+    assert seen == [[]] * 16 + [["skipping"]]
+
+
 # Retries
+
+
+@pytest.mark.parametrize(("minutes", "expected"), [(0, []), (5, ["task_fails"])])
+def test_running_retries_of_celery_count_only_after_lasting_failures(clock, minutes, expected):
+    task_runs.record(TASK, [(minutes, 20, True), (0, 20, True)])
+    for _ in range(3):
+        enqueue("jobs", b"{}", content_type=CELERY, subject=TASK, reply_to=CELERY_RETRY)
+    claim_as_worker("jobs", 3)
+
+    clock.advance(200)
+
+    assert codes(retry_errors={TASK: "ConnectionError"}) == expected
 
 
 def test_long_retries_after_a_brief_fault_are_not_failing(clock):
@@ -301,6 +363,17 @@ def test_older_call_with_progress_does_not_hide_a_hung_one(clock):
     older.set_progress(0.5)
 
     assert [(problem.code, problem.message) for problem in problems()] == [("hung", hung.pk)]
+
+
+def test_older_group_with_progress_does_not_hide_a_stuck_one(clock):
+    (older,), (stuck,) = start(group_id="a"), start(group_id="b")
+    clock.advance(1_000)
+
+    older.set_progress(0.5)
+    assert [problem.message for problem in problems()] == [stuck.pk]
+
+    older.complete()
+    assert codes() == ["stuck"], "its follower is not late"
 
 
 def test_wait_for_a_key_is_blamed_on_a_call_of_that_key(clock):

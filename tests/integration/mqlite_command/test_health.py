@@ -225,8 +225,8 @@ def test_queue_whose_workers_are_all_busy_is_named(settings, queue, clock, start
     clock.advance(1)
     (problem,) = problems()
     assert problem.startswith(
-        f"{LATE}the slots of its workers (1) are all busy. Queue jobs has 1 of the slots; "
-        f"#{first_id()} has run for 1 min 1 s."
+        f"{LATE}the slots of its workers (1) are all busy. The handler of queue jobs uses 1 of "
+        f"the slots; #{first_id()} has run for 1 min 1 s."
     )
     assert "queues whose workers are all busy: jobs\n" in failed("health")
 

@@ -113,6 +113,7 @@ def test_why_is_a_sentence_or_a_code_with_facts(queue):
         "id": message.pk,
         "code": "not_due",
         "problems": [],
+        "warnings": [],
         "text": text,
         "facts": {
             "id": message.pk, "queue": "jobs", "state": "scheduled", "delivery_count": 0,

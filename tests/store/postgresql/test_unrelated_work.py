@@ -150,6 +150,9 @@ def test_sweep_keeps_an_attempt_that_is_being_used_again(clock, other):
     clock.advance(30 * 60)
     taken = other.inside(lambda: take("again"))
 
-    assert prune_records("default", limit=10) == 1
+    prune_records("default", limit=10)
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT attempt_id FROM mqlite_receive_attempts")
+        assert cursor.fetchall() == [("again",)]
     other.commit()
     assert take("again") == taken

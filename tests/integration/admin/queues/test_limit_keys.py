@@ -45,7 +45,7 @@ def test_overview_shows_the_options_and_raises_no_alarm(viewer, held, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["Nothing is wrong: no due message waits for long."]
+    assert facts(page) == ["warn work in queue jobs waits behind a call"]
     assert status(page, "jobs")[1].endswith(
         "up to 1 in flight per key · 9/s per key · fair · 2 held back by keys"
     )
