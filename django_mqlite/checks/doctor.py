@@ -33,7 +33,7 @@ class Finding:
     advice: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Diagnosis:
     """The findings, errors first, and facts about the database.
 
@@ -59,19 +59,14 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     """
     database, survey = storage(using), Survey(using)
     survey.database = database
-    of_rules = rules.examine(survey, rules.RULES)
-    findings = [*_check_findings(using), *map(_finding, of_rules)]
+    findings = [*_check_findings(using), *map(_finding, rules.examine(survey, rules.RULES))]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     for damage in find_damage(using) if thorough else ():
         text = f"The file is damaged: {damage}"
         findings.append(Finding("error", "damaged", text, DAMAGE_ADVICE))
-    return Diagnosis(
-        findings=tuple(sorted(findings, key=lambda finding: finding.level)),
-        storage=database,
-        unused=unused_bytes(using) if thorough else None,
-        checked=thorough,
-        paused_schedules=survey.schedules.paused,
-    )
+    findings.sort(key=lambda finding: finding.level)
+    unused = unused_bytes(using) if thorough else None
+    return Diagnosis(tuple(findings), database, unused, thorough, survey.schedules.paused)
 
 
 def wal_reset_bug(file: DatabaseFile) -> bool:
@@ -101,11 +96,7 @@ def facts(diagnosis: Diagnosis) -> dict[str, Any]:
     """Return the facts as JSON values; sizes are in bytes, ages in seconds."""
     database = diagnosis.storage
     if isinstance(database, DatabaseServer):
-        document = {
-            "location": database.location,
-            "size": database.size,
-            **database.facts._asdict(),
-        }
+        document = {"location": database.location, "size": database.size} | database.facts._asdict()
     else:
         document = {
             **({"location": database.address} if database.address else {}),

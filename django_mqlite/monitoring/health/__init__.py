@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ... import timing
 from ...queue.support.base import get_model
@@ -14,7 +13,7 @@ from .rules import ALARMS, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
 SILENT_AFTER_MS = 3_600_000
-"""How old a subscription without messages must be."""
+"""The age from which a subscription without messages is reported."""
 
 
 def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]:
@@ -69,10 +68,6 @@ class Health:
         """The texts of the problems that were found."""
         return tuple(problem.text for problem in self.found)
 
-    @property
-    def healthy(self) -> bool:
-        return not self.found
-
 
 def health(using: str, *, max_age_ms: int | None = None) -> Health:
     """Return the findings and the figures of all queues. Reads only."""
@@ -118,17 +113,12 @@ def _silent_subscriptions(
         or any(period.completed or period.failed for period in overview.half_hours)
         for overview in overviews
     }
-    rows = get_model("Subscription").objects.using(using).order_by("topic", "subscription")
-    by_topic: dict[str, list[Any]] = {}
-    for subscription in rows.only("topic", "created_at", "filter"):
-        if subscription.pk in has_messages:
-            by_topic.setdefault(subscription.topic, []).append(subscription)
-    counts = match_counts(using, {row.pk: row.filter for rows in by_topic.values() for row in rows})
-    for subscriptions in by_topic.values():
-        is_topic_used = any(has_messages[subscription.pk] for subscription in subscriptions)
-        for subscription in subscriptions:
-            name, created_at = subscription.pk, subscription.created_at
-            age = now - (epoch_ms(created_at) if created_at else 0)
-            is_left_out = is_topic_used and not has_messages[name] and age >= SILENT_AFTER_MS
-            if is_left_out or (name in counts and counts[name].matches_nothing):
-                yield name
+    stored = get_model("Subscription").objects.using(using).order_by("topic", "subscription")
+    rows = [row for row in stored.only("topic", "created_at", "filter") if row.pk in has_messages]
+    used_topics = {row.topic for row in rows if has_messages[row.pk]}
+    counts = match_counts(using, {row.pk: row.filter for row in rows})
+    for row in rows:
+        is_old = now - (epoch_ms(row.created_at) if row.created_at else 0) >= SILENT_AFTER_MS
+        is_left_out = is_old and row.topic in used_topics and not has_messages[row.pk]
+        if is_left_out or (row.pk in counts and counts[row.pk].matches_nothing):
+            yield row.pk

@@ -19,7 +19,7 @@ from ...types import State
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
-from .queues import is_busy
+from .queues import is_busy, subject_of
 from .survey import Survey, Symptom
 
 MIN_FAILED = 3
@@ -241,11 +241,10 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
 
 
 def _words(call: FailedMessage) -> dict[str, Any]:
-    names = {"queue": call.queue, "task": call.task, "id": call.id}
-    subject = _("Task %(task)s") if call.task else _("The handler of queue %(queue)s")
-    if schedule := schedule_of(parse_object(call.tick_properties)):
-        subject = _("Schedule %(schedule)s (%(target)s)")
+    subject = subject_of(call.queue, call.task)
     if call.content_type == MAIL:
-        subject = _("Sending mail from queue %(queue)s")
-    subject %= names | {"schedule": schedule, "target": call.task or call.queue}
-    return names | {"subject": subject}
+        subject = _("Sending mail from queue %(queue)s") % {"queue": call.queue}
+    elif schedule := schedule_of(parse_object(call.tick_properties)):
+        names = {"schedule": schedule, "target": call.task or call.queue}
+        subject = _("Schedule %(schedule)s (%(target)s)") % names
+    return {"queue": call.queue, "task": call.task, "id": call.id, "subject": subject}

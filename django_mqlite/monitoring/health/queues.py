@@ -125,24 +125,35 @@ def is_busy(survey: Survey, queue: str, expired_at: int) -> bool:
     return is_active or bool(leases_in_slots(survey.using, queue, workers))
 
 
+def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
+    """Return the start of the wait, without the time in which limits or groups set the pace."""
+    queue = survey.queues[name]
+    in_flight = queue.limits.max_in_flight or queue.max_in_flight_per_key
+    is_limited = in_flight or queue.limits.bucket or queue.oldest_blocked
+    is_paced = in_flight if slots.free else 0 < queue.limits.max_in_flight < slots.total
+    if not slots.total:  # other programs consume it, or its workers are stopping
+        is_paced = in_flight or bool(is_limited and survey.serving(name))
+    since = max(queue.claimable_since, survey.stops.get(name, 0) if is_limited else 0)
+    return max(since, survey.moved_at(name)) if is_paced or queue.ready <= slots.free else since
+
+
 def backlog(survey: Survey) -> Iterator[Symptom]:
     for name, queue, slots in waiting_queues(survey):
-        since, limits, calls = queue.claimable_since, queue.limits, slots.calls
+        since, limits, calls = _backlog_since(survey, name, slots), queue.limits, slots.calls
         cause = _("its consumers do not keep up")
         advice = _("Add workers or slots, or give slow work its own queue.")
         if survey.serving(name) and not slots.free:
             cause = _("the slots of its workers (%(slots)d) are all busy")
             cause = cause if slots.total else _("its workers are stopping")
-        elif limits.max_in_flight or queue.max_in_flight_per_key or queue.ready <= slots.free:
-            since = max(since, survey.moved_at(name))  # it may move as fast as the project allows
-            if not limits.free_leases:
-                cause = _("the slots of its max_in_flight (%(limit)d) are all busy")
-                calls = [call for call in survey.running if call.queue == name]
+        elif not limits.free_leases:
+            cause = _("the slots of its max_in_flight (%(limit)d) are all busy")
+            calls = [call for call in survey.running if call.queue == name]
         if not survey.is_old(since, name):
             continue
         text, words = _late(cause), {"queue": name, "slots": slots.total}
         if calls:
-            words["name"], words["count"] = Counter(map(_name_of, calls)).most_common(1)[0]
+            names = Counter(subject_of(call.queue, call.task) for call in calls)
+            words["name"], words["count"] = names.most_common(1)[0]
             words |= {"id": calls[0].id, "ran": survey.age(calls[0].locked_at)}
             text += _(" %(name)s uses %(count)d of the slots; #%(id)d has run for %(ran)s.")
             advice = stack_advice(calls[0]) if survey.is_old(calls[-1].locked_at, name) else advice
@@ -153,9 +164,9 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
         yield survey.symptom(text, advice, since, time=survey.age(queue.claimable_since), **words)
 
 
-def _name_of(call: RunningMessage) -> str:
-    text = _("Task %(task)s") if call.task else _("The handler of queue %(queue)s")
-    return text % call._asdict()
+def subject_of(queue: str, task: str | None) -> str:
+    text = _("Task %(task)s") if task else _("The handler of queue %(queue)s")
+    return text % {"queue": queue, "task": task}
 
 
 def stack_advice(call: RunningMessage) -> str:

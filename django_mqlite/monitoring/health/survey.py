@@ -23,11 +23,11 @@ from ...store import for_connection
 from ...types import BlockingHead, Counters, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration
 from ..inspection.explain.message import has_handler
-from ..inspection.task_warnings import longest_running, task_warnings
+from ..inspection.task_warnings import MAX_CHECKED, task_warnings
 from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
-from ..store.calls import RunningMessage
+from ..store.calls import RunningMessage, calls_store
 from ..store.health import STOPS, health_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
@@ -35,9 +35,6 @@ from ..store.statistics import statistics_store
 
 DEAD_LETTERS_COUNT_MS = 86_400_000
 """The time for which a dead letter is a sign that its task fails."""
-
-MAX_READ = 1_000
-"""About the most messages of each state that are read."""
 
 FROZEN_AFTER_MS = 30_000
 """A worker that has missed two heartbeats is not waited for."""
@@ -111,7 +108,7 @@ class Survey:
                 now=self.now,
                 long_ago=self.now - self._max_age - 1,
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
-                limit=MAX_READ,
+                limit=MAX_CHECKED,
             )
         cancellations = for_connection(self.connection).cancellations
         has_discarded = any(queue.discarded for queue in self.queues.values())
@@ -189,7 +186,7 @@ class Survey:
     @cached_property
     def running(self) -> list[RunningMessage]:
         """The running messages, the longest first. Those of paused queues fill slots too."""
-        return longest_running(self.using)
+        return calls_store(self.connection).longest_running(now=self.now)
 
     @cached_property
     def long_calls(self) -> list[RunningMessage]:

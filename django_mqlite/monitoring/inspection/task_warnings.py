@@ -32,13 +32,7 @@ MIN_RUNS_FOR_P95 = 20
 """With fewer runs, the median is used, because one earlier hang would be the percentile."""
 
 MAX_CHECKED = 1_000
-"""The most running messages that are checked, and about the most scheduled and deferred ones."""
-
-
-def longest_running(using: str) -> list[RunningMessage]:
-    """Return the messages that have been running longest, in that order."""
-    calls = calls_store(connections[using])
-    return calls.longest_running(now=timing.now_ms(), limit=MAX_CHECKED)
+"""About the most messages of each state that are checked."""
 
 
 def task_warnings(
@@ -63,7 +57,8 @@ def warnings_about(
     if message.state not in UNFINISHED or not extension_for(message.content_type):
         return {}
     if message.state == State.LOCKED:
-        running = [row for row in longest_running(using) if row.id == message.id]
+        rows = calls_store(connections[using]).longest_running(now=timing.now_ms())
+        running = [row for row in rows if row.id == message.id]
         return {warning.code: warning.text for warning in _long_running(using, running)}
     texts = {
         warning.code: warning.text

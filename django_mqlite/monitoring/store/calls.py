@@ -202,7 +202,7 @@ class Calls(Subject, Protocol):
          LIMIT %(limit)s
     """)
 
-    def longest_running(self, *, now: int, limit: int) -> list[RunningMessage]:
+    def longest_running(self, *, now: int, limit: int = 1_000) -> list[RunningMessage]:
         """Return the messages under a lease that were claimed first."""
         rows = self.LONGEST_RUNNING.all(self.connection, now=now, limit=limit)
         return list(map(RunningMessage._make, rows))

@@ -185,6 +185,28 @@ def test_only_a_flood_in_another_queue_explains_free_slots(clock, make_queue, ot
     assert codes(queues=("other", "jobs")) == expected
 
 
+@pytest.mark.parametrize(
+    ("limits", "options"),
+    [
+        ({"max_in_flight": 1}, {}),
+        ({"max_in_flight_per_key": 1}, {"limit_key": "a"}),
+        ({}, {"group_id": "a"}),
+    ],
+)
+def test_deployment_does_not_make_a_paced_backlog_late(clock, limits, options):
+    Queue.objects.configure("jobs", **limits)
+    (running,) = start(waiting=9, **options)
+    clock.advance(7_200)
+    running.complete()
+    clock.advance(30)
+    assert codes(is_stopping=True) == []
+
+    unregister("default", "w1")
+    clock.advance(50)
+
+    assert find_problems("default") == []
+
+
 def test_worker_that_is_stopping_has_no_free_slots(clock, viewer):
     start()
     clock.advance(300)

@@ -70,7 +70,7 @@ CASES = {
     "get": (lambda: Message.objects.get(pk=enqueue("jobs", 1).pk).data, 1),
     "explain": (lambda: enqueue("jobs", 1).explain().code, "no_handler"),
     "redrive": (redriven, 1),
-    "health": (lambda: health("primary", max_age_ms=1).healthy, True),
+    "health": (lambda: health("primary", max_age_ms=1).problems, ()),
 }
 
 

@@ -9,6 +9,7 @@ from django.utils.translation import override
 from django_mqlite import handler
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.explain import message as explain
+from django_mqlite.monitoring.store.explain import Explain
 from django_mqlite.queue.workers import LIVE_WITHIN_MS, register
 from django_mqlite.types import WorkerRecord
 from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, reap
@@ -401,7 +402,7 @@ def test_expired_lease_waits_for_a_reaper(queue, clock, reapers, text):
 def test_blocked_message_whose_head_has_just_ended_has_no_head(group_queue, monkeypatch):
     enqueue_and_claim("groups", group_id="a")
     message = enqueue("groups", group_id="a")
-    monkeypatch.setattr(explain, "_explain_head", lambda *_: None)
+    monkeypatch.setattr(Explain, "head_of_group", lambda *arguments: None)
 
     assert message.explain().code == "no_head"
 

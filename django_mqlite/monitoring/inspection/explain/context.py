@@ -73,11 +73,7 @@ def reaper_text(reaper_runs: bool) -> dict[str, Any]:
 
 
 def explanation_of(
-    message: MessageStatus,
-    code: str,
-    text: str,
-    words: dict[str, Any] | None = None,
-    **facts: Any,
+    message: MessageStatus, code: str, text: str, words: dict[str, Any] | None = None, **facts: Any
 ) -> Explanation:
     """Format the text with `words`, which are localized, and the facts, which scripts can read."""
     facts = {

@@ -1,4 +1,4 @@
-"""Explain why a message waits for its limit key, or is debounced."""
+"""Explain why a message waits for its limit key."""
 
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -8,12 +8,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from ....limits import Bucket, KeyLimits
-from ....message import LAST_VISIBLE_AT
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....timing import iso
-from ....utils.formatting import format_rate, format_time, printable
+from ....utils.formatting import format_rate, printable
 from ...store.key_usage import key_usage_store
 
 MAX_NAMED = 10
@@ -45,9 +44,7 @@ def key_reason(
     leases, scheduled, ahead = key_usage_store(connection).key_status(message)
     ahead = [] if message.id in scheduled else [*scheduled, *ahead]
     bucket = limits.rate and store.turns.buckets(message.queue, [key], limits.rate, now)[key]
-    if 0 < limits.max_in_flight <= len(leases):
-        reason = _without_slot(leases, ahead, limits.max_in_flight, now)
-    elif bucket and (scheduled or not bucket.tokens):
+    if bucket and (scheduled or not bucket.tokens) and not 0 < limits.max_in_flight <= len(leases):
         reason = _without_token(bucket, scheduled, now)
     elif 0 < limits.max_in_flight <= len(leases) + len(ahead):
         reason = _without_slot(leases, ahead, limits.max_in_flight, now)
@@ -116,19 +113,3 @@ def _without_token(bucket: Bucket, scheduled: dict[int, int], now: int) -> Reaso
 def _listed(ids: Iterable[int]) -> str:
     names = [f"#{id}" for id in ids]
     return ", ".join(names[:MAX_NAMED] + ["…"] * (len(names) > MAX_NAMED))
-
-
-def debounce_reason(message: MessageStatus, now: int) -> Reason:
-    """Return when a debounced message is due, and how long repeats can postpone it."""
-    latest = message.debounce_until if message.debounce_until < LAST_VISIBLE_AT else 0
-    text = (
-        _("is debounced until %(due)s; a repeat replaces it and can postpone it until %(latest)s")
-        if latest
-        else _("is debounced until %(due)s; a repeat replaces it and postpones it")
-    )
-    words = {
-        "due": format_time(message.visible_at, now=now),
-        "latest": format_time(latest, now=now),
-    }
-    facts = {"visible_at": iso(message.visible_at), "debounce_until": iso(latest)}
-    return Reason("debounced", text, words, facts)

@@ -1,9 +1,8 @@
 """Explain why a message has not run, what blocks it, or how it ended.
 
-This module reads the facts. `states` and `deleted` turn them into text, without queries.
+This module reads the facts. `states` and `waiting` turn them into text, without queries.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -26,7 +25,7 @@ from ...store.explain import explain_store
 from ...store.key_usage import key_usage_store
 from ..task_warnings import warnings_about
 from .context import ExplainContext
-from .deleted import DeletedMessage, explain_deleted
+from .deleted import explain_deleted
 from .limit_keys import key_reason
 from .states import explain_status
 
@@ -37,49 +36,23 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it names
     the classes of errors only, and hides the limit key.
     """
-    stored_id = checked_id(id)
-    store = explain_store(connection)
-    message = store.message_status(stored_id)
-    if message is not None:
-        if not quote_errors:
-            message = _without_error_texts(message)
-        context = _read_context(connection, message, quote_errors)
-        explanation = explain_status(message, context)
-        for app in extensions.values() if message.has_workflow_role else ():
-            explanation = app.explain(
-                connection.alias,
-                message,
-                explanation,
-                now=context.now,
-                reaper_runs=context.reaper_runs,
-            )
-        live = list(filter(context.is_live, context.workers))
-        return _with_warnings(explanation, warnings_about(connection.alias, message, live))
-    before, after = store.neighbours(stored_id)
-    deleted = DeletedMessage(
-        id=int(id),
-        newest_id=for_connection(connection).lookup.newest_id(),
-        settlement=store.last_settlement(stored_id),
-        enqueued_after=before,
-        enqueued_before=after,
-        ids_have_gaps=store.IDS_HAVE_GAPS,
-    )
-    return explain_deleted(deleted, now=timing.now_ms())
-
-
-def _with_warnings(explanation: Explanation, warnings: Mapping[str, str]) -> Explanation:
-    if not warnings:
-        return explanation
-    added = "".join(
-        _(". Warning: it %(problem)s") % {"problem": text} for text in warnings.values()
-    )
-    facts = {**explanation.facts, "warnings": list(warnings)}
-    return replace(explanation, text=explanation.text + added, facts=facts)
-
-
-def _without_error_texts(message: MessageStatus) -> MessageStatus:
-    description = message.dead_letter_description and _("with a hidden description")
-    return message._replace(error_message=None, dead_letter_description=description)
+    message = explain_store(connection).message_status(checked_id(id))
+    if message is None:
+        return explain_deleted(connection, int(id), now=timing.now_ms())
+    if not quote_errors:
+        description = message.dead_letter_description and _("with a hidden description")
+        message = message._replace(error_message=None, dead_letter_description=description)
+    using, context = connection.alias, _read_context(connection, message, quote_errors)
+    result = explain_status(message, context)
+    for app in extensions.values() if message.has_workflow_role else ():
+        result = app.explain(
+            using, message, result, now=context.now, reaper_runs=context.reaper_runs
+        )
+    if warnings := warnings_about(using, message, list(filter(context.is_live, context.workers))):
+        added = (_(". Warning: it %(problem)s") % {"problem": text} for text in warnings.values())
+        facts = {**result.facts, "warnings": list(warnings)}
+        return replace(result, text=result.text + "".join(added), facts=facts)
+    return result
 
 
 def _read_context(
@@ -88,7 +61,9 @@ def _read_context(
     workers = tuple(registered_workers(connection.alias))
     context = ExplainContext(now=timing.now_ms(), workers=workers)
     if message.blocked:
-        return replace(context, head=_explain_head(connection, message, quote_errors))
+        id = explain_store(connection).head_of_group(message.queue, message.line or "")
+        head = None if id is None else explain(connection, id, quote_errors=quote_errors)
+        return replace(context, head=head)
     waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
     store = for_connection(connection)
     if message.state == State.SCHEDULED and not waits_for_token:
@@ -126,19 +101,8 @@ def _cancellation_in_slot(
     if not limits.free_leases:
         return next(iter(cancellations), None)
     of_key = [c for c in cancellations if c.limit_key == message.limit_key]
-    is_full = (
-        of_key
-        and len(of_key) + len(key_usage_store(connection).key_status(message).leases) >= per_key
-    )
-    return of_key[0] if is_full else None
-
-
-def _explain_head(
-    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
-) -> Explanation | None:
-    """Explain the head of the message's ordering group; None if the group has no head."""
-    head = explain_store(connection).head_of_group(message.queue, message.line or "")
-    return None if head is None else explain(connection, head, quote_errors=quote_errors)
+    leases = key_usage_store(connection).key_status(message).leases if of_key else {}
+    return of_key[0] if len(of_key) + len(leases) >= per_key else None
 
 
 def has_handler(using: str, queue: str, id: int | None = None) -> bool:

@@ -72,26 +72,15 @@ def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
     if message.dead_letter_reason == "MaxDeliveryCountExceeded" and message.error_class:
         # The description is the text of the last error, without its class.
         words["description"] = short_error(message.error_class, message.error_message)
-    return explanation_of(
-        message,
-        "dead_lettered",
-        _("became a dead letter at %(at)s: %(reason)s, %(description)s"),
-        words,
-        reason=message.dead_letter_reason or "?",
-        description=message.dead_letter_description or _("without a description"),
-        finished_at=iso(message.finished_at),
-    )
+    text = _("became a dead letter at %(at)s: %(reason)s, %(description)s")
+    facts = {"reason": message.dead_letter_reason or "?", "finished_at": iso(message.finished_at)}
+    facts["description"] = message.dead_letter_description or _("without a description")
+    return explanation_of(message, "dead_lettered", text, words, **facts)
 
 
 def _completed(message: MessageStatus, now: int) -> Explanation:
-    return explanation_of(
-        message,
-        "completed",
-        _("was completed at %(at)s and is kept until %(until)s"),
-        {
-            "at": format_time(message.finished_at, now=now),
-            "until": format_time(message.kept_until, now=now),
-        },
-        finished_at=iso(message.finished_at),
-        kept_until=iso(message.kept_until),
-    )
+    text = _("was completed at %(at)s and is kept until %(until)s")
+    at, until = message.finished_at, message.kept_until
+    words = {"at": format_time(at, now=now), "until": format_time(until, now=now)}
+    facts = {"finished_at": iso(at), "kept_until": iso(until)}
+    return explanation_of(message, "completed", text, words, **facts)

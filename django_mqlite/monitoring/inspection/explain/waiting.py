@@ -6,7 +6,7 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....message import CELERY, CELERY_RETRY, TASK
+from ....message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ....message.task_properties import CELERY_OWN
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import COUNT_AHEAD_TO
@@ -22,7 +22,7 @@ from ....utils.formatting import (
 )
 from ...statistics.slots import slots_for
 from .context import ExplainContext, commands_for, explanation_of, reaper_text, worker_hint
-from .limit_keys import Reason, debounce_reason
+from .limit_keys import Reason
 
 
 def explain_active(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -35,9 +35,9 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
     if context.cancellation:
         return _behind_discarded(message, context.cancellation)
     if context.limits.room == 0:
-        return _with_majority(_at_limit(message, context), context)
+        return _with_majority(_at_limit(message, context, _queue_limit(context)), context)
     if context.key and context.key.code != "key_turn":
-        return _behind_key(message, context, context.key)
+        return _at_limit(message, context, context.key)
     if not context.serving(message.queue):
         return _with_majority(_unserved(message, context), context)
     return _with_majority(_claimable(message, context), context)
@@ -80,40 +80,22 @@ def _behind_discarded(message: MessageStatus, call: CancellationLease) -> Explan
     return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
 
 
-def _at_limit(message: MessageStatus, context: ExplainContext) -> Explanation:
-    limits, bucket = context.limits, context.limits.bucket
-    workers = len(context.serving(message.queue))
-    if bucket is None or limits.free_leases == 0:
-        code = "max_in_flight"
-        limit = format_in_flight(limits)
-    else:
+def _queue_limit(context: ExplainContext) -> Reason:
+    limits = context.limits
+    code = "max_in_flight"
+    limit = format_in_flight(limits)
+    if limits.bucket is not None and limits.free_leases:
         code = "rate"
-        limit = format_rate(bucket, now=context.now)
+        limit = format_rate(limits.bucket, now=context.now)
     text = _("waits for the limit of queue %(queue)s: %(limit)s") + _ahead_text(context)
-    if not workers:
-        text += _("; no live worker serves the queue")
-    return explanation_of(
-        message,
-        code,
-        text,
-        {"limit": limit},
-        **limits.facts,
-        ahead=context.ahead,
-        workers=workers,
-    )
+    return Reason(code, text, {"limit": limit}, {**limits.facts, "ahead": context.ahead})
 
 
-def _behind_key(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
     workers = len(context.serving(message.queue))
     text = reason.text + ("" if workers else _("; no live worker serves the queue"))
     words = reason.words | reaper_text(context.reaper_runs)
     return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
-
-
-def _behind_reaper(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
-    words = reason.words | reaper_text(context.reaper_runs)
-    facts = reason.facts | {"reaper_runs": context.reaper_runs}
-    return explanation_of(message, reason.code, reason.text, words, **facts)
 
 
 def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -121,7 +103,7 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
         if context.cancellation:
             return _behind_discarded(message, context.cancellation)
         if context.key:
-            return _behind_key(message, context, context.key)
+            return _at_limit(message, context, context.key)
         return _not_due(message, context.now)
     if message.blocked:
         return _behind_head(message, context)
@@ -130,8 +112,8 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
         text = _("has been due since %(due)s and waits for a worker")
         text += worker_hint(context.reaper_runs)
     words = {"due": format_time(message.visible_at, now=context.now)}
-    facts = {"visible_at": iso(message.visible_at)}
-    return _behind_reaper(message, context, Reason("due", text, words, facts))
+    facts = {"visible_at": iso(message.visible_at), "reaper_runs": context.reaper_runs}
+    return explanation_of(message, "due", text, words | reaper_text(context.reaper_runs), **facts)
 
 
 def is_expired(message: MessageStatus, context: ExplainContext) -> bool:
@@ -148,22 +130,12 @@ def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation
         group = _("debounced with the same key")
     else:
         group = _("in group %(group)s") % {"group": message.group_id}
-    return explanation_of(
-        message,
-        "behind_head",
-        _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s"),
-        {"head_text": head.text, "line": group, "head_state": _state_of(head)},
-        head=head.facts["id"],
-        head_state=head.facts["state"],
-        head_code=head.code,
-        group_id=message.group_id,
-    )
-
-
-def _state_of(head: Explanation) -> str:
-    if head.code == "backing_off":
-        return _("retrying")
-    return _("waiting") if head.code == "waiting_for_event" else state_label(head.facts["state"])
+    text = _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s")
+    labels = {"backing_off": _("retrying"), "waiting_for_event": _("waiting")}
+    state = labels.get(head.code) or state_label(head.facts["state"])
+    words = {"head_text": head.text, "line": group, "head_state": state}
+    facts = {"head": head.facts["id"], "head_state": head.facts["state"], "head_code": head.code}
+    return explanation_of(message, "behind_head", text, words, **facts, group_id=message.group_id)
 
 
 def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -180,10 +152,20 @@ def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
 def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     serving = context.serving(message.queue)
     slots = slots_for(message.queue, serving)
+    facts = {"ahead": context.ahead, "workers": len(serving), "slots": slots}
     if 0 < slots <= len(context.held):
-        return _waiting_for_slot(message, context, slots)
+        longest = max(context.held, key=lambda held: held.ran_ms)
+        text = ngettext(
+            "waits for a free slot: its queue has %(slots)d slot, which has been busy with "
+            "#%(longest)d for %(duration)s",
+            "waits for a free slot: all %(slots)d slots for its queue are busy, the longest with "
+            "#%(longest)d for %(duration)s",
+            slots,
+        )
+        facts["longest"], words = longest.lease.id, {"duration": format_duration(longest.ran_ms)}
+        return explanation_of(message, "no_free_slot", text + _ahead_text(context), words, **facts)
     if context.key:
-        return _behind_key(message, context, context.key)
+        return _at_limit(message, context, context.key)
     text = ngettext(
         "can be claimed after %(before)s other messages; workers have %(slots)d slot for its queue",
         "can be claimed after %(before)s other messages; workers have %(slots)d slots for its "
@@ -192,37 +174,7 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     )
     if context.ahead is None:
         text = _("can be claimed in its turn; the keys of queue %(queue)s take turns")
-    return explanation_of(
-        message,
-        "claimable",
-        text,
-        {"before": _format_ahead(context)},
-        ahead=context.ahead,
-        workers=len(serving),
-        slots=slots,
-    )
-
-
-def _waiting_for_slot(message: MessageStatus, context: ExplainContext, slots: int) -> Explanation:
-    workers = len(context.serving(message.queue))
-    longest = max(context.held, key=lambda held: held.ran_ms)
-    text = ngettext(
-        "waits for a free slot: its queue has %(slots)d slot, which has been busy with "
-        "#%(longest)d for %(duration)s",
-        "waits for a free slot: all %(slots)d slots for its queue are busy, the longest with "
-        "#%(longest)d for %(duration)s",
-        slots,
-    )
-    return explanation_of(
-        message,
-        "no_free_slot",
-        text + _ahead_text(context),
-        {"duration": format_duration(longest.ran_ms)},
-        ahead=context.ahead,
-        workers=workers,
-        slots=slots,
-        longest=longest.lease.id,
-    )
+    return explanation_of(message, "claimable", text, {"before": _format_ahead(context)}, **facts)
 
 
 def _not_due(message: MessageStatus, now: int) -> Explanation:
@@ -253,8 +205,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
     elif message.has_failed:
         code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
     elif message.debounce_until:
-        code, text, words, facts = debounce_reason(message, now)
-        return explanation_of(message, code, text, words, **facts)
+        return _debounced(message, now)
     elif is_celery and message.reply_to == CELERY_RETRY:
         code, text = "backing_off", _("is retried at %(due)s: the task has called retry()")
     else:
@@ -262,12 +213,22 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
     return explanation_of(message, code, text, words, visible_at=iso(message.visible_at))
 
 
+def _debounced(message: MessageStatus, now: int) -> Explanation:
+    text = _("is debounced until %(due)s; a repeat replaces it and postpones it")
+    if last := message.debounce_until if message.debounce_until < LAST_VISIBLE_AT else 0:
+        text = _(
+            "is debounced until %(due)s; a repeat replaces it and can postpone it until %(latest)s"
+        )
+    words = {"due": format_time(message.visible_at, now=now), "latest": format_time(last, now=now)}
+    facts = {"visible_at": iso(message.visible_at), "debounce_until": iso(last)}
+    return explanation_of(message, "debounced", text, words, **facts)
+
+
 def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanation:
-    text = (
-        _("its time to live ended at %(at)s, so it becomes a dead letter; %(reaper)s")
-        if message.dead_letter_on_expire
-        else _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
-    )
+    text = _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
+    if message.dead_letter_on_expire:
+        text = _("its time to live ended at %(at)s, so it becomes a dead letter; %(reaper)s")
     words = {"at": format_time(message.expires_at, now=context.now)}
-    facts = {"expires_at": iso(message.expires_at)}
-    return _behind_reaper(message, context, Reason("expired", text, words, facts))
+    words |= reaper_text(context.reaper_runs)
+    facts = {"expires_at": iso(message.expires_at), "reaper_runs": context.reaper_runs}
+    return explanation_of(message, "expired", text, words, **facts)
