@@ -24,7 +24,8 @@ def calls_context(
 ) -> tuple[list[StatusItem], list[dict[str, Any]]]:
     """Return the warnings for the status line, and the rows of the longest-running calls."""
     using = Message.objects.database
-    warnings, running = situation.health.task_warnings, situation.running
+    warnings = situation.health.task_warnings
+    running = [call for call in situation.survey.running if call.queue in situation.counts]
     if not (
         isinstance(message_admin, MessageColumns) and message_admin.has_view_permission(request)
     ):

@@ -14,7 +14,6 @@ from ...monitoring.health.rules import HINT, Finding, Problem
 from ...monitoring.health.survey import Survey
 from ...monitoring.inspection.plain_states import PlainCounts, plain_counts
 from ...monitoring.statistics.deaths import dead_workers
-from ...monitoring.store.calls import RunningMessage
 from ...queue.workers import split_by_life
 from ...types import QueueOverview, WorkerRecord
 
@@ -59,7 +58,8 @@ class Situation:
     """The registered workers, of which some may be gone."""
     dead: Sequence[WorkerRecord]
     """The workers that died in the last hour."""
-    running: Sequence[RunningMessage]
+    survey: Survey
+    """The facts about all queues, including those that the user may not view."""
     now: int
 
     @classmethod
@@ -89,7 +89,7 @@ class Situation:
             health=health,
             workers=workers,
             dead=dead,
-            running=[call for call in survey.running if call.queue in names],
+            survey=survey,
             now=timing.now_ms(),
         )
 

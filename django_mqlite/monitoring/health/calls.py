@@ -122,15 +122,25 @@ def hung(survey: Survey) -> Iterator[Symptom]:
     for (queue, task), calls in tasks.items():
         usual = usual_run(survey.counts(queue, task) if task else _counts_of_queue(survey, queue))
         if usual is None:
+            yield from _jam(survey, calls)
             continue
         for call in sorted(calls, key=lambda call: call.active_at):
             since = max(call.locked_at + usual.max_ms, call.active_at + usual.limit_ms)
             if survey.is_old(since, queue) and not _is_within_limit(survey, call):
-                words = {"queue": queue, "task": task, "name": task or queue, "id": call.id}
+                words = call._asdict() | {"name": task or queue, "time": survey.age(call.locked_at)}
                 words["usual"] = format_precise_duration(usual.median_ms)
-                time = survey.age(call.locked_at)
-                yield survey.symptom(text, stack_advice(call), since, time=time, **words)
+                yield survey.symptom(text, stack_advice(call), since, **words)
                 break
+
+
+def _jam(survey: Survey, calls: list[RunningMessage]) -> Iterator[Symptom]:
+    """Judge calls that have no usual time only if they fill a worker with more than two slots."""
+    text = _("Calls of %(name)s have filled worker %(worker)s for %(time)s, without any progress.")
+    for worker in survey.live:
+        own = [call for call in calls if call.worker == worker.worker]
+        if len(own) >= worker.slots > 2 and not _is_within_limit(survey, call := own[-1]):
+            words = call._asdict() | {"name": call.task or call.queue}
+            yield survey.symptom(text, stack_advice(call), call.active_at, **words)
 
 
 def _is_within_limit(survey: Survey, call: RunningMessage) -> bool:

@@ -100,14 +100,14 @@ def in_doubt(survey: Survey) -> Iterator[Symptom]:
 def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
     """Yield the tasks with enough calls that have kept failing since the last success.
 
-    `is_slow` selects those with only a few calls that have expired while the workers were busy.
+    `is_slow` selects the calls that poll with Retry, or have expired while the workers were busy.
     """
     for calls in _by_task(survey):
         queue, task = calls[0].queue, calls[0].task
         expired = [call for call in calls if call.reason == "TTLExpired" and not call.first_failure]
         is_few = 0 < len(expired) < MANY_EXPIRED
         was_busy = is_few and is_busy(survey, queue, max(call.finished_at for call in expired))
-        judged = [call for call in calls if (was_busy and call in expired) == is_slow]
+        judged = [c for c in calls if (_is_polling(c) or (was_busy and c in expired)) == is_slow]
         # Without an exception, Celery's retry() is a way to wait.
         cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
         failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in judged]
@@ -151,11 +151,15 @@ def _is_retry(call: FailedMessage) -> bool:
     return call.content_type == CELERY and not (call.first_failure or call.finished_at)
 
 
+def _is_polling(call: FailedMessage) -> bool:
+    return call.error_class == "Retry" and not call.finished_at
+
+
 def is_proof(call: FailedMessage) -> bool:
     """Return whether this one call shows more than bad arguments or an occasional retry."""
     if call.content_type == MAIL:
         return call.error_class not in FAULTS_OF_ONE_MAIL and not call.finished_at
-    is_lasting = call.finished_at or call.delivery_count > 1
+    is_lasting = call.finished_at or (call.delivery_count > 1 and not _is_polling(call))
     return bool(is_lasting and schedule_of(parse_object(call.tick_properties)))
 
 
@@ -225,9 +229,7 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
         "dead letters of queue %(queue)s."
     )
     if call.reason == "TTLExpired":
-        advice = _(
-            "Start a worker for that queue, or more of them, or let its messages live longer."
-        )
+        advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
         text += _(" Its queue is %(queue)s.")
     elif _is_retry(call):
         advice = _("The workers' log has the error. Correct its cause; the retries then succeed.")

@@ -55,9 +55,7 @@ def unswept(survey: Survey) -> Iterator[Symptom]:
     advice = _("Start `manage.py runreaper`, or a worker without `--no-reaper`.")
     if any(worker.reaps for worker in survey.live):
         cause = _("the reaper has not made it available")
-        advice = _(
-            "Read the workers' log, and look for an open transaction that holds the message."
-        )
+        advice = _("Read the workers' log, and look for a transaction that locks the message.")
     for name, queue in survey.queues.items():
         if survey.is_old(queue.unswept_since, name) and survey.has_consumer(name):
             yield survey.symptom(_late(cause), advice, queue.unswept_since, queue=name)
@@ -134,7 +132,10 @@ def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
     if not slots.total:  # other programs consume it, or its workers are stopping
         is_paced = in_flight or bool(is_limited and survey.serving(name))
     since = max(queue.claimable_since, survey.stops.get(name, 0) if is_limited else 0)
-    return max(since, survey.moved_at(name)) if is_paced or queue.ready <= slots.free else since
+    # Unless the project has set an age, the last calls of a backlog that moves are not late.
+    is_default = name not in survey.queue_ages and survey.slow_age(name) > survey.max_age()
+    is_ending = queue.ready <= (slots.total if is_default else slots.free)
+    return max(since, survey.moved_at(name)) if is_paced or is_ending else since
 
 
 def backlog(survey: Survey) -> Iterator[Symptom]:
@@ -154,9 +155,10 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
         if calls:
             names = Counter(subject_of(call.queue, call.task) for call in calls)
             words["name"], words["count"] = names.most_common(1)[0]
-            words |= {"id": calls[0].id, "ran": survey.age(calls[0].locked_at)}
+            call = min(calls, key=lambda call: call.active_at)
+            words |= {"id": call.id, "ran": survey.age(call.locked_at)}
             text += _(" %(name)s uses %(count)d of the slots; #%(id)d has run for %(ran)s.")
-            advice = stack_advice(calls[0]) if survey.is_old(calls[-1].locked_at, name) else advice
+            advice += f" {stack_advice(call)}" if survey.is_old(call.active_at, name) else ""
         trend = trend_of(survey.using, name)
         facts = [trend.forecast if trend else "", majority_of(survey.using, name).text()]
         words |= {"facts": "; ".join(filter(None, facts)), "limit": limits.max_in_flight}
@@ -171,6 +173,7 @@ def subject_of(queue: str, task: str | None) -> str:
 
 def stack_advice(call: RunningMessage) -> str:
     text = _(
-        "`manage.py mqlite why %(id)d` shows where it is. A `%(option)s` ends a call that hangs."
+        "`manage.py mqlite why %(id)d` shows its stack. If it hangs, restart its worker, and check "
+        "that it has a `%(option)s`."
     )
     return text % {"id": call.id, "option": "time_limit" if call.is_celery else "timeout"}

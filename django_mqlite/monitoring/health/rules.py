@@ -73,7 +73,7 @@ RULES = (
     Rule("task_fails", STOPPED, TASK, schedules.failed_ticks,
          _("work keeps failing in queue %(queue)s")),
     Rule("task_fails", SLOW, TASK, partial(failures.failing, is_slow=True),
-         _("work expires in queue %(queue)s")),
+         _("work is delayed in queue %(queue)s")),
 
     Rule("not_loaded", STOPPED, SCHEDULE, schedules.not_loaded,
          _("workers lack schedule %(schedule)s")),

@@ -209,7 +209,7 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
         text = _(
             "Schedule %(schedule)s has not run for %(time)s: its ticks expire in queue %(queue)s."
         )
-    advice = _("Start a worker for that queue, or more of them, or let its messages live longer.")
+    advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
     known, store = survey.schedules, schedules_store(survey.connection)
     for name, drops in known.drops.items():
         queue, schedule = drops.queue, "" if name == key_of_queue(drops.queue) else name

@@ -81,7 +81,7 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
     for call in calls:
         task, ran_ms = call.task or "", now - call.locked_at
         usual = usual_run(counted.get((task, call.queue), TaskCounts()))
-        if usual and ran_ms > usual.limit_ms:
+        if usual and now - call.active_at > usual.limit_ms:
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
                 "usual": format_precise_duration(usual.median_ms),

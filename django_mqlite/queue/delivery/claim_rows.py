@@ -180,6 +180,11 @@ def _lease_values(claim: Claim) -> dict[str, Any]:
     }
 
 
+_receipts: dict[tuple[str, str], int] = {}
+"""The time of the last receipt for deleted messages, by database and queue. They have no lease, so
+one receipt a second is the only sign for `health` that their queue has a consumer."""
+
+
 def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
     """Claim and delete messages of the queue, or return those that the same attempt deleted.
 
@@ -213,7 +218,8 @@ def _once_per_attempt(
     claimed = _take_within(claim, take, step or claim.limit)
     if claimed.rows and claim.attempt_id is not None:
         store.claim.remember_attempt(queue, claim.attempt_id, claimed.rows, now=now)
-    if claimed.rows and step:  # deleted without a lease: show `health` that there is a consumer
+    if claimed.rows and step and abs(now - _receipts.get((connection.alias, queue), 0)) >= 1_000:
+        _receipts[connection.alias, queue] = now
         store.settle.write_commit_receipt(secrets.token_hex(16), now=now, queue=queue)
     return claimed
 

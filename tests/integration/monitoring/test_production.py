@@ -143,7 +143,7 @@ FAULTS = [
     Fault("import", "schedule import", "skipping", r"skipped its ticks .* #\d+ has not ended",
           "mqlite why"),
     Fault("expiry", "schedule heartbeat", "skipping", "its ticks expire in queue ticks",
-          "Start a worker"),
+          "Add a worker"),
 ]  # fmt: skip
 
 

@@ -107,7 +107,8 @@ class Site:
     def day(self, number):
         """Run the busy part of a day, and skip the rest. The videos get longer each day."""
         longest = [50, 50, 180, 300, 600, 600, 600][number]
-        self.call("encodes", *(longest * share // 5 for share in (1, 2, 3, 4, 5)))
+        shares = (1, 2, 3, 4, 5) if number < 6 else (5,) * 5
+        self.call("encodes", *(longest * share // 5 for share in shares))
         self.call("batch", *[STEP] * 54)
         self.call("solo", 200 if number > 0 else 1, 1, 1)
         for order in range(20):

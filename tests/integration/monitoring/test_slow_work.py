@@ -3,11 +3,12 @@
 import logging
 from datetime import timedelta
 
+import django
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.log import AdminEmailHandler
 
-from django_mqlite import enqueue, handlers, task
+from django_mqlite import Retry, enqueue, handlers, task
 from django_mqlite.conf import get_settings
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.models import Message, Queue, Subscription
@@ -108,6 +109,20 @@ def test_advice_for_a_subscription_names_a_setting_that_applies(clock):
     clock.advance(901)
 
     assert problems()[0].advice.endswith("raise MQLITE['HEALTH_MAX_AGE'].")
+
+
+@pytest.mark.parametrize(
+    ("waiting", "age", "expected"), [(2, None, []), (3, None, ["late"]), (2, 900, ["late"])]
+)
+def test_end_of_a_moving_backlog_is_not_late_by_default(settings, clock, waiting, age, expected):
+    settings.MQLITE = {"QUEUES": {"jobs": {"health_max_age": age}}}
+    Message.objects.enqueue_many("jobs", range(2 + waiting))
+    clock.advance(600)
+    claim_as_worker("jobs", 2)
+
+    clock.advance(600)
+
+    assert codes(slots=2) == expected
 
 
 # The start of a wait
@@ -226,7 +241,8 @@ def test_worker_that_is_stopping_has_no_free_slots(clock, viewer):
     ],
     ids=["between calls", "in a call", "without a lease"],
 )
-def test_other_consumer_serves_a_queue_until_it_stops(clock, consume):
+def test_other_consumer_serves_a_queue_until_it_stops(clock, monkeypatch, consume):
+    monkeypatch.setattr("django_mqlite.queue.delivery.claim_rows._receipts", {})
     enqueue("jobs", 1)
     enqueue("jobs", 2)
     clock.advance(300)
@@ -295,6 +311,17 @@ def test_running_retries_of_celery_count_only_after_lasting_failures(clock, minu
     clock.advance(200)
 
     assert codes(retry_errors={TASK: "ConnectionError"}) == expected
+
+
+def test_calls_that_poll_with_retry_are_a_warning_at_first(clock):
+    for call in start(running=3, waiting=0):
+        call.abandon(delay=3_600, error=Retry())
+    clock.advance(900)
+    assert (codes(), warnings()) == ([], ["task_fails"])
+
+    clock.advance(1)
+
+    assert codes() == ["task_fails"]
 
 
 def test_long_retries_after_a_brief_fault_are_not_failing(clock):
@@ -373,6 +400,20 @@ def test_timeout_of_a_handler_excuses_its_messages_but_not_tasks(clock, monkeypa
     clock.advance(3_600)
 
     assert [(problem.code, problem.task) for problem in problems()] == [("hung", TASK)]
+
+
+@pytest.mark.parametrize(
+    ("call", "slots", "expected"), [(export, 8, ["hung"]), (export, 9, []), (encode, 8, [])]
+)
+def test_first_calls_ever_hang_if_they_fill_a_worker(clock, make_queue, call, slots, expected):
+    make_queue("default", lock_duration=36_000)
+    for _ in range(8):
+        call.enqueue()
+    claim_as_worker("default", 8)
+
+    clock.advance(931)
+
+    assert codes(queues=("default",), slots=slots) == expected
 
 
 def test_older_call_with_progress_does_not_hide_a_hung_one(clock):
@@ -507,3 +548,9 @@ def test_doctor_warns_exactly_if_no_alert_is_mailed(
 
     assert len(mailoutbox) == is_mailed
     assert ("Alerts will not be mailed" in mqlite("doctor", "--quick")) != is_mailed
+
+
+def test_doctor_warns_about_admins_that_this_django_refuses(settings):
+    settings.ADMINS = ["ops@example.com"]
+
+    assert ("bare address" in mqlite("doctor", "--quick")) == (django.VERSION < (6,))
