@@ -209,3 +209,5 @@ def strict_queue(clock, make_queue):
 @pytest.fixture
 def admins(settings):
     settings.ADMINS = ["ops@example.com" if django.VERSION >= (6,) else ("Ops", "ops@example.com")]
+    # Django 6.1 warns if a project without MAILERS sends mail; older versions ignore the setting.
+    settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}

@@ -14,6 +14,7 @@ from ..monitoring.health.survey import Survey
 from ..operations.database_file import find_damage, unused_bytes
 from ..queue.upkeep.storage import DatabaseFile, DatabaseServer, storage
 from ..sqlite3.driver import has_wal_reset_bug
+from ..transactions.schema_check import check_schema
 from ..utils.formatting import printable
 from . import checking
 
@@ -59,6 +60,7 @@ def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
     """
     database, survey = storage(using), Survey(using)
     survey.database = database
+    check_schema(survey.connection)
     findings = [*_check_findings(using), *map(_finding, rules.examine(survey, rules.RULES))]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     for damage in find_damage(using) if thorough else ():

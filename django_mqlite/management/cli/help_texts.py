@@ -153,9 +153,6 @@ DETAILS = {
         Stopped work is a problem after 60 s, and slow work after 15 minutes. --max-age replaces
         both, but not a queue's own `health_max_age`.
 
-        With --json, `details` and `warnings` have `code`, `text`, `advice`, `queue`, `task`,
-        `schedule` and `message`. Ages are in seconds, and sizes in bytes.
-
         Some figures are informational and do not affect the exit code. `retrying` counts messages
         that wait for a retry, and `recent_dead_letters` the dead letters of the last hour.
         `busy_queues` have due messages but no free worker slot. `lost_workers` have been silent for

@@ -78,10 +78,10 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
     calls = [c for c in running if c.task and not c.is_run and now - c.locked_at > LONGER_BY_MS]
     tasks = {(call.task, call.queue) for call in calls}
     counted = counted_runs(using, lambda task, queue: (task, queue) in tasks) if calls else {}
-    for call in calls:
+    for call in sorted(calls, key=lambda call: call.active_at):
         task, ran_ms = call.task or "", now - call.locked_at
         usual = usual_run(counted.get((task, call.queue), TaskCounts()))
-        if usual and now - call.active_at > usual.limit_ms:
+        if usual and ran_ms > usual.limit_ms:
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
                 "usual": format_precise_duration(usual.median_ms),
