@@ -55,7 +55,7 @@ MAX_ALERTS = 200
 MAX_QUIET_MS = 30_000
 
 MAIL_INTERVAL_MS = 3_600_000
-"""A problem that returns sooner after its mail is only a warning until then."""
+"""The least time between two mails about one problem. Meanwhile, it is logged as a warning."""
 
 OWN_REPAIRS = ("copied_database", "sequence_behind")
 """The problems that a running worker ends itself: by stopping, or by a repair."""

@@ -208,7 +208,8 @@ class WorkerMonitor(Observer):
         if row and died:
             record_dead_worker(connection, worker, row, now=now)
         elif row and (record := parse_worker(worker, *row)):
-            health_store(connection).write_stop(record.queues * has_worked(record), now=now)
+            queues = record.queues if has_worked(record) else ()
+            health_store(connection).write_stop(queues, now=now)
         if counters := checked_counters(parse_object(text)):
             keep_counters(connection, counters, now=now)
 

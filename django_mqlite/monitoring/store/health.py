@@ -145,7 +145,8 @@ class Health(MetaRows, Protocol):
         ready, since = json.loads(claimable)
         _held, since = due_behind_keys(self.connection, name, limits, ready, since)
         # A wait starts over when the queue is resumed, or its limits change.
-        allowed_at = max(_first_token_at(limits, level, taken_at), changed_at * (changed_at <= now))
+        changed_at = changed_at if changed_at <= now else 0  # the clock may have been set back
+        allowed_at = max(_first_token_at(limits, level, taken_at), changed_at)
         since = now if since is None else max(since, allowed_at)
         unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
         has_leases = first_expiry is not None

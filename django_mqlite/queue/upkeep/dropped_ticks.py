@@ -27,7 +27,7 @@ KEPT_MS = 8 * 86_400_000
 MAX_SCHEDULES = 100
 
 MAX_GAP_MS = 900_000
-"""A drop after a longer gap counts as the first, or yesterday's drops would date today's."""
+"""A longer gap starts a new streak. Otherwise, a few drops each day would look like an outage."""
 
 
 class Drops(NamedTuple):
