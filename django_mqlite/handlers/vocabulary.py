@@ -1,0 +1,49 @@
+"""The words for people: "failed task" and "retry", or "dead letter" and "redrive".
+
+The code and the settings decide, so the words do not change with the contents of the database.
+"""
+
+import os
+from functools import cache
+from typing import TypeVar
+
+from django.apps import apps
+from django.urls import URLPattern, URLResolver, get_resolver
+
+from ..conf import get_settings
+from ..extensions import extensions
+from . import get_handlers
+from .discovery import broken_modules, handlers_can_be_read, module_names
+
+T = TypeVar("T")
+
+
+def worded(for_tasks: T, for_messages: T) -> T:
+    """Return the text that suits the project."""
+    return for_messages if has_plain_messages() else for_tasks
+
+
+def has_plain_messages() -> bool:
+    """Return whether the project has a handler or a broker, or has no tasks.
+
+    Topics exist only in the database, but a handler or the broker reads their subscriptions.
+    """
+    has_tasks = any(extension.content_type for extension in extensions.values())
+    if not (has_tasks and apps.ready and handlers_can_be_read()):
+        return True
+    return bool(get_handlers()) or has_broker()
+
+
+def has_broker() -> bool:
+    """Return whether the project has the broker's URLs, or root tokens for `runbroker`."""
+    urlconfs = set(module_names().urls) - set(broken_modules())
+    has_view = any(routes_to(get_resolver(name), "django_mqlite.http.views.") for name in urlconfs)
+    return has_view or bool(get_settings().tokens or os.environ.get("MQLITE_TOKENS"))
+
+
+@cache
+def routes_to(route: URLResolver | URLPattern, modules: str | tuple[str, ...]) -> bool:
+    """Return whether a view whose path starts with `modules` is at or below this route."""
+    if isinstance(route, URLResolver):
+        return any(routes_to(pattern, modules) for pattern in route.url_patterns)
+    return route.lookup_str.startswith(modules)
