@@ -88,6 +88,17 @@ def format_precise_duration(ms: int) -> str:
     return _("%(count)s ms") % {"count": ms} if ms < SECOND else format_duration(ms)
 
 
+def format_estimate(ms: int) -> str:
+    """Return a duration from a histogram, whose buckets are 19 % wide: ~40 ms, ~1.5 s, ~6 min."""
+    units = {DAY: _("%(count)s d"), HOUR: _("%(count)s h"), MINUTE: _("%(count)s min")}
+    units |= {SECOND: _("%(count)s s"), 1: _("%(count)s ms")}
+    unit = next((unit for unit in units if ms > 0.9 * unit), 1)
+    count = max(ms / unit, 1)
+    power = 10 ** (len(str(int(count))) - 1)
+    step = power / 2 if count < 3 * power else power
+    return ("~" if ms else "<") + units[unit] % {"count": f"{round(count / step) * step:g}"}
+
+
 def format_share(share: float) -> str:
     """Return a share from 0 to 1 as a percentage, which is not rounded to 0 % or 100 %."""
     if 0 < share * 100 < 1:

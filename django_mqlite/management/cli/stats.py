@@ -15,7 +15,7 @@ from django_mqlite.monitoring.inspection.plain_states import PlainCounts, plain_
 from django_mqlite.monitoring.statistics.backlog import Trend, format_per_minute, trends
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
-from django_mqlite.utils.formatting import format_duration, format_key_limits, format_limits
+from django_mqlite.utils.formatting import format_estimate, format_key_limits, format_limits
 
 from ..terminal.arguments import Options, Subcommand, interval
 from ..terminal.output import ERROR, NO_QUEUES, WARNING, Marked, Output, age, repeat
@@ -196,7 +196,7 @@ def _marked(value: object, level: str, is_wrong: bool) -> Marked:
 
 
 def _median(times: DeliveryTimes | None) -> str | None:
-    return None if times is None else format_duration(times.median_ms)
+    return None if times is None else format_estimate(times.median_ms)
 
 
 def _note(queue: QueueOverview) -> str | None:

@@ -14,7 +14,7 @@ from django_mqlite.monitoring.statistics.task_stats import TaskStats, defined_ta
 from django_mqlite.monitoring.statistics.unfinished_calls import CallCounts, call_counts
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
-from django_mqlite.utils.formatting import format_precise_duration, format_share, short_error
+from django_mqlite.utils.formatting import format_estimate, format_share, short_error
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import ERROR, Marked, Output, ago, shortened
@@ -94,7 +94,7 @@ def _row(task: TaskStats, error: str | None, total: Period, calls: CallCounts) -
 def _cells(times: DeliveryTimes | None) -> list[str | None]:
     if times is None:
         return [None, None]
-    return [format_precise_duration(times.median_ms), format_precise_duration(times.p95_ms)]
+    return [format_estimate(times.median_ms), format_estimate(times.p95_ms)]
 
 
 def _document(task: TaskStats, error: str | None, window: Window, *, now: int) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from ...extensions.tasks import declared_limit_ms
 from ...queue.support.base import get_model
 from ...store.base.rows import CancellationLease
 from ...types import UNFINISHED, BlockingHead, State
-from ...utils.formatting import format_duration, format_precise_duration
+from ...utils.formatting import format_duration, format_estimate
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.task_counts import CLASSES, TaskCounts
@@ -128,7 +128,7 @@ def hung(survey: Survey) -> Iterator[Symptom]:
             since = max(call.locked_at + usual.max_ms, call.active_at + usual.limit_ms)
             if survey.is_old(since, queue) and not _is_within_limit(survey, call):
                 words = call._asdict() | {"name": task or queue, "time": survey.age(call.locked_at)}
-                words["usual"] = format_precise_duration(usual.median_ms)
+                words["usual"] = format_estimate(usual.median_ms)
                 yield survey.symptom(text, stack_advice(call), since, **words)
                 break
 

@@ -12,7 +12,7 @@ from ...extensions.tasks import extension_for, task_content_types
 from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus
 from ...types import UNFINISHED, State, TaskWarning, WorkerRecord
-from ...utils.formatting import format_duration, format_precise_duration
+from ...utils.formatting import format_duration, format_estimate
 from ..statistics.delivery_stats import OUTCOMES, middle_of_class
 from ..statistics.task_counts import Period, TaskCounts
 from ..statistics.task_stats import counted_runs
@@ -84,7 +84,7 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
         if usual and ran_ms > usual.limit_ms:
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
-                "usual": format_precise_duration(usual.median_ms),
+                "usual": format_estimate(usual.median_ms),
             }
             yield TaskWarning(LONG_RUNNING, call.id, call.queue, task, text)
 
