@@ -1,33 +1,33 @@
 """Admin of access keys: the list, a form that creates one and shows its secret, and revoking."""
 
-import os
 import re
 from collections.abc import Callable
 from datetime import timedelta
-from functools import cache
 from typing import Any
 
 from django import forms
 from django.contrib import admin, messages
 from django.contrib.admin.models import CHANGE
 from django.core.exceptions import ValidationError
-from django.db import DatabaseError, OperationalError
+from django.db import OperationalError
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
-from django.urls import URLPattern, URLResolver, get_resolver, get_urlconf
+from django.urls import get_resolver, get_urlconf
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
 from ..access_keys.keys import checked_patterns
-from ..conf import get_settings
 from ..exceptions import MqliteError
+from ..handlers.vocabulary import has_tokens, routes_to
 from ..models import AccessKey
 from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from .base import BaseAdmin, log, nothing_changed, validated
-from .formatting import LazyText, badge
+from .formatting import LazyText
+from .marks import FINE, IDLE, mark
+from .navigation import has_rows
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500
@@ -108,26 +108,10 @@ def _patterns(right: Right, label: LazyText) -> Callable[..., str]:
     return display
 
 
-@cache
-def _accepts_keys(route: URLResolver | URLPattern) -> bool:
-    """Return whether a view that accepts access keys is at or below this route."""
-    if isinstance(route, URLResolver):
-        return any(map(_accepts_keys, route.url_patterns))
-    return route.lookup_str.startswith(VIEWS_WITH_KEYS)
-
-
 def _are_keys_in_use(request: HttpRequest) -> bool:
     """Return whether anything accepts access keys. `runbroker` needs a token or a key to start."""
-    has_tokens = get_settings().tokens or os.environ.get("MQLITE_TOKENS")
-    if has_tokens or _accepts_keys(get_resolver(get_urlconf())):
-        return True
-    page = (request.resolver_match and request.resolver_match.url_name) or ""
-    if not page.startswith(("index", "app_list", "django_mqlite_")):
-        return False  # the pages of other apps must not depend on the queue's database
-    try:
-        return AccessKey.objects.exists()
-    except DatabaseError:  # the index has to work before the first migrate
-        return False
+    has_view = routes_to(get_resolver(get_urlconf()), VIEWS_WITH_KEYS)
+    return has_view or has_tokens() or has_rows(request, AccessKey)
 
 
 class AccessKeyAdmin(BaseAdmin):
@@ -152,7 +136,7 @@ class AccessKeyAdmin(BaseAdmin):
 
     @admin.display(description=_("status"))
     def status_shown(self, key: AccessKey) -> str:
-        return badge(STATUSES[key.status], key.status)
+        return mark(FINE if key.status == "valid" else IDLE, STATUSES[key.status])
 
     def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
         """Leave the page out of the sidebar and the index if nothing uses access keys."""

@@ -1,20 +1,22 @@
 """Base of the admin pages: paged lists without counts, errors of forms, and the admin log."""
 
 from collections.abc import Callable, Sequence
+from copy import copy
 from typing import Any, ParamSpec, TypeVar, cast
 
 import django
 from django.contrib import admin
-from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME, ActionForm
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import LogEntry
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.contrib.admin.views.main import PAGE_VAR, ChangeList
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
 from django.forms import BaseForm
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 from django.urls import reverse
+from django.utils.text import capfirst
 from django.utils.translation import gettext
 
 from ..libsql import OutcomeUnknown
@@ -23,9 +25,15 @@ from ..utils.validation import clamped
 from .formatting import printable
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
+from .words import TITLES
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+STYLES = ("admin", "lists", "figures", "message", "themes")
+
+FIELD = "admin/django_mqlite/filter_field.html"
+"""The template of the filters that are fields of the search form."""
 
 SELECT_ACROSS = "select_across"
 """Django's form field for an action on all matching rows instead of the selection."""
@@ -63,6 +71,22 @@ class UncountedChangeList(ChangeList):
         return list(self.model_admin.get_ordering(request))
 
     @property
+    def other_filters(self) -> list[Any]:
+        """The filters that are neither a tab nor beside the search."""
+        return [spec for spec in self.filter_specs if not getattr(spec, "is_prominent", False)]
+
+    @property
+    def has_other_filter(self) -> bool:
+        return any(spec.used_parameters for spec in self.other_filters)
+
+    @property
+    def kept_params(self) -> list[tuple[str, Any]]:
+        """The parameters that the search form has no field for."""
+        specs: list[Any] = self.filter_specs
+        fields = {SEARCH_VAR, *(spec.parameter_name for spec in specs if spec.template == FIELD)}
+        return [(name, value) for name, value in self.params.items() if name not in fields]
+
+    @property
     def first_page_url(self) -> str | None:
         """The URL of the first page, or None on the first page."""
         return self.get_query_string(remove=[PAGE_VAR]) if self.position else None
@@ -74,21 +98,12 @@ class UncountedChangeList(ChangeList):
         return self.get_query_string({PAGE_VAR: next_position}) if next_position else None
 
 
-class ThemedActionForm(ActionForm):
-    """The choice of an action; django-unfold shows its button only if `x-model` has a value."""
-
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        self.fields["action"].widget.attrs["x-model"] = "action"
-
-
 class BaseAdmin(RestrictedAdmin):
     """Read-only pages: rows change only through the operations of the managers."""
 
     class Media:
-        css = {"all": ["django_mqlite/admin.css", "django_mqlite/themes.css"]}
+        css = {"all": [f"django_mqlite/{name}.css" for name in STYLES]}
 
-    action_form = ThemedActionForm
     list_per_page = 50
     show_full_result_count = False
     # Facets would count the whole table once for each choice of a filter, and no index serves the
@@ -192,18 +207,31 @@ class BaseAdmin(RestrictedAdmin):
     ) -> TemplateResponse:
         """Return a page of the app from one of its templates."""
         request.current_app = self.admin_site.name
-        defaults = {
-            **self.admin_site.each_context(request),
-            "opts": self.opts,
-            "media": self.media,
+        defaults = {**self.admin_site.each_context(request), "opts": self.opts, "media": self.media}
+        path = f"admin/django_mqlite/{template}.html"
+        return TemplateResponse(request, path, defaults | self.frame() | context, status=status)
+
+    def frame(self) -> dict[str, Any]:
+        """Return the context of the title and the breadcrumbs, in the words of the project."""
+        named: Any = copy(self.opts)
+        named.verbose_name_plural = TITLES.get(self.model, capfirst(self.opts.verbose_name_plural))
+        return {
+            "title": named.verbose_name_plural,
+            "named_opts": named,
             "has_breadcrumb_list": django.VERSION >= (6, 1),
         }
-        return TemplateResponse(
-            request,
-            f"admin/django_mqlite/{template}.html",
-            {**defaults, **context},
-            status=status,
-        )
+
+    def changelist_view(
+        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        context = self.frame() | {"is_list": True} | (extra_context or {})
+        return super().changelist_view(request, context)
+
+    def history_view(
+        self, request: HttpRequest, object_id: str, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        context = {"module_name": self.frame()["title"]} | (extra_context or {})
+        return super().history_view(request, object_id, context)
 
 
 def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:

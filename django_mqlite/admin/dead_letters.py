@@ -1,20 +1,25 @@
-"""Admin of dead letters: the list, with actions on a selection or on all that match."""
+"""Admin of dead letters: the list, below a row for each of the most frequent errors."""
 
+from collections.abc import Iterator
 from typing import Any
 
-from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
+from django.contrib.admin.views.main import SEARCH_VAR, ChangeList
 from django.http import HttpRequest, HttpResponse
 from django.shortcuts import redirect
 from django.urls import reverse
-from django.utils.http import urlencode
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext_lazy as _
 
-from ..exceptions import QueueNotFound
+from ..handlers.vocabulary import worded, worded_lazy
 from ..models import DeadLetter, Message
-from ..types import State
+from ..operations.dead_letters import MAX_COUNTED
+from ..types import ErrorCount, State
 from ..utils.validation import clamped
-from .formatting import shortened
+from .formatting import grouped, linked
+from .messages.actions import REDRIVE
+from .messages.columns import error_of
 from .messages.filters import (
+    NO_VALUE,
     DiedSinceFilter,
     DiedUntilFilter,
     ErrorClassFilter,
@@ -24,6 +29,7 @@ from .messages.filters import (
     TaskFilter,
 )
 from .messages.model_admin import BaseMessageAdmin
+from .messages.tabs import may_count
 
 SHOWN_ERRORS = 8
 """The most classes of errors above the list."""
@@ -33,6 +39,10 @@ class DeadLetterAdmin(BaseMessageAdmin):
     """Dead letters, the most recent first."""
 
     fixed_state = State.DEAD_LETTERED
+    list_display = ("call", "error", "queue", "attempts", "died", "number")
+    search_help_text = worded_lazy(
+        _("Task name, error class or id"), _("Subject, task name, error class or id")
+    )
     list_filter = (
         QueueFilter, TaskFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter,
         GroupFilter,
@@ -43,12 +53,8 @@ class DeadLetterAdmin(BaseMessageAdmin):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        """Show the list, with the number of dead letters for each class of errors.
-
-        A search for the name of such a class, which finds nothing else, leads to its filter.
-        """
-        context = {"error_counts": self._error_counts(request)}
-        response = super().changelist_view(request, {**context, **(extra_context or {})})
+        """Show the list. A search that finds only a class of errors leads to its filter."""
+        response = super().changelist_view(request, extra_context)
         changelist = getattr(response, "context_data", {}).get("cl")
         term = request.GET.get(SEARCH_VAR, "").strip()
         if (
@@ -61,28 +67,50 @@ class DeadLetterAdmin(BaseMessageAdmin):
             return redirect(request.path + changelist.get_query_string(query | {SEARCH_VAR: None}))
         return response
 
-    def _error_counts(self, request: HttpRequest) -> list[tuple[str, str, int]]:
-        """Return label, URL and count of the dead letters with each class of errors.
+    def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
+        """Add the most frequent errors, and put the total on the buttons, if they are known."""
+        context = super().list_context(request, changelist)
+        if not (changelist.result_list and may_count(self, request)):
+            return context
+        counts = DeadLetter.objects.count_by_error(request.GET.get("queue"), limit=MAX_COUNTED)
+        total, buttons = sum(count.dead_letters for count in counts), context["actions_for_all"]
+        more = "+" * (total >= MAX_COUNTED)
+        for action in buttons:
+            words = {"action": action.label, "count": grouped(total) + more}
+            buttons[action] = gettext("%(action)s all %(count)s") % words
+        return context | {
+            "groups": list(self._groups(request, changelist, counts[:SHOWN_ERRORS], more)),
+            "counted": worded(_("Tasks"), _("Messages")),
+            "may_redrive": REDRIVE.name in self.get_actions(request),
+        }
 
-        There are none if the list has other filters than the queue, which the counts would ignore,
-        or if the user may not view every dead letter.
-        """
-        filters = {name for name, value in request.GET.items() if value} - {"queue", PAGE_VAR}
-        if filters or self.hides_rows(request):
-            return []
-        queue = request.GET.get("queue") or None
-        try:
-            counts = DeadLetter.objects.count_by_error(queue, limit=SHOWN_ERRORS)
-        except (QueueNotFound, ValueError):
-            return []
-        kept = {"queue": queue} if queue else {}
-        rows = []
-        for count in counts:
-            label = count.error_class or count.reason or gettext("no recorded error")
-            name = ErrorClassFilter.parameter_name if count.error_class else "reason"
-            query = urlencode({**kept, name: count.error_class or count.reason or ""})
-            rows.append((shortened(label) or label, f"?{query}", count.dead_letters))
-        return rows
+    def _groups(
+        self, request: HttpRequest, changelist: ChangeList, counts: list[ErrorCount], more: str
+    ) -> Iterator[dict[str, Any]]:
+        """Yield each error with its latest dead letter, and the URL of exactly those it counts."""
+        latest = {}
+        for error_class, reason, count in counts:
+            query = {"error_class": error_class or NO_VALUE}
+            letters = changelist.queryset.filter(error_class=error_class)
+            if not error_class:
+                query["reason"] = reason or NO_VALUE
+                letters = letters.filter(dead_letter_reason=reason)
+            latest[letters.values_list("pk", flat=True).first()] = query, count
+        rows: list[Any] = self.rows_of(request, list(latest))
+        for letter in rows:
+            query, count = latest[letter.pk]
+            button = worded(
+                ngettext("Retry %(count)s task", "Retry %(count)s tasks", count),
+                ngettext("Redrive %(count)s message", "Redrive %(count)s messages", count),
+            )
+            yield {
+                "count": grouped(count) + more,
+                "button": button % {"count": grouped(count) + more},
+                "url": changelist.get_query_string(query),
+                "error": error_of(letter),
+                "call": linked(self.call(letter), self.url("change", letter.pk)),
+                "age": self.died(letter),
+            }
 
     def history_view(
         self, request: HttpRequest, object_id: str, extra_context: dict[str, Any] | None = None

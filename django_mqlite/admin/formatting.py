@@ -1,12 +1,12 @@
-"""Times, bodies, JSON and failed deliveries as text and HTML."""
+"""Numbers, times, bodies and JSON as text and HTML."""
 
 import json
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
-from django.utils import translation
+from django.utils.formats import number_format
 from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
 from django.utils.text import Truncator
@@ -15,8 +15,7 @@ from django.utils.translation import gettext
 
 from .. import message, timing
 from ..timing import epoch_ms, moment
-from ..utils.error_text import format_error
-from ..utils.formatting import escape_bidi, format_duration, format_time
+from ..utils.formatting import DAY, HOUR, MINUTE, SECOND, escape_bidi, format_duration, format_time
 
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise
@@ -27,24 +26,7 @@ LazyText: TypeAlias = "StrOrPromise"
 MAX_CHARACTERS = 20_000
 MAX_HEX_BYTES = 4_096
 BYTES_PER_LINE = 16
-PREVIEW_CHARACTERS = 60
-
-
-class Plural:
-    """A text with a singular and a plural, which `text % {"count": 2}` translates and fills in.
-
-    Django's ngettext_lazy() does the same, but creates two classes for each text at import.
-    """
-
-    def __init__(self, singular: str, plural: str) -> None:
-        self.forms = singular, plural
-
-    def __mod__(self, values: Mapping[str, int]) -> str:
-        return translation.ngettext(*self.forms, values["count"]) % values
-
-
-ngettext_lazy = Plural
-"""The name by which makemessages finds these texts."""
+PREVIEW_CHARACTERS = 80
 
 
 def printable(text: str) -> str:
@@ -60,14 +42,24 @@ def shortened(text: str | None) -> str | None:
     return Truncator(text).chars(PREVIEW_CHARACTERS)
 
 
-def badge(label: LazyText, state: str) -> SafeString:
-    """Return the label in the color that admin.css has for this state."""
-    return format_html('<span class="mqlite-badge is-{}">{}</span>', state, label)
+def grouped(number: int) -> str:
+    """Return the number with the separators of the active language."""
+    return str(number) if number < 1_000 else number_format(number, force_grouping=True)
+
+
+def linked(text: str, url: str) -> str:
+    """Return the text as a link, or unchanged without a URL."""
+    return format_html('<a href="{}">{}</a>', url, text) if url else text
+
+
+def joined(*parts: object) -> SafeString:
+    """Return the parts that are not empty, with dots between them."""
+    return format_html_join(" · ", "{}", [(part,) for part in parts if part])
 
 
 def preformatted(text: str) -> SafeString:
     """Return the text as HTML, truncated if it is long; long lines scroll in their box."""
-    return format_html('<pre class="mqlite-pre" tabindex="0">{}</pre>', _truncated(printable(text)))
+    return format_html('<pre class="mqlite-pre" tabindex="0">{}</pre>', truncated(printable(text)))
 
 
 def time_with_age(at: datetime | None) -> str:
@@ -75,13 +67,27 @@ def time_with_age(at: datetime | None) -> str:
     return _time_element(at, format_time(epoch_ms(at), now=timing.now_ms())) if at else ""
 
 
-def age(at: datetime | None) -> str | None:
-    """Return how long ago or ahead the time is, with the time as a tooltip."""
+def rough(ms: int) -> str:
+    """Return a duration in its largest unit, rounded down."""
+    return format_duration(max(0, ms - ms % SECOND), units=1)
+
+
+def age(at: datetime | None) -> str:
+    """Return roughly how long ago or ahead the time is, with the time as a tooltip; "" if None."""
     if at is None:
-        return None
+        return ""
     ms = timing.now_ms() - epoch_ms(at)
-    text = gettext("%(time)s ago") if ms >= 0 else gettext("in %(time)s")
-    return _time_element(at, text % {"time": format_duration(ms)})
+    if ms >= 0:
+        return _time_element(at, gettext("%(time)s ago") % {"time": rough(ms)})
+    unit = next((unit for unit in (DAY, HOUR, MINUTE) if unit <= -ms), SECOND)
+    return _time_element(at, gettext("in %(time)s") % {"time": rough(unit // 2 - ms)})
+
+
+def clock_time(at: datetime | None) -> str:
+    """Return the time of day, after the date if that is not today; "" if None."""
+    is_today = at and localtime(at).date() == localtime(moment(timing.now_ms())).date()
+    layout = "%H:%M:%S" if is_today else "%Y-%m-%d %H:%M:%S"
+    return _time_element(at, localtime(at).strftime(layout)) if at else ""
 
 
 def _time_element(at: datetime, text: str) -> SafeString:
@@ -97,9 +103,7 @@ def with_links(text: str, ids: Collection[int], url: Callable[[int], str]) -> Sa
 
     def link(match: re.Match[str]) -> str:
         number = int(match[1])
-        return (
-            format_html('<a href="{}">#{}</a>', url(number), number) if number in ids else match[0]
-        )
+        return linked(match[0], url(number) if number in ids else "")
 
     html = conditional_escape(printable(text))
     return mark_safe(SEQUENCE_NUMBER.sub(link, html))  # noqa: S308 - escaped
@@ -141,7 +145,7 @@ def _text_or_bytes(body: bytes) -> str | bytes:
         return body
 
 
-def _truncated(text: str) -> str:
+def truncated(text: str) -> str:
     if len(text) <= MAX_CHARACTERS:
         return text
     return f"{text[:MAX_CHARACTERS]}\n… {MAX_CHARACTERS:,} of {len(text):,} characters"
@@ -159,43 +163,3 @@ def _hex_dump(body: bytes) -> str:
 def _hex_line(start: int, part: bytes) -> str:
     letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
     return f"{start:08x}  {part.hex(' '):<{BYTES_PER_LINE * 3}} {letters}"
-
-
-def failed_deliveries(
-    errors: Sequence[Mapping[str, Any]], shown: Callable[[str], str | None]
-) -> SafeString:
-    """Return a list of failed deliveries, most recent first, with collapsible tracebacks.
-
-    `shown` returns what the user may see of a text of an error, or None.
-    """
-    items = ((_failed_delivery(error, shown),) for error in reversed(errors))
-    return format_html(
-        '<ol class="mqlite-failures" reversed start="{}">{}</ol>',
-        len(errors),
-        format_html_join("", "<li>{}</li>", items),
-    )
-
-
-def _failed_delivery(error: Mapping[str, Any], shown: Callable[[str], str | None]) -> SafeString:
-    failed_at = moment(error.get("failed_at") or 0)
-    facts = gettext("attempt %(number)s, %(worker)s") % {
-        "number": error.get("delivery", "?"),
-        "worker": error.get("worker") or gettext("unnamed worker"),
-    }
-    texts = {
-        name: text and shown(str(text))
-        for name in ("message", "traceback")
-        if (text := error.get(name))
-    }
-    summary = format_html(
-        "<strong>{}</strong><br>{}, {}",
-        printable(format_error({"class": error.get("class"), "message": texts.get("message")}))
-        or gettext("hidden"),
-        printable(facts),
-        time_with_age(failed_at) or "?",
-    )
-    if not texts.get("traceback"):
-        return summary
-    return format_html(
-        "<details><summary>{}</summary>{}</details>", summary, preformatted(str(texts["traceback"]))
-    )

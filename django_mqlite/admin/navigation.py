@@ -6,16 +6,17 @@ from functools import partial
 from typing import Any
 
 from django.contrib.admin import AdminSite
-from django.utils.translation import gettext
+from django.db import DatabaseError
+from django.http import HttpRequest
+from django.utils.text import capfirst
 
-from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
-
-ORDER = (Queue, Task, Message, DeadLetter, Schedule, Subscription, AccessKey)
+from ..models import AccessKey, Queue, Subscription
+from .words import TITLES
 
 
 @dataclass(frozen=True, slots=True)
 class OrderedAppList:
-    """A site's get_app_list() with the overview first, and the other pages in ORDER."""
+    """A site's get_app_list() with the names and the order of TITLES."""
 
     original: Callable[..., list[Any]]
 
@@ -28,14 +29,27 @@ class OrderedAppList:
 
 
 def _arrange(entries: list[dict[str, Any]]) -> None:
-    """Order the entries and name the overview, unless the project has its own order."""
-    if entries != sorted(entries, key=lambda entry: entry["name"]):
-        return
-    ranks: dict[object, int] = {model: rank for rank, model in enumerate(ORDER)}
-    entries.sort(key=lambda entry: ranks.get(entry.get("model"), len(ORDER)))
+    """Name the entries, and order them unless the project has its own order."""
+    if entries == sorted(entries, key=lambda entry: entry["name"]):
+        ranks: dict[object, int] = {model: rank for rank, model in enumerate(TITLES)}
+        entries.sort(key=lambda entry: ranks.get(entry.get("model"), len(TITLES)))
     for entry in entries:
-        if entry.get("model") is Queue:
-            entry.update(name=gettext("Overview"), view_only=True)
+        model: Any = entry.get("model")
+        if model in TITLES and entry["name"] == capfirst(model._meta.verbose_name_plural):
+            entry["name"] = str(TITLES[model])
+        if model is Queue:
+            entry["view_only"] = True
+
+
+def has_rows(request: HttpRequest, model: type[AccessKey | Subscription]) -> bool:
+    """Return whether the menu should list a model because it has rows."""
+    page = (request.resolver_match and request.resolver_match.url_name) or ""
+    if not page.startswith(("index", "app_list", "django_mqlite_")):
+        return False  # the pages of other apps must not depend on the queue's database
+    try:
+        return model.objects.exists()
+    except DatabaseError:  # the index has to work before the first migrate
+        return False
 
 
 def order_entries(site: AdminSite) -> None:

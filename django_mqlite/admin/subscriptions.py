@@ -9,7 +9,6 @@ from django.core.exceptions import ImproperlyConfigured, ValidationError
 from django.db import OperationalError
 from django.db.models import Model
 from django.http import HttpRequest
-from django.utils.html import format_html
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -22,9 +21,10 @@ from ..topics.filters import FilterVariables, check_filter, evaluate
 from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
 from .base import BaseAdmin, validated
-from .charts import grouped
-from .formatting import printable, shortened
+from .formatting import grouped, printable, shortened
+from .marks import WARNING, mark
 from .messages.forms import PropertiesField
+from .navigation import has_rows
 
 TRY_BUTTON = "_try"
 """The name of the button that tries the filter without saving."""
@@ -135,6 +135,11 @@ class SubscriptionAdmin(BaseAdmin):
     change_form_template = "admin/django_mqlite/subscription.html"
     reported_errors = (MqliteError, OperationalError)
 
+    def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
+        """Leave the page out of the sidebar and the index if there is no topic."""
+        permissions = super().get_model_perms(request)
+        return permissions if any(permissions.values()) and has_rows(request, Subscription) else {}
+
     def has_add_permission(self, request: HttpRequest) -> bool:
         return self.has_view_permission(request) and self.may(request, "add_subscription")
 
@@ -186,7 +191,7 @@ class SubscriptionAdmin(BaseAdmin):
     def matched(self, subscription: Any) -> str | None:
         count = subscription.match_count
         if count and count.matches_nothing:
-            return format_html('<span class="mqlite-alarm">{}</span>', 0)
+            return mark(WARNING, 0)
         return grouped(count.matched) if count else None
 
     @admin.display(description=_("unmatched publishes"), empty_value="–")

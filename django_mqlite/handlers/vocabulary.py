@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from django.apps import apps
 from django.urls import URLPattern, URLResolver, get_resolver
+from django.utils.functional import lazy
 
 from ..conf import get_settings
 from ..extensions import extensions
@@ -23,6 +24,9 @@ def worded(for_tasks: T, for_messages: T) -> T:
     return for_messages if has_plain_messages() else for_tasks
 
 
+worded_lazy = lazy(lambda for_tasks, for_messages: str(worded(for_tasks, for_messages)), str)
+
+
 def has_plain_messages() -> bool:
     """Return whether the project has a handler or a broker, or has no tasks.
 
@@ -31,14 +35,14 @@ def has_plain_messages() -> bool:
     has_tasks = any(extension.content_type for extension in extensions.values())
     if not (has_tasks and apps.ready and handlers_can_be_read()):
         return True
-    return bool(get_handlers()) or has_broker()
-
-
-def has_broker() -> bool:
-    """Return whether the project has the broker's URLs, or root tokens for `runbroker`."""
     urlconfs = set(module_names().urls) - set(broken_modules())
     has_view = any(routes_to(get_resolver(name), "django_mqlite.http.views.") for name in urlconfs)
-    return has_view or bool(get_settings().tokens or os.environ.get("MQLITE_TOKENS"))
+    return bool(get_handlers()) or has_view or has_tokens()
+
+
+def has_tokens() -> bool:
+    """Return whether the project has root tokens for the broker."""
+    return bool(get_settings().tokens or os.environ.get("MQLITE_TOKENS"))
 
 
 @cache

@@ -118,6 +118,6 @@ def shoot(page) -> Callable[[str], None]:
     def shoot(name: str) -> None:
         if SCREENSHOTS:
             page.evaluate("window.scrollTo(0, 0)")
-            page.screenshot(path=Path(SCREENSHOTS) / f"{name}.png", full_page=True)
+            page.screenshot(path=Path(SCREENSHOTS) / f"{name}.png")
 
     return shoot

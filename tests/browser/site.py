@@ -44,8 +44,8 @@ class Site:
     processes: Processes
     sessions: dict[str, list[Any]] = field(default_factory=dict)
     """Cookies of the users who have logged in, by name."""
-    themes: dict[str, str] = field(default_factory=dict)
-    """URLs of the servers with an admin theme, by the name of its app."""
+    servers: dict[str, str] = field(default_factory=dict)
+    """URLs of the additional servers, by name."""
 
     # People
 
@@ -152,12 +152,18 @@ class Site:
 
     def themed(self, theme: str) -> str:
         """Return the URL of another server on this database, whose admin has the theme."""
-        if theme not in self.themes:
-            settings = "tests.browser.theme_settings"
-            with patch.dict(os.environ, DJANGO_SETTINGS_MODULE=settings, MQLITE_TEST_THEME=theme):
-                server = self.processes.start(theme, "tests.browser.web", "--port", "0")
-            self.themes[theme] = wait_until(lambda: _address(server), "the server to open")
-        return self.themes[theme]
+        return self._served(theme, "tests.browser.theme_settings")
+
+    def with_only_tasks(self) -> str:
+        """Return the URL of another server on this database, whose code has no handler."""
+        return self._served("tasks", "tests.browser.task_settings")
+
+    def _served(self, name: str, settings: str) -> str:
+        if name not in self.servers:
+            with patch.dict(os.environ, DJANGO_SETTINGS_MODULE=settings, MQLITE_TEST_THEME=name):
+                server = self.processes.start(name, "tests.browser.web", "--port", "0")
+            self.servers[name] = wait_until(lambda: _address(server), "the server to open")
+        return self.servers[name]
 
     def _end(self, worker: Child) -> None:
         worker.popen.terminate()

@@ -8,7 +8,6 @@ from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 
-from ...models import Message
 from ...queue.support.references import format_ids
 from ...types import BulkCount
 from ..base import BaseAdmin
@@ -60,7 +59,7 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
     texts = {
         gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
         gettext(
-            "Kept because an unfinished or newer message has their unique key: %(ids)s"
+            "Kept because an unfinished or newer one has their unique key: %(ids)s"
         ): count.duplicates,
         gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
     }
@@ -70,9 +69,6 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
             model_admin.message_user(request, text % words, messages.WARNING)
 
 
-def warn_of_gone(
-    model_admin: BaseAdmin, request: HttpRequest, model: type[Message], id: int
-) -> None:
-    text = gettext("There is no %(kind)s #%(id)d any more.")
-    text %= {"kind": model._meta.verbose_name, "id": id}
+def warn_of_gone(model_admin: BaseAdmin, request: HttpRequest, id: int) -> None:
+    text = gettext("Nothing was changed: #%(id)d has changed or was deleted.") % {"id": id}
     model_admin.message_user(request, text, messages.WARNING)

@@ -4,7 +4,7 @@ Actions that could lose data need a confirmation first.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from django import forms
@@ -14,13 +14,15 @@ from django.http import HttpRequest, QueryDict
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
+from ...handlers.vocabulary import worded_lazy
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH
 from ...queue.support.references import referenced
 from ...types import UNFINISHED, BulkCount, State
-from ...utils.formatting import state_label
 from ..base import BaseAdmin
-from ..formatting import LazyText, Plural, ngettext_lazy
+from ..formatting import LazyText
+from ..marks import state_word
+from ..words import Plural, has_task_words, ngettext_lazy
 
 
 class ActionForm(forms.Form):
@@ -34,11 +36,11 @@ class ActionForm(forms.Form):
 class RedriveForm(ActionForm):
     into = forms.ChoiceField(label=_("Into queue"), required=False)
     rate = forms.FloatField(
-        label=_("Messages per second"),
+        label=_("Per second"),
         required=False,
         min_value=1 / 3600,
         max_value=1_000_000,
-        help_text=_("Spreads the messages out. Leave empty to make all of them due immediately."),
+        help_text=_("Spreads them out. Leave empty to make all of them due immediately."),
     )
 
     def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
@@ -52,7 +54,7 @@ Options = Mapping[str, Any]
 `delay` the seconds until the first message is due when a rate is set."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Action:
     """An action, with its texts and its permission (a codename of the app)."""
 
@@ -84,6 +86,11 @@ class Action:
     on_queue: bool = False
     """True for an action on the messages of a queue, which a message's page does not offer."""
 
+    def worded(self, message: Message | None = None) -> "Action":
+        """Return the action in the words of the project, or of the message."""
+        has_variant = self in (REDRIVE, PURGE) and has_task_words(message)
+        return (RETRY if self is REDRIVE else DELETE) if has_variant else self
+
     def is_possible(self, message: Message) -> bool:
         """Return whether the message is in one of the states and meets the condition."""
         return message.state in self.states and (
@@ -93,7 +100,7 @@ class Action:
     @property
     def expected(self) -> str:
         """The states in which the action is possible, in words."""
-        return str(self.condition_text or get_text_list(list(map(state_label, self.states))))
+        return str(self.condition_text or get_text_list(list(map(state_word, self.states))))
 
     @property
     def is_deletion(self) -> bool:
@@ -181,6 +188,35 @@ PURGE = Action(
     log_text=lambda _options: "Purged.",
 )
 
+RETRY = replace(
+    REDRIVE,
+    label=_("Retry"),
+    label_for_selected=_("Retry selected"),
+    label_for_all=_("Retry all matching"),
+    question=ngettext_lazy(
+        "Retry %(count)d failed task? It gets a fresh set of attempts.",
+        "Retry %(count)d failed tasks? Each gets a fresh set of attempts.",
+    ),
+    confirm=_("Retry"),
+    done=ngettext_lazy("%(count)d task will run again.", "%(count)d tasks will run again."),
+    done_single=_("%(message)s will run again."),
+    refused=_("Nothing was retried: there are no such failed tasks."),
+)
+
+DELETE = replace(
+    PURGE,
+    label=_("Delete"),
+    label_for_selected=_("Delete selected failed tasks"),
+    label_for_all=_("Delete all matching failed tasks"),
+    question=ngettext_lazy(
+        "Delete %(count)d failed task permanently?", "Delete %(count)d failed tasks permanently?"
+    ),
+    confirm=_("Delete permanently"),
+    done=ngettext_lazy("%(count)d failed task deleted.", "%(count)d failed tasks deleted."),
+    done_single=_("%(message)s was deleted."),
+    refused=_("Nothing was deleted: there are no such failed tasks."),
+)
+
 RUN_NOW = Action(
     name="run_now",
     permission="change_message",
@@ -188,17 +224,17 @@ RUN_NOW = Action(
     operation=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
     batch=SLOW_BATCH,
     label=_("Run now"),
-    label_for_selected=_("Run selected messages now"),
+    label_for_selected=_("Run selected now"),
     label_for_all=_("Run all matching now"),
     question=ngettext_lazy(
-        "Make %(count)d scheduled message due now?",
-        "Make %(count)d scheduled messages due now?",
+        "Make %(count)d scheduled %(noun)s due now?",
+        "Make %(count)d scheduled %(noun)s due now?",
     ),
     confirm=_("Run now"),
     confirm_single=False,
-    done=ngettext_lazy("%(count)d message is due now.", "%(count)d messages are due now."),
+    done=ngettext_lazy("%(count)d %(noun)s is due now.", "%(count)d %(noun)s are due now."),
     done_single=_("%(message)s is due now."),
-    refused=_("Nothing was changed: no message is scheduled any more."),
+    refused=_("Nothing was changed: they are no longer scheduled."),
     log_text=lambda _options: "Made due now.",
 )
 
@@ -210,22 +246,20 @@ CANCEL = Action(
     condition_text=_("scheduled for a first attempt"),
     operation=_cancel,
     batch=SLOW_BATCH,
-    label=_("Cancel message"),
-    label_for_selected=_("Cancel selected messages"),
+    label=worded_lazy(_("Cancel call"), _("Cancel message")),
+    label_for_selected=_("Cancel selected"),
     label_for_all=_("Cancel all matching"),
     question=ngettext_lazy(
-        "Cancel %(count)d scheduled message? It is deleted and never runs.",
-        "Cancel %(count)d scheduled messages? They are deleted and never run.",
+        "Cancel %(count)d scheduled %(noun)s? It is deleted and never runs.",
+        "Cancel %(count)d scheduled %(noun)s? They are deleted and never run.",
     ),
     confirm=_("Delete permanently"),
     done=ngettext_lazy(
-        "%(count)d message cancelled and deleted.",
-        "%(count)d messages cancelled and deleted.",
+        "%(count)d %(noun)s cancelled and deleted.",
+        "%(count)d %(noun)s cancelled and deleted.",
     ),
     done_single=_("%(message)s was cancelled and deleted."),
-    refused=_(
-        "Nothing was cancelled: only scheduled messages that have never run can be cancelled."
-    ),
+    refused=_("Nothing was cancelled: only scheduled work that has never run can be cancelled."),
     log_flag=DELETION,
     log_text=lambda _options: "Cancelled.",
 )
@@ -236,19 +270,19 @@ RELEASE = Action(
     states=(State.LOCKED,),
     operation=_release,
     batch=SLOW_BATCH,
-    label=_("Release lease"),
-    label_for_selected=_("Release the leases of selected messages"),
+    label=_("Release"),
+    label_for_selected=_("Release selected"),
     label_for_all=_("Release all matching"),
     question=ngettext_lazy(
-        "Release %(count)d lease? If its worker is still processing the message, the message is "
-        "delivered again while the first delivery is running.",
-        "Release %(count)d leases? If their workers are still processing the messages, the "
-        "messages are delivered again while the first deliveries are running.",
+        "Release %(count)d %(noun)s from its worker? This does not stop the code, so it may run "
+        "twice at the same time.",
+        "Release %(count)d %(noun)s from their workers? This does not stop the code, so they may "
+        "run twice at the same time.",
     ),
     confirm=_("Release"),
-    done=ngettext_lazy("%(count)d lease released.", "%(count)d leases released."),
-    done_single=_("The lease of %(message)s was released."),
-    refused=_("Nothing was released: the leases shown on the page have already ended."),
+    done=ngettext_lazy("%(count)d %(noun)s released.", "%(count)d %(noun)s released."),
+    done_single=_("%(message)s was released."),
+    refused=_("Nothing was released: the attempts shown on the page have already ended."),
     log_text=lambda _options: "Lease released.",
 )
 
@@ -258,16 +292,16 @@ ACTIVATE = Action(
     states=(State.DEFERRED,),
     operation=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
     label=_("Activate"),
-    label_for_selected=_("Activate selected messages"),
+    label_for_selected=_("Activate selected"),
     label_for_all=_("Activate all matching"),
     question=ngettext_lazy(
-        "Activate %(count)d waiting message?", "Activate %(count)d waiting messages?"
+        "Activate %(count)d waiting %(noun)s?", "Activate %(count)d waiting %(noun)s?"
     ),
     confirm=_("Activate"),
     confirm_single=False,
-    done=ngettext_lazy("%(count)d message activated.", "%(count)d messages activated."),
+    done=ngettext_lazy("%(count)d %(noun)s activated.", "%(count)d %(noun)s activated."),
     done_single=_("%(message)s was activated."),
-    refused=_("Nothing was activated: the messages are no longer waiting."),
+    refused=_("Nothing was activated: they are no longer waiting."),
     log_text=lambda _options: "Activated.",
 )
 
@@ -277,18 +311,18 @@ DISCARD = Action(
     states=UNFINISHED,
     operation=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
     label=_("Discard"),
-    label_for_selected=_("Discard selected messages"),
+    label_for_selected=_("Discard selected"),
     label_for_all=_("Discard all matching"),
     question=ngettext_lazy(
-        "Discard %(count)d message? It becomes a dead letter. A running attempt is cancelled, or "
+        "Discard %(count)d %(noun)s? It counts as failed. A running attempt is cancelled, or "
         "its outcome is ignored.",
-        "Discard %(count)d messages? They become dead letters. Running attempts are cancelled, or "
+        "Discard %(count)d %(noun)s? They count as failed. Running attempts are cancelled, or "
         "their outcomes are ignored.",
     ),
     confirm=_("Discard"),
-    done=ngettext_lazy("%(count)d message discarded.", "%(count)d messages discarded."),
+    done=ngettext_lazy("%(count)d %(noun)s discarded.", "%(count)d %(noun)s discarded."),
     done_single=_("%(message)s was discarded."),
-    refused=_("Nothing was discarded: the messages have already ended."),
+    refused=_("Nothing was discarded: they have already ended."),
     log_text=lambda _options: "Discarded.",
 )
 
@@ -298,18 +332,18 @@ PRUNE = Action(
     states=(State.COMPLETED,),
     operation=lambda rows, _options: Message.objects.prune(_ids(rows)),
     label=_("Prune"),
-    label_for_selected=_("Prune selected completed messages"),
+    label_for_selected=_("Prune selected"),
     label_for_all=_("Prune all completed"),
     question=ngettext_lazy(
-        "Prune %(count)d completed message? It is deleted permanently, with its result.",
-        "Prune %(count)d completed messages? They are deleted permanently, with their results.",
+        "Prune %(count)d completed %(noun)s? It is deleted permanently, with its result.",
+        "Prune %(count)d completed %(noun)s? They are deleted permanently, with their results.",
     ),
     confirm=_("Prune"),
     done=ngettext_lazy(
-        "%(count)d completed message pruned.", "%(count)d completed messages pruned."
+        "%(count)d completed %(noun)s pruned.", "%(count)d completed %(noun)s pruned."
     ),
     done_single=_("%(message)s was pruned."),
-    refused=_("Nothing was pruned: there are no such completed messages."),
+    refused=_("Nothing was pruned: none of them is completed."),
     log_flag=DELETION,
     log_text=lambda _options: "Pruned.",
 )
@@ -319,19 +353,19 @@ EMPTY = Action(
     permission="empty_queue",
     states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
     operation=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
-    label=_("Delete waiting messages"),
-    label_for_selected=_("Delete selected waiting messages"),
+    label=_("Empty queue"),
+    label_for_selected=_("Delete selected, unless running or completed"),
     label_for_all=_("Empty queue"),
     question=ngettext_lazy(
-        "Delete %(count)d waiting message or dead letter permanently? Running and completed "
-        "messages are kept.",
-        "Delete %(count)d waiting messages and dead letters permanently? Running and completed "
-        "messages are kept.",
+        "Delete %(count)d waiting or failed %(noun)s permanently? Running and completed "
+        "ones are kept.",
+        "Delete %(count)d waiting or failed %(noun)s permanently? Running and completed "
+        "ones are kept.",
     ),
     confirm=_("Delete permanently"),
-    done=ngettext_lazy("%(count)d message deleted.", "%(count)d messages deleted."),
+    done=ngettext_lazy("%(count)d %(noun)s deleted.", "%(count)d %(noun)s deleted."),
     done_single=_("%(message)s was deleted."),
-    refused=_("Nothing was deleted: the queue has no waiting messages and no dead letters."),
+    refused=_("Nothing was deleted: the queue has no waiting or failed work."),
     log_flag=DELETION,
     log_text=lambda _options: "Deleted.",
     on_queue=True,

@@ -23,7 +23,7 @@ from django.db import OperationalError
 from django.db.models import F, Max, QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
-from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
@@ -35,6 +35,7 @@ from ...timing import epoch_ms
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
+from ..words import ngettext_lazy
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
 from .actions import Action, Options, is_permitted
 from .page import MAX_VIEWABLE
@@ -182,7 +183,7 @@ def act_on_many(
     is_cut = model_admin.checks_each_row and len(queues) + progress.unfit >= MAX_VIEWABLE
     if is_cut or progress.left < len(queues):
         text = gettext(
-            "More messages match than fit into one confirmation. Repeat the action afterwards."
+            "More rows match than fit into one confirmation. Repeat the action afterwards."
         )
         model_admin.message_user(request, text, messages.WARNING)
     counts = Counter(queues[id] for id in progress.ids)
@@ -270,15 +271,13 @@ def _run_on_many(
 
 def _skipped(action: Action, progress: BulkProgress) -> list[str]:
     """Return a sentence for each reason for which messages are skipped."""
-    unfit = ngettext(
-        "%(count)d message skipped: it is not %(expected)s.",
-        "%(count)d messages skipped: they are not %(expected)s.",
-        progress.unfit,
+    unfit = ngettext_lazy(
+        "%(count)d %(noun)s skipped: it is not %(expected)s.",
+        "%(count)d %(noun)s skipped: they are not %(expected)s.",
     )
-    changed = ngettext(
-        "%(count)d message skipped: it has changed or was deleted in the meantime.",
-        "%(count)d messages skipped: they have changed or were deleted in the meantime.",
-        progress.changed,
+    changed = ngettext_lazy(
+        "%(count)d %(noun)s skipped: it has changed or was deleted in the meantime.",
+        "%(count)d %(noun)s skipped: they have changed or were deleted in the meantime.",
     )
     return [
         text % {"count": count, "expected": action.expected}

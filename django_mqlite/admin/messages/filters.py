@@ -3,79 +3,85 @@
 import re
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from typing import Any, cast
+from typing import Any
 
 from django.contrib import admin
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.contrib.admin.views.main import PAGE_VAR, ChangeList
-from django.db.models import QuerySet
+from django.contrib.admin.views.main import ChangeList
+from django.db.models import Q, QuerySet
 from django.http import HttpRequest
 from django.utils.dateparse import parse_datetime
 from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...models import Message
-from ...monitoring.inspection.find import BLOCKED, PARTS, RETRYING
+from ...models import Message, Queue, Task
+from ...monitoring.inspection.find import PARTS
 from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, plain_condition
 from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
+from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
-from ...utils.formatting import STATES
-from ..base import BaseAdmin, selects_all
-from ..formatting import LazyText
+from ..base import FIELD, BaseAdmin, selects_all
+from ..formatting import LazyText, printable
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""
 
 RELATIVE = re.compile(r"([0-9]{1,4})([mhd])")
+PICKED = re.compile(r"|[0-9-]{10}T[0-9:]{5}")
 UNITS = {"m": "minutes", "h": "hours", "d": "days"}
 
-
-FILTER_LABELS: dict[str, LazyText] = {
-    State.ACTIVE: STATES[State.ACTIVE],
-    BLOCKED: _("blocked"),
-    State.LOCKED: STATES[State.LOCKED],
-    RETRYING: _("retrying"),
-    NOT_DUE: STATES[State.SCHEDULED],
-    WAITING: STATES[State.DEFERRED],
-    State.COMPLETED: STATES[State.COMPLETED],
-    State.DEAD_LETTERED: STATES[State.DEAD_LETTERED],
-    State.SCHEDULED: _("due later, for any reason"),
-    State.DEFERRED: _("waiting without a deadline"),
-}
+NO_VALUE = "-"
+"""The value of a filter for the dead letters that have no error class, or no reason."""
 
 
-class QueueFilter(admin.SimpleListFilter):
-    """Filter by queue; the choices come from the queues, without DISTINCT over the messages."""
+class TextFilter(admin.SimpleListFilter):
+    """A field of the search form: a select if it has lookups, or else an exact text."""
 
-    title = _("queue")
-    parameter_name = "queue"
+    template = FIELD
+    input_type = "text"
+    column: str
+    any_label: LazyText = _("All")
+    is_prominent = False
+    """True if the filter is not among "More filters"."""
 
-    def lookups(
-        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, str]]:
-        names = cast("BaseAdmin", model_admin).queue_names(request)
-        return [(name, name) for name in names]
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
+        return []
 
     def has_output(self) -> bool:
-        return True  # even with a single queue, so that links to the list show their filter
+        return True
+
+    def choices(self, changelist: ChangeList) -> Iterator[Any]:
+        """Yield the options, including a value that only the URL has."""
+        options, value = dict(self.lookup_choices), self.value()
+        if options and value:
+            options.setdefault(value, printable(value))
+        yield from options.items()
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        return queryset.filter(queue=self.value()) if self.value() else queryset
+        return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
 
 
-class StateFilter(admin.SimpleListFilter):
-    """Filter by state, or by a part of one."""
+class QueueFilter(TextFilter):
+    """Filter by queue; the choices come from the queues, without DISTINCT over the messages."""
+
+    title, any_label = _("queue"), _("All queues")
+    parameter_name = column = "queue"
+    is_prominent = True
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
+        return [(name, name) for name in model_admin.queue_names(request)]
+
+
+class StateFilter(TextFilter):
+    """Filter by state, or by a part of one. The tabs choose it."""
 
     title = _("state")
     parameter_name = "state"
-
-    def lookups(
-        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, LazyText]]:
-        return [(str(value), label) for value, label in FILTER_LABELS.items()]
+    input_type = "hidden"
+    is_prominent = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         state = self.value() or ""
@@ -84,38 +90,6 @@ class StateFilter(admin.SimpleListFilter):
         if state in PARTS:
             return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
         return queryset.filter(state=state) if state else queryset
-
-    @staticmethod
-    def label_of(value: str) -> str:
-        return str(FILTER_LABELS.get(value, value))
-
-
-class TextFilter(admin.SimpleListFilter):
-    """Filter by the exact text that the user types."""
-
-    template = "admin/django_mqlite/text_filter.html"
-    input_type = "text"
-    column: str
-
-    def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[Any]:
-        return []
-
-    def has_output(self) -> bool:
-        return True
-
-    def choices(self, changelist: ChangeList) -> Iterator[Any]:
-        """Yield the context of the form, which keeps the other filters of the list."""
-        excluded = (self.parameter_name, PAGE_VAR)
-        yield {
-            "name": self.parameter_name,
-            "type": self.input_type,
-            "value": self.value() or "",
-            "others": [item for item in changelist.params.items() if item[0] not in excluded],
-            "without": changelist.get_query_string(remove=[str(self.parameter_name)]),
-        }
-
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
 
 
 class GroupFilter(TextFilter):
@@ -127,22 +101,27 @@ class GroupFilter(TextFilter):
 class TaskFilter(TextFilter):
     """Filter by the path of a task. The list redirects a short name to its path."""
 
-    title = _("task")
+    title, any_label = _("task"), _("All tasks")
     parameter_name = "task"
+    is_prominent = True
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
+        """Offer the tasks of the code, unless the project may hide some of them from the user."""
+        admins = (model_admin, model_admin.admin_of(Task), model_admin.admin_of(Queue))
+        if any(isinstance(other, BaseAdmin) and other.hides_rows(request) for other in admins):
+            return []
+        return [(path, printable(path)) for path in sorted(defined_tasks())]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         path = self.value()
         return queryset.filter(of_task(path)) if path else queryset
 
 
-class RunsFilter(admin.SimpleListFilter):
+class RunsFilter(TextFilter):
     title = _("workflow runs")
     parameter_name = "runs"
-
-    def lookups(
-        self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]"
-    ) -> list[tuple[str, LazyText]]:
-        return list(RUN_REASONS.items())
+    input_type = "hidden"
+    is_prominent = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if (reason := self.value()) and reason not in RUN_REASONS:
@@ -169,13 +148,20 @@ def selects_waiting_runs(request: HttpRequest) -> bool:
     return bool(request.GET.get("runs", "") not in ("", ALL_RUNS) or request.GET.get("event"))
 
 
-class ReasonFilter(TextFilter):
+class ErrorFilter(TextFilter):
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        if self.value() == NO_VALUE:
+            return queryset.filter(Q((self.column, NO_VALUE)) | Q((self.column, None)))
+        return super().queryset(request, queryset)
+
+
+class ReasonFilter(ErrorFilter):
     title = _("reason")
     parameter_name = "reason"
     column = "dead_letter_reason"
 
 
-class ErrorClassFilter(TextFilter):
+class ErrorClassFilter(ErrorFilter):
     title = _("error class")
     parameter_name = "error_class"
     column = "error_class"
@@ -204,8 +190,10 @@ class TimeFilter(TextFilter):
     clock was set back may fall on the wrong side.
     """
 
-    input_type = "datetime-local"
-    presets: tuple[tuple[str, LazyText], ...] = ()
+    @property
+    def input_type(self) -> str:  # type: ignore[override]
+        """The type "text" for a value that a browser's date picker would drop, such as 1h."""
+        return "datetime-local" if PICKED.fullmatch(self.value() or "") else "text"
 
     def time(self) -> datetime | None:
         """Return the time, or None if the filter is not set."""
@@ -214,22 +202,8 @@ class TimeFilter(TextFilter):
         except ValueError as error:
             raise IncorrectLookupParameters from error
 
-    def choices(self, changelist: ChangeList) -> Iterator[Any]:
-        for context in super().choices(changelist):
-            name = str(self.parameter_name)
-            yield context | {
-                "presets": [
-                    (label, changelist.get_query_string({name: value}, [PAGE_VAR]))
-                    for value, label in self.presets
-                ]
-            }
 
-
-PRESETS = (
-    ("1h", _("the last hour")),
-    ("24h", _("the last 24 hours")),
-    ("7d", _("the last 7 days")),
-)
+PRESETS = (("1h", _("Last hour")), ("24h", _("Last day")), ("7d", _("Last week")))
 
 
 class EnqueuedSinceFilter(TimeFilter):
@@ -252,7 +226,7 @@ class EnqueuedUntilFilter(TimeFilter):
 
 
 class DiedSinceFilter(TimeFilter):
-    title = _("died since")
+    title = _("failed since")
     parameter_name = "since"
     presets = PRESETS
 
@@ -262,7 +236,7 @@ class DiedSinceFilter(TimeFilter):
 
 
 class DiedUntilFilter(TimeFilter):
-    title = _("died until")
+    title = _("failed until")
     parameter_name = "until"
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:

@@ -20,7 +20,9 @@ from ...models import DeadLetter, Message, Subscription
 from ...transactions import write_transaction
 from ...types import State
 from ..base import BaseAdmin, log
+from ..words import has_task_words
 from .action_feedback import warn_of_gone
+from .actions import REDRIVE
 from .content import content_of
 from .masking import CELERY_REPRS
 
@@ -122,13 +124,17 @@ def may_edit(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> 
     )
 
 
+def edit_label(letter: Message) -> str:
+    return gettext("Edit and retry") if has_task_words(letter) else gettext("Edit and redrive")
+
+
 def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> HttpResponse:
     """Show the body of a dead letter in a form, or redrive the letter with the edited body."""
     if not (model_admin.has_view_permission(request) and model_admin.may(request, EDIT_PERMISSION)):
         raise PermissionDenied
     letter = model_admin.get_object(request, str(id))
     if letter is None or letter.state != State.DEAD_LETTERED:
-        warn_of_gone(model_admin, request, DeadLetter, id)
+        warn_of_gone(model_admin, request, id)
         return HttpResponseRedirect(model_admin.url("changelist"))
     if not may_edit(model_admin, request, letter):
         raise PermissionDenied
@@ -149,12 +155,9 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
         request,
         "form",
         form=form,
-        title=gettext("Redrive #%(id)d with an edited body") % {"id": id},
-        note=_(
-            "The message gets a new number and is placed at the end of its group. The dead letter "
-            "is deleted."
-        ),
-        button=_("Redrive"),
+        title=f"{edit_label(letter)} #{id}",
+        note=_("The edited copy gets a new number and is enqueued last. The original is deleted."),
+        button=REDRIVE.worded(letter).confirm,
         back=model_admin.url("change", id),
     )
 
@@ -163,9 +166,9 @@ def _after_redrive(
     model_admin: BaseAdmin, request: HttpRequest, letter: Message, copy: Message | None
 ) -> HttpResponse:
     if copy is None:
-        warn_of_gone(model_admin, request, DeadLetter, letter.pk)
+        warn_of_gone(model_admin, request, letter.pk)
         return HttpResponseRedirect(model_admin.url("changelist"))
-    text = gettext("#%(old)d was redriven with an edited body as %(message)s.")
+    text = gettext("#%(old)d was edited and enqueued again as %(message)s.")
     text %= {"old": letter.pk, "message": copy}
     model_admin.message_user(request, text, messages.SUCCESS)
     return HttpResponseRedirect(model_admin.page_or_list_url(request, copy.pk))

@@ -5,20 +5,22 @@ from datetime import datetime
 from typing import Any
 
 from django.contrib import admin, messages
-from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR
+from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import BadRequest
 from django.db.models import Model, Q, QuerySet
-from django.http import Http404, HttpRequest, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse, QueryDict
 from django.http.response import HttpResponseBase
 from django.shortcuts import redirect
 from django.urls import URLPattern, path, register_converter
 from django.urls.converters import IntConverter
-from django.utils.text import capfirst
+from django.utils.functional import lazy
+from django.utils.http import urlencode
 from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import QueueNotFound
 from ...extensions import extensions
 from ...extensions.tasks import extension_for
+from ...handlers.vocabulary import has_plain_messages, worded_lazy
 from ...message.mail import MAIL
 from ...models import Message
 from ...monitoring.inspection.find import PARTS, RETRYING
@@ -55,6 +57,7 @@ from .page import admin_hooks, sequence_number
 from .search_by_recipient import is_visible_match, searched_address
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
+from .tabs import STATE_LABELS, state_tabs
 
 LAST_CHARACTER = "\U0010ffff"
 
@@ -80,19 +83,21 @@ def _bulk_action(action: Action) -> Any:
             model_admin.message_user(request, text, messages.WARNING)
             return None
         if selects_all(request) and model_admin.searches_recipients(request):
-            text = _("Nothing was changed. After a search for an address, select the messages.")
+            text = _("Nothing was changed. After a search for an address, select the rows.")
             model_admin.message_user(request, text, messages.WARNING)
             return None
-        return act_on_many(model_admin, request, model_admin.viewable(request, queryset), action)
+        matching = model_admin.viewable(request, queryset)
+        return act_on_many(model_admin, request, matching, action.worded())
 
     run.__name__ = action.name
-    return admin.action(run, description=action.label_for_selected)
+    label = lazy(lambda: str(action.worded().label_for_selected), str)
+    return admin.action(run, description=label())
 
 
 def _label_of(parameter: str, value: str) -> str:
     if parameter == "runs":
         return str(RUN_REASONS.get(value, value))
-    return StateFilter.label_of(value) if parameter == "state" else value
+    return str(STATE_LABELS.get(value, value)) if parameter == "state" else value
 
 
 class BaseMessageAdmin(MessageColumns):
@@ -102,10 +107,7 @@ class BaseMessageAdmin(MessageColumns):
 
     # Enables the search; get_search_results() decides which columns are searched.
     search_fields = ["id"]
-    search_help_text = _(
-        "Sequence number, message id, correlation id, task name or beginning of the subject"
-    )
-    list_display = ("id",)  # and the columns of get_list_display()
+    search_help_text = worded_lazy(_("Task name or id"), _("Subject, task name or id"))
     change_list_template = "admin/django_mqlite/messages.html"
 
     def get_urls(self) -> list[URLPattern]:
@@ -146,31 +148,35 @@ class BaseMessageAdmin(MessageColumns):
         filters = (values for name, values in request.GET.lists() if name != SEARCH_VAR)
         if any("\0" in value for values in filters for value in values):  # PostgreSQL refuses NUL
             raise BadRequest("A filter contains a NUL character.")
-        context = {
-            "title": capfirst(self.opts.verbose_name_plural),
-            "actions_for_all": self.offered_in_list(request),
-            "looked_for": self.looked_for(request),
-            "searches_contents": self._searches_contents(request),
-        }
-        response: Any = super().changelist_view(request, {**context, **(extra_context or {})})
+        # The search form also sends its empty fields.
+        used = [(name, values) for name, values in request.GET.lists() if any(values)]
+        request.GET = QueryDict(urlencode(used, doseq=True))
+        response: Any = super().changelist_view(request, extra_context)
         changelist = getattr(response, "context_data", {}).get("cl")
         if changelist is not None:
             choices = task_choices(self, request, changelist)
             if len(choices) == 1 and request.GET.get("task"):
                 return redirect(request.path + choices[0].query)
-            response.context_data |= {
-                "task_choices": choices,
-                "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
-                "needs_task_filter": needs_task_filter(request),
-                "may_omit_mail": searched_address(request) and not self._sees_contents(request),
-            }
-            if extension_for(MAIL) and self.has_view_body_permission(request):
-                hint = _("An email address finds the mail to that recipient.")
-                changelist.search_help_text = f"{self.search_help_text}. {hint}"
-        is_search_alone = [name for name, value in request.GET.items() if value] == [SEARCH_VAR]
-        if is_search_alone and changelist is not None and not changelist.result_list:
-            response.context_data["gone"] = self._absence_of_searched(request)
+            response.context_data |= self.list_context(request, changelist)
+            response.context_data |= {"task_choices": choices, **(extra_context or {})}
         return response  # type: ignore[no-any-return]
+
+    def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
+        """Return the additions to the context of the list."""
+        if extension_for(MAIL) and self.has_view_body_permission(request):
+            changelist.search_help_text = f"{self.search_help_text}, {_('or an email address')}"
+        looked_for = self.looked_for(request)
+        is_exact = not (self._searches_contents(request) or needs_task_filter(request))
+        offers_all = is_exact and (looked_for or self.fixed_state)
+        actions = [action.worded() for action in self.offered_in_list(request) if offers_all]
+        is_gone = list(request.GET) == [SEARCH_VAR] and not changelist.result_list
+        return {
+            "actions_for_all": {action: action.label_for_all for action in actions},
+            "looked_for": looked_for,
+            "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
+            "may_omit_mail": searched_address(request) and not self._sees_contents(request),
+            "gone": is_gone and self._absence_of_searched(request),
+        }
 
     def looked_for(self, request: HttpRequest) -> list[tuple[LazyText, str]]:
         """Return label and value of the search and of each filter of the list."""
@@ -315,6 +321,7 @@ class MessageAdmin(BaseMessageAdmin):
     """All messages, newest first; the list of one queue or state is in delivery order."""
 
     ordering = ("-id",)
+    list_display = ("call", "listed_state", "queue", "enqueued", "number")
     list_filter = (
         QueueFilter, StateFilter, TaskFilter, EnqueuedSinceFilter, EnqueuedUntilFilter,
         GroupFilter, WorkerFilter, ErrorClassFilter,
@@ -336,13 +343,17 @@ class MessageAdmin(BaseMessageAdmin):
         """Enqueue a message that is typed into a form."""
         return enqueue(self, request)
 
-    def changelist_view(
-        self, request: HttpRequest, extra_context: dict[str, Any] | None = None
-    ) -> HttpResponse:
-        """Show the list, with a link to the form of a new message."""
-        context: dict[str, Any] = {"has_runs": has_runs()}
+    def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
+        """Add the tabs, and the links to the workflow runs and to the form of a new message."""
+        context, url = super().list_context(request, changelist), changelist.get_query_string
         if selects_runs(request):
-            context |= {"title": _("Workflow runs"), "run_reasons": RUN_REASONS}
-        elif may_enqueue(self, request):
+            tabs = [(label, url({"runs": r}, ["event"]), "", r) for r, label in RUN_REASONS.items()]
+            return context | {
+                "title": _("Workflow runs"),
+                "tabs": tabs,
+                "tab": request.GET.get("runs"),
+            }
+        if has_plain_messages() and may_enqueue(self, request):
             context["enqueue_url"] = self.url("enqueue")
-        return super().changelist_view(request, {**context, **(extra_context or {})})
+        tabs = state_tabs(self, request, changelist)
+        return context | {"tabs": tabs, "tab": request.GET.get("state"), "has_runs": has_runs()}

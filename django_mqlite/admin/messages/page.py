@@ -9,21 +9,28 @@ from typing import Any
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
 from ...extensions import Extension, workflow_extensions
 from ...message.mail import MAIL
-from ...models import Message
+from ...models import DeadLetter, Message
 from ...monitoring.inspection.plain_states import attach_waits
+from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
 from ...timing import moment
-from ..formatting import preformatted, printable, time_with_age, with_links
+from ...types import UNFINISHED, State
+from ...utils.formatting import is_retrying
+from ..formatting import clock_time, preformatted, printable, time_with_age, with_links
+from ..marks import state_mark
 from .actions import ACTIONS
+from .attempts import attempts_context, emphasized
 from .content import ContentView, content_of
-from .forms import EDIT_PERMISSION, may_edit
-from .rows import MessageRows
+from .forms import EDIT_PERMISSION, edit_label, may_edit
+from .rows import MessageRows, max_attempts
 from .single_actions import offered_actions
+from .summary import call_of, phrase_of, reason_of
 
 MAX_VIEWABLE = 10_000
 """The most messages of one action if has_view_permission() has to be called for each."""
@@ -114,17 +121,15 @@ class MessagePage(MessageRows):
             if message is None:
                 return self.render_gone(request, number)
             request.mqlite_message = message  # type: ignore[attr-defined]
-        title = gettext("View %(kind)s") % {"kind": self.opts.verbose_name}
-        extra_context = {"title": title, **(extra_context or {})}
-        return super().change_view(request, object_id, form_url, extra_context)
+        context = self.frame() | {"title": f"#{number}", "subtitle": None} | (extra_context or {})
+        return super().change_view(request, object_id, form_url, context)
 
     def render_gone(self, request: HttpRequest, number: int) -> HttpResponse:
         """Return the page that explains why the list does not have a message of this number."""
         return self.render(
             request,
             "gone",
-            title=gettext("Message #%(id)d") % {"id": number},
-            number=number,
+            title=f"#{number}",
             text=self.absence_of(request, number),
             status=404,
         )
@@ -146,27 +151,44 @@ class MessagePage(MessageRows):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
     ) -> HttpResponse:
         message = options["obj"]
-        explanation = Message.objects.explain(
-            message.pk, quote_errors=self._may_quote_errors(request, message)
-        )
+        if workflow_extensions(message):
+            attach_waits(Message.objects.database, [message])
+        context |= _summary(message) | attempts_context(message) | self._links(request, message)
+        if message.state in UNFINISHED or workflow_extensions(message):
+            context |= self._explanation(request, message)
+        context["actions"] = offered_actions(self, request, message)
+        if may_edit(self, request, message):
+            context["links"] = [(edit_label(message) + "…", self.url("edit", message.pk))]
+        for hooks in admin_hooks(workflow_extensions(message)).values():
+            context |= hooks.panel(self, request, message)
+        return super().render_change_form(request, context, *args, **options)
+
+    def _links(self, request: HttpRequest, message: Message) -> dict[str, str]:
+        """Return the links to the other messages of the queue, the task and the error."""
+        links = {"queue": self.linked(message.queue, queue=message.queue)}
+        if is_call(message):
+            links["task"] = self.linked(message.subject, task=message.subject or "")
+        letters = self.admin_of(DeadLetter)
+        error = message.state == State.DEAD_LETTERED and message.error_class
+        if error and isinstance(letters, MessageRows) and letters.has_view_permission(request):
+            text = gettext("All with %(error)s") % {"error": error}
+            links["similar"] = letters.linked(text, error_class=error)
+        return links
+
+    def _explanation(self, request: HttpRequest, message: Message) -> dict[str, Any]:
+        quote_errors = self._may_quote_errors(request, message)
+        explanation = Message.objects.explain(message.pk, quote_errors=quote_errors)
         named = [explanation.facts.get(fact) for fact in ("head", "longest")]
         for fact in ("holders", "expired", "next"):
             named += explanation.facts.get(fact, ())
-        context["explanation"] = with_links(
-            explanation.text, list(filter(None, named)), lambda id: self.url("change", id)
+        ids, has_worker = (
+            list(filter(None, named)),
+            explanation.facts.get("worker_lives") is not None,
         )
-        if explanation.code == "waiting_for_event":
-            attach_waits(Message.objects.database, [message])
-        if explanation.facts.get("worker_lives") is not None:
-            context["stack"] = _stack_of(message)
-        context["actions"] = offered_actions(self, request, message)
-        if may_edit(self, request, message):
-            context["edit_url"] = self.url("edit", message.pk)
-        for hooks in admin_hooks(workflow_extensions(message)).values():
-            context |= hooks.panel(self, request, message)
-        response: Any = super().render_change_form(request, context, *args, **options)
-        response.context_data |= {"has_change_permission": False, "has_delete_permission": False}
-        return response  # type: ignore[no-any-return]
+        return {
+            "explanation": with_links(explanation.text, ids, lambda id: self.url("change", id)),
+            "stack": has_worker and _stack_of(message),
+        }
 
     def _may_quote_errors(self, request: HttpRequest, message: Message) -> bool:
         """Return whether the user may see the errors of the message and of the one it waits for."""
@@ -199,6 +221,27 @@ class MessagePage(MessageRows):
         )
 
 
+def _summary(message: Message) -> dict[str, Any]:
+    """Return the head of the page, and the outcome of a finished message."""
+    content = content_of(message)
+    phrase = phrase_of(message, max_attempts(message) if is_retrying(message) else 0)
+    context = {
+        "call": call_of(message),
+        "state": state_mark(message),
+        "phrase": phrase,
+        "enqueued": clock_time(message.enqueued_at),
+        "is_plain": not is_call(message) and message.content_type != MAIL,
+    }
+    if message.state == State.DEAD_LETTERED:
+        context["phrase"] = format_html("{}, {}", phrase, reason_of(message))
+        if description := message.dead_letter_description:
+            context["description"] = printable(content.error(description) or "")
+    if message.result is not None:
+        result = content.result()
+        context["result"] = preformatted(gettext("hidden") if result is None else result)
+    return context
+
+
 def _stack_of(message: Message) -> dict[str, str]:
     """Return the stack of the running handler. It quotes code, so it is shown like a traceback."""
     stack = stack_of(Message.objects.database, message.locked_by, message.lease_fingerprint)
@@ -206,7 +249,7 @@ def _stack_of(message: Message) -> dict[str, str]:
         return {"text": gettext("Workers record the stack every 15 s. Reload the page.")}
     if (text := content_of(message).error(stack.text)) is None:
         return {"text": gettext("Hidden: you do not have the permission “view_body”.")}
-    return {"text": preformatted(text), "time": time_with_age(moment(stack.sampled_at))}
+    return {"text": emphasized(text), "time": time_with_age(moment(stack.sampled_at))}
 
 
 def sequence_number(object_id: str) -> int | None:

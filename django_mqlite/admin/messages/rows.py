@@ -1,6 +1,5 @@
-"""The rows of a message's page. message/shown_fields.py lists the fields that it shows."""
+"""The stored fields on a message's page. message/shown_fields.py lists them."""
 
-import json
 from collections.abc import Callable
 from typing import Any
 
@@ -16,48 +15,27 @@ from django.utils.translation import gettext_lazy as _
 from ... import timing
 from ...fields import EpochMillisecondsField
 from ...message import CELERY, TASK
-from ...message.shown_fields import Section, View, shown_fields
-from ...message.typed_json import plain_value
+from ...message.shown_fields import View, shown_fields
 from ...models import Message, Queue
-from ...task_facts import NotATask, is_task, task_facts
+from ...task_facts import is_task
 from ...timing import epoch_ms
 from ...types import State
-from ...utils.error_text import stored_failures
 from ...utils.formatting import (
     debounce_limit,
     format_duration,
     format_time,
     is_debounced,
-    is_retrying,
-    listed_state_label,
 )
 from ..base import BaseAdmin
 from ..formatting import (
-    badge,
-    failed_deliveries,
+    linked,
     preformatted,
     printable,
-    readable_json,
     time_with_age,
 )
 from .content import content_of
 
-EMPTY = "–"
-
-FACTS = "mqlite-facts"
-"""The class of sections with short values, which are shown in two columns if there is space."""
-
-SECTIONS = {
-    Section.FAILURES: (_("Failed attempts"), ""),
-    Section.CONTENT: (_("Content"), ""),
-    Section.MESSAGE: (_("Message"), FACTS),
-    Section.DELIVERY: (_("Processing"), FACTS),
-    Section.OUTCOME: (_("Outcome"), FACTS),
-}
-"""The sections of the page with their headings and CSS classes."""
-
-TASK_ROWS = ("task_call", "task_status", "task_attempts")
-TEXT_ROWS = ("subject", "message_id", "reply_to", "dead_letter_reason", "content_type")
+TEXT_ROWS = ("subject", "message_id", "reply_to", "content_type")
 
 ROWS = {
     "group_id": "shown_group",
@@ -74,21 +52,12 @@ class MessageRows(BaseAdmin):
 
     def get_readonly_fields(self, request: HttpRequest, obj: Message | None = None) -> list[str]:
         rows = map(self._row_of, shown_fields(View.PAGE))
-        return [*rows, *TASK_ROWS, *super().get_readonly_fields(request, obj)]
+        return [*rows, *super().get_readonly_fields(request, obj)]
 
     def get_fieldsets(self, request: HttpRequest, obj: Message | None = None) -> Any:
-        """Return the sections with the rows that have a value."""
-        fieldsets = []
-        for section, (heading, css_class) in SECTIONS.items():
-            names = shown_fields(View.PAGE, section)
-            rows = [self._row_of(name) for name in names if obj is None or _has_value(obj, name)]
-            if rows:
-                fieldsets.append((heading, {"fields": rows, "classes": [css_class]}))
-            if section is Section.FAILURES and obj is not None and _is_readable_task(obj):
-                fieldsets.append((_("Task"), {"fields": [*TASK_ROWS], "classes": [""]}))
-            elif section is Section.FAILURES and obj is not None and obj.content_type == CELERY:
-                fieldsets.append((_("Task"), {"fields": ["task_call"], "classes": [""]}))
-        return fieldsets
+        """Return the rows that have a value."""
+        names = [name for name in shown_fields(View.PAGE) if obj is None or _has_value(obj, name)]
+        return [(None, {"fields": list(map(self._row_of, names))})]
 
     def _row_of(self, name: str) -> str:
         """Return the name of the method that shows a field, or else the field's own name."""
@@ -97,18 +66,7 @@ class MessageRows(BaseAdmin):
 
     def linked(self, text: str | None, **filters: str) -> str:
         """Return the text as a link to the list of messages with these filters."""
-        url = f"{self.url('changelist')}?{urlencode(filters)}"
-        return format_html('<a href="{}">{}</a>', url, printable(text or ""))
-
-    @admin.display(description=_("queue"))
-    def shown_queue(self, message: Message) -> str:
-        return self.linked(message.queue, queue=message.queue)
-
-    @admin.display(description=_("state"))
-    def shown_state(self, message: Message) -> str:
-        is_blocked = message.state == State.ACTIVE and message.blocked
-        state = "held" if is_retrying(message) or is_blocked else message.state
-        return badge(listed_state_label(message), state)
+        return linked(printable(text or ""), f"{self.url('changelist')}?{urlencode(filters)}")
 
     @admin.display(description=_("group id"))
     def shown_group(self, message: Message) -> str:
@@ -151,24 +109,18 @@ class MessageRows(BaseAdmin):
     def shown_properties(self, message: Message) -> str:
         return preformatted(content_of(message).properties())
 
-    @admin.display(description=_("result"))
-    def shown_result(self, message: Message) -> str:
-        text = content_of(message).result()
-        return gettext("hidden") if text is None else preformatted(text)
+    @admin.display(description=_("reason"))
+    def shown_dead_letter_reason(self, message: Message) -> str:
+        return printable(message.dead_letter_reason or "")
 
-    @admin.display(description=_("dead-letter description"))
+    @admin.display(description=_("description"))
     def shown_description(self, message: Message) -> str:
         text = content_of(message).error(message.dead_letter_description or "")
         return gettext("hidden") if text is None else printable(text)
 
     @admin.display(description=_("attempts used"))
     def deliveries(self, message: Message) -> str:
-        """Return the delivery count and its limit, the message's own or its queue's."""
-        limit = message.max_delivery_count or (
-            Queue.objects.filter(name=message.queue)
-            .values_list("max_delivery_count", flat=True)
-            .first()
-        )
+        limit = max_attempts(message)
         return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
 
     @admin.display(description=_("worker"))
@@ -192,29 +144,16 @@ class MessageRows(BaseAdmin):
             return gettext("unnamed worker")
         return self.linked(message.locked_by, state=State.LOCKED, worker=message.locked_by)
 
-    @admin.display(description=_("progress"), empty_value=EMPTY)
+    @admin.display(description=_("progress"), empty_value="–")
     def shown_progress(self, message: Message) -> str | None:
         text = content_of(message).progress()
         return printable(text) if text else None
 
-    @admin.display(description=_("failed attempts"))
-    def shown_errors(self, message: Message) -> str:
-        return failed_deliveries(stored_failures(message.errors), content_of(message).error)
 
-    @admin.display(description=_("call"))
-    def task_call(self, message: Message) -> str:
-        """Return the task's path and its arguments, one per line."""
-        return preformatted(f"{message.subject or ''}({_arguments(content_of(message).body())})")
-
-    @admin.display(description=_("result status"))
-    def task_status(self, message: Message) -> str:
-        return str(task_facts(message).status)
-
-    @admin.display(description=_("attempts"))
-    def task_attempts(self, message: Message) -> str:
-        """Return the number of attempts and their workers."""
-        workers = task_facts(message).worker_ids
-        return printable(f"{len(workers)}: {', '.join(workers)}" if workers else "0")
+def max_attempts(message: Message) -> int:
+    """Return the message's own limit, or else its queue's."""
+    limits = Queue.objects.filter(name=message.queue).values_list("max_delivery_count", flat=True)
+    return message.max_delivery_count or limits.first() or 0
 
 
 def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:
@@ -247,27 +186,6 @@ def _has_value(message: Message, name: str) -> bool:
             return True
         case "debounce_until":
             return is_debounced(message)
-        case "result":
-            return message.result is not None
         case "locked_by":  # a completed message keeps its worker, but has no lease
             return bool(message.lock_token)
     return bool(getattr(message, name))
-
-
-def _arguments(shown_body: str | None) -> str:
-    """Return the arguments of a task from its body as it is shown, so that the masks apply."""
-    try:
-        call = plain_value(json.loads(shown_body or ""))
-        arguments = [readable_json(value) for value in call["args"]]
-        arguments += [f"{name} = {readable_json(value)}" for name, value in call["kwargs"].items()]
-    except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
-        return "…"
-    return "".join(f"\n    {argument}," for argument in arguments) + ("\n" if arguments else "")
-
-
-def _is_readable_task(message: Message) -> bool:
-    """Return True for a message whose content is a valid task."""
-    try:
-        return is_task(message) and task_facts(message) is not None
-    except NotATask:
-        return False

@@ -10,9 +10,9 @@ from django.utils.translation import gettext
 from ...exceptions import MqliteError
 from ...models import Message
 from ...transactions import write_transaction
-from ...utils.formatting import state_label
 from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import printable
+from ..marks import state_word
 from .action_feedback import confirmation, is_confirmed, report, warn_of_gone
 from .actions import MESSAGE_ACTIONS, Action, is_permitted
 
@@ -22,7 +22,7 @@ def offered_actions(
 ) -> list[tuple[Action, str]]:
     """Return the actions that are possible on the message and permitted to the user, with URLs."""
     return [
-        (action, model_admin.url(action.name, message.pk))
+        (action.worded(message), model_admin.url(action.name, message.pk))
         for action in MESSAGE_ACTIONS.values()
         if action.is_possible(message) and is_permitted(model_admin, request, action, message)
     ]
@@ -39,14 +39,15 @@ def act_on_message(
     message = model_admin.get_object(request, str(id))
     if message is not None and not is_permitted(model_admin, request, action, message):
         raise PermissionDenied
+    action = action.worded(message)
     if message is None:
-        warn_of_gone(model_admin, request, model_admin.model, id)
+        warn_of_gone(model_admin, request, id)
     elif message.state not in action.states:
         text = gettext("“%(action)s” is not possible: #%(id)d is %(state)s, not %(expected)s.") % {
             "action": action.label,
             "id": id,
-            "state": state_label(message.state),
-            "expected": get_text_list([state_label(state) for state in action.states]),
+            "state": state_word(message.state, message),
+            "expected": get_text_list([state_word(state, message) for state in action.states]),
         }
         model_admin.message_user(request, text, messages.ERROR)
     elif not action.is_possible(message):

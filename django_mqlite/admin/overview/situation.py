@@ -7,26 +7,15 @@ from typing import NamedTuple
 from django.utils.http import urlencode
 
 from ... import timing
-from ...exceptions import QueueNotFound
 from ...models import Queue
 from ...monitoring.health import Health, health_of
 from ...monitoring.health.rules import HINT, Finding, Problem
 from ...monitoring.health.survey import Survey
 from ...monitoring.inspection.plain_states import PlainCounts, plain_counts
 from ...monitoring.statistics.deaths import dead_workers
+from ...monitoring.statistics.queues import bounded_stats, overviews_of
 from ...queue.workers import split_by_life
-from ...types import QueueOverview, WorkerRecord
-
-ALARM, WARNING, QUIET, PLAIN = "alarm", "warn", "quiet", ""
-"""The CSS classes of a figure, from the worst."""
-
-
-class StatusItem(NamedTuple):
-    """A part of the status line, and where it leads to."""
-
-    text: str
-    level: str
-    url: str = ""
+from ...types import QueueOverview, State, WorkerRecord
 
 
 class Urls(NamedTuple):
@@ -42,9 +31,12 @@ class Urls(NamedTuple):
         """Return the list of messages with these filters, or ""."""
         return f"{self.messages}?{urlencode(filters)}" if self.messages else ""
 
-    def of_recent_dead_letters(self, **filters: str) -> str:
-        query = urlencode({**filters, "since": "1h"})
-        return f"{self.dead_letters}?{query}" if self.dead_letters else ""
+    def of_message(self, id: int) -> str:
+        return self.messages and f"{self.messages}{id}/change/"
+
+    def of_dead_letters(self, queue: str) -> str:
+        url = self.dead_letters and f"{self.dead_letters}?{urlencode({'queue': queue})}"
+        return url or self.of_messages(queue=queue, state=State.DEAD_LETTERED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,8 +50,6 @@ class Situation:
     """The registered workers, of which some may be gone."""
     dead: Sequence[WorkerRecord]
     """The workers that died in the last hour."""
-    survey: Survey
-    """The facts about all queues, including those that the user may not view."""
     now: int
 
     @classmethod
@@ -72,11 +62,8 @@ class Situation:
         survey = Survey(using)
         workers, live = survey.workers, survey.live
         dead = dead_workers(using, workers)
-        try:
-            counted = Queue.objects.overview(live, queue=min(names) if len(names) == 1 else None)
-        except QueueNotFound:  # it has just been deleted
-            counted = []
-        overviews = [row for row in counted if row.stats.queue in names]
+        counted = bounded_stats(using, min(names) if len(names) == 1 else None)
+        overviews = overviews_of(using, [row for row in counted if row.queue in names], live)
         if restricted:
             workers, dead = _within(workers, names), _within(dead, names)
         health = health_of(survey, overviews, [*split_by_life(workers)[1], *dead])
@@ -89,7 +76,6 @@ class Situation:
             health=health,
             workers=workers,
             dead=dead,
-            survey=survey,
             now=timing.now_ms(),
         )
 
@@ -97,6 +83,9 @@ class Situation:
     def findings(self) -> list[Finding]:
         """The findings, without the warnings about calls, which not every user may see."""
         return [finding for finding in self.health.findings if finding.rule.kind != HINT]
+
+    def count(self, queue: str, state: State) -> int:
+        return sum(row.stats.counts[state] for row in self.overviews if row.stats.queue == queue)
 
     def has_finding(self, queue: str) -> bool:
         return any(finding.details.queue == queue for finding in self.findings)

@@ -4,14 +4,13 @@ from dataclasses import replace
 from typing import Any
 
 from django.http import HttpRequest
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
 
 from ...models import Queue
 from ...monitoring.statistics.deaths import format_memory, recent_deaths, signal_name
 from ...types import Death, State, WorkerRecord
 from ...utils.formatting import format_duration, queue_labels
-from ..charts import grouped
-from ..formatting import printable
+from ..formatting import grouped, printable, rough
 from ..messages.page import MessagePage
 from .situation import Situation, Urls
 
@@ -20,6 +19,19 @@ SHOWN_QUEUES = 4
 
 SHOWN_CHILDREN = 5
 """The most dead children that are listed for a worker; a crash loop adds one every few seconds."""
+
+
+def worker_summary(situation: Situation) -> dict[str, Any]:
+    """Return the line of the folded table, which is open if a worker is gone or none runs."""
+    lost = situation.health.lost_workers
+    live = [worker for worker in situation.workers if worker.worker not in lost]
+    title = ngettext("%(count)s worker", "%(count)s workers", len(live))
+    slots = {"busy": sum(w.in_flight for w in live), "slots": sum(w.slots for w in live)}
+    return {
+        "title": title % {"count": grouped(len(live))},
+        "slots": gettext("%(busy)s of %(slots)s slots busy") % slots if live else "",
+        "is_open": bool(lost or not live),
+    }
 
 
 def worker_rows(
@@ -45,7 +57,7 @@ def _death_line(death: Death, now: int, urls: Urls) -> dict[str, Any]:
     """Return how a child ended, and the runs that ended with a process."""
     return {
         "text": _child_text(death, now) if death.child_pid else "",
-        "runs": [(printable(str(run)), f"{urls.messages}{run.id}/change/") for run in death.runs],
+        "runs": [(printable(str(run)), urls.of_message(run.id)) for run in death.runs],
     }
 
 
@@ -77,7 +89,6 @@ def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[s
         "queues": ", ".join(names),
         "slots": grouped(worker.slots),
         "busy": "–" if is_dead else grouped(worker.in_flight),
-        "is_busy": not is_dead and 0 < worker.slots <= worker.in_flight,
         "memory": format_memory(worker.memory),
-        "age": format_duration(max(0, situation.now - worker.seen_at)),
+        "age": rough(situation.now - worker.seen_at),
     }

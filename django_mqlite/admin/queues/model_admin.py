@@ -24,18 +24,16 @@ from ...models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ...transactions import write_transaction
 from ...types import QueueConfig, State
 from ..base import BaseAdmin, log, nothing_changed
-from ..charts import day_chart, hour_chart
 from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
-from ..overview.backlog import backlog_context
-from ..overview.calls import calls_context, sees_all_messages
-from ..overview.context import OverviewFilter, overview_context
-from ..overview.queue_table import key_rows, queue_row, time_rows
+from ..overview.context import overview_context
+from ..overview.notices import notices
 from ..overview.situation import Situation, Urls
-from ..overview.status_line import problem_details
-from ..overview.worker_table import worker_rows
+from ..overview.worker_table import worker_rows, worker_summary
 from ..tasks.model_admin import TaskAdmin
+from ..words import FAILED
+from .figures import figures_of, key_rows
 from .form import QueueForm
 
 DELIVERY = (
@@ -105,8 +103,7 @@ class QueueAdmin(BaseAdmin):
             self._pause_or_resume(request)
             return HttpResponseRedirect(request.get_full_path())
         context = {**self._overview(request), **(extra_context or {})}
-        title = _("Queue overview")
-        return self.render(request, "overview", title=title, is_list=True, **context)
+        return self.render(request, "overview", is_list=True, **context)
 
     def overview_tables(self, request: HttpRequest) -> HttpResponse:
         """Return only the tables of the overview, which its page fetches every few seconds."""
@@ -117,23 +114,19 @@ class QueueAdmin(BaseAdmin):
         return TemplateResponse(request, "admin/django_mqlite/overview_tables.html", context)
 
     def _overview(self, request: HttpRequest) -> dict[str, Any]:
-        chosen = OverviewFilter.from_query(request.GET)
         queues = list(self.get_queryset(request))
         visible = [queue for queue in queues if self.has_view_permission(request, queue)]
         is_restricted = self.is_restricted(request) or len(visible) < len(queues)
         names = {queue.name for queue in visible}
         situation = Situation.read(names, restricted=is_restricted)
-        tasks = self.admin_of(Task)
-        jumps = tasks.status_facts(request, names) if isinstance(tasks, TaskAdmin) else []
-        warnings, running = calls_context(request, self.admin_of(Message), situation)
+        tasks, calls, urls = self.admin_of(Task), self.admin_of(Message), self._urls(request)
+        jumps = tasks.notices(request, situation) if isinstance(tasks, TaskAdmin) else []
         return {
-            **overview_context(situation, self._urls(request), chosen, [*jumps, *warnings]),
-            "workers": worker_rows(request, self.admin_of(Message), situation, self._urls(request)),
-            "running": running,
-            "problems": problem_details(situation, self._urls(request))
-            if sees_all_messages(request, self.admin_of(Message))
-            else [],
-            "filter": chosen,
+            **overview_context(situation, urls, request.GET.dict()),
+            "notices": notices(request, calls, situation, urls, jumps),
+            "workers": worker_rows(request, calls, situation, urls),
+            "worker_summary": worker_summary(situation),
+            "failed": FAILED,
             "query": request.GET.urlencode(),
             "can_pause": self.has_pause_permission(request),
             "pausable": {
@@ -193,7 +186,8 @@ class QueueAdmin(BaseAdmin):
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
     ) -> HttpResponse:
-        context |= self._facts_of(request, options["obj"])
+        context |= self.frame() | self._facts_of(request, options["obj"])
+        context |= {"title": options["obj"].name, "subtitle": None}
         return super().render_change_form(request, context, *args, **options)
 
     def _facts_of(self, request: HttpRequest, queue: Queue) -> dict[str, Any]:
@@ -206,16 +200,10 @@ class QueueAdmin(BaseAdmin):
             keys = Queue.objects.busiest_keys(queue.name) if overview.stats.limits.keys else []
         except QueueNotFound:
             return {}
-        is_day = request.GET.get("chart") == "day"
+        urls = self._urls(request)
         return {
-            "row": queue_row(overview, situation, self._urls(request)),
-            "times": time_rows(overview),
-            "keys": key_rows(
-                overview, keys, self._urls(request), named=self._may_view_keys(request)
-            ),
-            **backlog_context(queue.name),
-            "is_day": is_day,
-            "chart": day_chart(overview) if is_day else hour_chart(overview),
+            **figures_of(situation, urls, is_day=request.GET.get("chart") == "day"),
+            "keys": key_rows(overview, keys, urls, named=self._may_view_keys(request)),
             "can_pause": self.has_pause_permission(request, queue),
             "deletions": self._deletions(request, queue),
         }

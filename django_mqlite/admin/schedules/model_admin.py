@@ -1,5 +1,6 @@
 """Admin of recurring schedules: next and last runs, pausing, resuming and running now."""
 
+import re
 from itertools import islice
 from typing import Any
 
@@ -17,23 +18,23 @@ from django.utils.translation import gettext_lazy as _
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules
 from ...models import Schedule
+from ...monitoring.inspection.find import RETRYING
 from ...schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
 from ...schedules.statuses import schedule_names, statuses_of
 from ...transactions import write_transaction
 from ...types import Explanation, ScheduleStatus
-from ...utils.formatting import state_label
+from ...utils.formatting import DAY, HOUR, MINUTE, SECOND, format_duration
 from ..base import log, nothing_changed
-from ..formatting import badge, printable
+from ..formatting import age, printable
+from ..marks import ALARM, WARNING, mark, state_word
 from ..messages.content import has_masks
 from ..messages.forms import REFUSALS
-from ..overview.situation import ALARM, WARNING
 from .forms import ScheduleFormsAdmin, has_lost_its_task, is_for_one_of, shown_arguments
 
 MAX_ARGUMENTS = 200
 """The most characters of a schedule's arguments in the list."""
 
-LEVELS = {"waiting": "fine", "failing": ALARM}
-"""The color of a status by its code. Any other status is a warning."""
+INTERVALS = {MINUTE: _("every minute"), HOUR: _("every hour"), DAY: _("every day")}
 
 
 class ScheduleAdmin(ScheduleFormsAdmin):
@@ -66,9 +67,8 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             "can_run": self.may(request, "run_schedule"),
             "can_view_messages": self.may(request, "view_message"),
         }
-        title = _("Recurring schedules")
         context |= extra_context or {}
-        return self.render(request, "schedules", title=title, is_list=True, **context)
+        return self.render(request, "schedules", is_list=True, **context)
 
     def _page_url(self, request: HttpRequest, after: str) -> str:
         values = {"q": request.GET.get("q", ""), "after": after}
@@ -86,7 +86,6 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             return {"rows": [], "error": printable(str(error))}
         return {
             "rows": rows,
-            "has_links": any(row["change_url"] or row["delete_url"] for row in rows),
             "pages": {
                 "first_page_url": self._page_url(request, "") if request.GET.get("after") else None,
                 "next_page_url": self._page_url(request, page[-1]) if names != page else None,
@@ -124,13 +123,18 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         is_deletable = is_editable or has_lost_its_task(status)
         may_delete = is_deletable and self.has_delete_permission(request, row)
         arguments = shown_arguments(status, permitted=may_view_bodies)
+        code = status.explanation.code
+        text = gettext("paused") if code == "paused" else text
+        shape = ALARM if code == "failing" else WARNING
         return {
             "status": status,
             "target": printable(status.target),
             "arguments": Truncator(arguments).chars(MAX_ARGUMENTS),
-            "explanation": printable(text),
-            "level": LEVELS.get(status.explanation.code, WARNING),
+            "definition": _in_words(status.definition),
+            "next": age(status.next_run) if code == "waiting" else mark(shape, printable(text)),
+            "first": age(status.next_run) if code in ("not_started", "changed") else "",
             "last_state": _became(outcome) if outcome else "",
+            "last": age(status.last_run),
             "exists": bool(outcome and outcome.facts["state"]),
             "history_url": self.url("history", quote(row.pk)) if status.options else None,
             "change_url": self.url("change", quote(row.pk)) if may_change else None,
@@ -177,10 +181,10 @@ def _resume(name: str) -> Done:
 
 def _run(name: str) -> Done:
     message = Schedule.objects.run_now(name)
-    refused = gettext("Schedule %(name)s not run: its previous message is unfinished.")
+    refused = gettext("Schedule %(name)s not run: its previous run is unfinished.")
     if message is None:
         return "", refused, ""
-    text = gettext("Message #%(id)d enqueued for schedule %%(name)s.") % {"id": message.pk}
+    text = gettext("#%(id)d enqueued for schedule %%(name)s.") % {"id": message.pk}
     return text, refused, f"Run now as message #{message.pk}."
 
 
@@ -195,4 +199,15 @@ ACTIONS = {
 def _became(outcome: Explanation) -> str:
     """Return the state of the last message, or what became of it if it no longer exists."""
     state = outcome.facts["state"]
-    return badge(state_label(state), state) if state else printable(outcome.text)
+    if outcome.code == "backing_off":
+        return mark(RETRYING, gettext("retrying"))
+    return mark(state, state_word(state)) if state else printable(outcome.text)
+
+
+def _in_words(definition: str) -> str:
+    """Return "every 3600 s" as "every hour", and other definitions unchanged."""
+    if not (match := re.fullmatch(r"every (\d+) s(.*)", definition)):
+        return definition
+    ms = int(match[1]) * SECOND
+    text = gettext("every %(time)s") % {"time": format_duration(ms, units=4)}
+    return f"{INTERVALS.get(ms, text)}{match[2]}"

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any
 
+from django.utils.text import capfirst
 from django.utils.timezone import localtime
 from django.utils.translation import gettext, ngettext
 
@@ -14,13 +15,14 @@ from ...monitoring.statistics.task_stats import TaskStats
 from ...monitoring.statistics.unfinished_calls import CallCounts
 from ...timing import EPOCH, moment
 from ...types import DeliveryTimes, PeriodTally
-from ...utils.formatting import format_precise_duration, format_share
-from ..charts import Bar, chart, duration_chart, grouped, small_chart, sparkline
-from ..formatting import age, printable
-from ..overview.situation import ALARM, PLAIN, QUIET, WARNING, StatusItem
+from ...utils.formatting import format_estimate, format_share
+from ..charts import Bar, Chart, attempts_chart, duration_chart, sparkline
+from ..formatting import age, grouped, printable
+from ..marks import ALARM, WARNING, mark
+from ..overview.notices import OPEN, Notice
 
 MAX_NAMED = 3
-"""The most tasks that the status line names."""
+"""The most tasks that the overview names."""
 
 
 def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
@@ -32,6 +34,7 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     # The figure of a whole day may not show a recent jump.
     halfway = {jump.kind: (jump.before + jump.after) / 2 for jump in task.jumps}
     is_failing = rate and rate > halfway.get("failure_rate", inf)
+    failure_level = ALARM if rate and rate >= 0.5 else WARNING if is_failing else ""
     is_slow = run and run.median_ms > halfway.get("run_time", inf)
     return {
         "name": printable(task.name),
@@ -39,23 +42,21 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
         "function": function,
         "queues": printable(", ".join(task.queues)),
         "jumps": list(map(_jump_text, task.jumps)),
-        "dated_jumps": list(map(_jump_with_time, task.jumps)),
+        "dated_jumps": [Notice(capfirst(_jump_with_time(jump))) for jump in task.jumps],
         "runs": total.runs and grouped(total.runs),
         "last_run": age(moment(task.last_run_ms)),
         "failed": total.failed and grouped(total.failed),
-        "failure_rate": "" if rate is None else format_share(rate),
-        "failure_level": ALARM if is_failing else _failure_level(rate or 0),
+        "failure_rate": "" if rate is None else _marked(format_share(rate), failure_level),
         "run": _percentiles(run),
-        "run_level": ALARM if is_slow else PLAIN,
+        "median": run and _marked(format_estimate(run.median_ms), WARNING if is_slow else ""),
         "wait": _percentiles(total.wait),
         "last_failure": failure and age(moment(failure.ended_at)),
         "runs_trend": trend and sparkline(_period_counts(trend)),
-        "time_trend": trend and _time_trend(trend),
     }
 
 
-def _failure_level(rate: float) -> str:
-    return ALARM if rate >= 0.5 else WARNING if rate >= 0.05 else PLAIN if rate else QUIET
+def _marked(text: str, level: str) -> str:
+    return mark(level, text) if level else text
 
 
 def calls_of(task: TaskStats, calls: CallCounts) -> dict[str, str]:
@@ -70,10 +71,7 @@ def calls_of(task: TaskStats, calls: CallCounts) -> dict[str, str]:
 def _percentiles(times: DeliveryTimes | None) -> dict[str, str] | None:
     if times is None:
         return None
-    return {
-        "median": format_precise_duration(times.median_ms),
-        "p95": format_precise_duration(times.p95_ms),
-    }
+    return {"median": format_estimate(times.median_ms), "p95": format_estimate(times.p95_ms)}
 
 
 def _period_counts(trend: Sequence[Period]) -> list[PeriodTally]:
@@ -83,29 +81,15 @@ def _period_counts(trend: Sequence[Period]) -> list[PeriodTally]:
     ]
 
 
-def _time_trend(trend: Sequence[Period]) -> str:
-    medians = [times.median_ms if (times := period.run) else None for period in trend]
-    measured = [ms for ms in medians if ms is not None] or [0]
-    title = gettext("Median run time: first %(first)s, last %(last)s") % {
-        "first": format_precise_duration(measured[0]),
-        "last": format_precise_duration(measured[-1]),
-    }
-    return small_chart([(0 if ms is None else max(1, ms), 0) for ms in medians], title)
-
-
-def charts_of(task: TaskStats, window: Window, *, now: int) -> dict[str, str]:
+def charts_of(task: TaskStats, window: Window, *, now: int) -> list[Chart]:
     """Return the charts of the runs and of their durations; none without a run in the window."""
     trend = task.counts.trend(window, now=now)
     if not any(period.runs for period in trend):
-        return {}
-    unit = gettext("Runs per 5 minutes") if window == HOUR else gettext("Runs per hour")
-    ticks = 10 if window == HOUR else 180
-    return {
-        "runs": chart(_period_counts(trend), unit=unit, tick_minutes=ticks),
-        "times": duration_chart(
-            list(map(_time_bar, trend)), unit=gettext("Run time"), tick_minutes=ticks
-        ),
-    }
+        return []
+    unit = gettext("attempts per 5 minutes") if window == HOUR else gettext("attempts per hour")
+    legend = {"done": gettext("Median"), "pale": gettext("95th percentile")}
+    times = duration_chart(list(map(_time_bar, trend)), gettext("Run time"), **legend)
+    return [attempts_chart(_period_counts(trend), unit), times]
 
 
 def _time_bar(period: Period) -> Bar:
@@ -127,27 +111,26 @@ def _jump_with_time(jump: Jump) -> str:
     return gettext("%(jump)s at about %(time)s") % {"jump": _jump_text(jump), "time": f"{at:%H:%M}"}
 
 
-def jump_facts(
+def jump_notices(
     tasks: Sequence[TaskStats], url_of: Callable[[str], str], all_url: str
-) -> list[StatusItem]:
-    """Return a part of the status line for each of the first tasks, and one for all of them."""
-    this_hour = HOUR.since(timing.now_ms())
-    facts = [
-        StatusItem(
+) -> list[Notice]:
+    """Return a row of the overview for each of the first tasks, and one for all of them."""
+    hour = HOUR.since(timing.now_ms())
+    rows = [
+        Notice(
             f"{printable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",
-            ALARM,
-            url_of(task.name) + ("?period=hour" if task.jumps[0].since_ms > this_hour else ""),
+            links=[(OPEN, url_of(task.name) + "?period=hour" * (task.jumps[0].since_ms > hour))],
         )
         for task in tasks[:MAX_NAMED]
     ]
-    return facts + (unnamed_jump_facts(len(tasks), all_url) if len(tasks) > MAX_NAMED else [])
+    return rows + (counted_jumps(len(tasks), all_url) if len(tasks) > MAX_NAMED else [])
 
 
-def unnamed_jump_facts(count: int, url: str = "") -> list[StatusItem]:
-    """Return the part of the status line that counts the tasks with a jump, if there are any."""
+def counted_jumps(count: int, url: str = "") -> list[Notice]:
+    """Return the row that counts the tasks with a jump, if there are any."""
     text = ngettext(
         "%(count)s task is slower or fails more often",
         "%(count)s tasks are slower or fail more often",
         count,
     )
-    return [StatusItem(text % {"count": grouped(count)}, ALARM, url)] if count else []
+    return [Notice(text % {"count": grouped(count)}, links=[(OPEN, url)])] if count else []

@@ -8,7 +8,6 @@ from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse
 from django.urls import URLPattern, path
 from django.utils.http import urlencode
-from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...handlers.known_tasks import KnownTask
@@ -17,10 +16,12 @@ from ...monitoring.statistics.task_counts import DAY, HOUR, Window
 from ...monitoring.statistics.task_stats import TaskStats, defined_tasks, task_stats
 from ...monitoring.statistics.unfinished_calls import call_counts
 from ..formatting import printable
-from ..overview.situation import StatusItem
+from ..overview.notices import Notice
+from ..overview.situation import Situation
 from ..permissions import RestrictedAdmin
+from ..words import TITLES
 from .base import KEY_PREFIX, BaseTaskAdmin
-from .figures import calls_of, charts_of, figures_of, jump_facts, unnamed_jump_facts
+from .figures import calls_of, charts_of, counted_jumps, figures_of, jump_notices
 from .form import run_view
 from .runs import error_classes, runs_of
 
@@ -92,12 +93,14 @@ class TaskAdmin(BaseTaskAdmin):
             return True
         return queues.hides_rows(request) or self.hides_rows(request)
 
-    def status_facts(self, request: HttpRequest, queues: Collection[str]) -> list[StatusItem]:
-        """Return the jumps of tasks in these queues, for the overview's status line."""
-        tasks = [task for task in self._visible_tasks(request, queues) if task.jumps]
+    def notices(self, request: HttpRequest, situation: Situation) -> list[Notice]:
+        """Return the overview's rows for the tasks with a jump, unless they already have one."""
+        named = {finding.details.task for finding in situation.findings}
+        tasks = self._visible_tasks(request, situation.counts)
+        tasks = [task for task in tasks if task.jumps and task.name not in named]
         if not self.has_view_permission(request):
-            return unnamed_jump_facts(len(tasks))
-        return jump_facts(tasks, self.task_url, self.url("changelist"))
+            return counted_jumps(len(tasks))
+        return jump_notices(tasks, self.task_url, self.url("changelist"))
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -116,7 +119,6 @@ class TaskAdmin(BaseTaskAdmin):
         rows = [
             {
                 **figures_of(task, window, now=now),
-                **calls_of(task, calls),
                 "url": self.task_url(task.name) + query,
                 "error_class": errors.get(task.name),
                 "run_url": self._run_url(request, known.get(task.name), queues),
@@ -132,7 +134,7 @@ class TaskAdmin(BaseTaskAdmin):
             "is_hour": window == HOUR,
             **(extra_context or {}),
         }
-        return self.render(request, "tasks", title=_("Tasks"), is_list=True, **context)
+        return self.render(request, "tasks", is_list=True, **context)
 
     def change_view(
         self,
@@ -149,12 +151,10 @@ class TaskAdmin(BaseTaskAdmin):
         window, now = _window(request), timing.now_ms()
         context = {
             "task": figures_of(task, window, now=now) | calls_of(task, calls),
-            "original": self.row(printable(name)),  # django-unfold shows this instead of the title
             "charts": charts_of(task, window, now=now),
             **runs_of(request, self._viewable_admin(request, Message), task),
             "run_url": self._run_url(request, known.get(name), queues),
-            "messages_url": self._list_url(request, Message, name),
-            "dead_letters_url": self._list_url(request, DeadLetter, name),
+            "lists": [(TITLES[m], self._list_url(request, m, name)) for m in (Message, DeadLetter)],
             "is_hour": window == HOUR,
             **(extra_context or {}),
         }

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from django.db import connections
+
 from ... import timing
 from ...exceptions import QueueNotFound
 from ...extensions import extensions
@@ -17,6 +19,9 @@ from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from .delivery_stats import counted_deliveries, delivery_times, periods
 from .slots import BusySlots, slots_for
+
+MAX_FINISHED = 10_000
+"""The most completed messages, and the most dead letters, that a page counts for a queue."""
 
 
 class QueueStatsOperations(Operations[M]):
@@ -57,10 +62,10 @@ class QueueStatsOperations(Operations[M]):
     def stats_of(self, name: str) -> QueueStats:
         """Return the number of messages per state for one queue. Raises QueueNotFound."""
         name = checked_text(name, "name")
-        stats = queue_counts_store(self.connection).stats_of(name, now=timing.now_ms())
-        if stats is None:
+        stats = queue_counts_store(self.connection).queue_stats(name, now=timing.now_ms())
+        if not stats:
             raise QueueNotFound(name, self._store.queues.queue_names())
-        return _with_retries(self.database, stats)
+        return _with_retries(self.database, stats[0])
 
     astats_of = async_twin(stats_of)
 
@@ -88,32 +93,44 @@ class QueueStatsOperations(Operations[M]):
             and all(isinstance(worker, WorkerRecord) for worker in workers)
         ):
             raise TypeError(f"workers must be a sequence of WorkerRecord, not {safe_repr(workers)}")
-        now = timing.now_ms()
-        counters = counted_deliveries(self.database)
         workers = live_workers(self.database) if workers is None else workers
-        busy = BusySlots(self.database, workers)
         all_stats = self.stats() if queue is None else [self.stats_of(checked_text(queue, "queue"))]
-        blocked = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
-        heads = queue_counts_store(self.connection).blocking_heads(blocked) if blocked else {}
-        overviews = []
-        for stats in all_stats:
-            serving = [worker for worker in workers if stats.queue in worker.queues]
-            overviews.append(
-                QueueOverview(
-                    stats=stats,
-                    workers=len(serving),
-                    slots=slots_for(stats.queue, serving),
-                    busy=busy.of(stats.queue, serving),
-                    head=heads.get(stats.oldest_blocked or 0),
-                    minutes=periods(counters, "minutes", stats.queue, now=now),
-                    half_hours=periods(counters, "half_hours", stats.queue, now=now),
-                    wait=delivery_times(counters, "waits", stats.queue),
-                    run=delivery_times(counters, "runs", stats.queue),
-                )
-            )
-        return overviews
+        return overviews_of(self.database, all_stats, workers)
 
     aoverview = async_twin(overview)
+
+
+def bounded_stats(using: str, queue: str | None = None) -> list[QueueStats]:
+    """Return the statistics of all queues or of one, counting just beyond MAX_FINISHED."""
+    store = queue_counts_store(connections[using])
+    all_stats = store.queue_stats(queue, now=timing.now_ms(), finished=MAX_FINISHED + 1)
+    return [_with_retries(using, stats) for stats in all_stats]
+
+
+def overviews_of(
+    using: str, all_stats: Sequence[QueueStats], workers: Sequence[WorkerRecord]
+) -> list[QueueOverview]:
+    """Add the live `workers` and their deliveries to the statistics of queues."""
+    now, counters, busy = timing.now_ms(), counted_deliveries(using), BusySlots(using, workers)
+    blocked = [stats.oldest_blocked for stats in all_stats if stats.oldest_blocked is not None]
+    heads = queue_counts_store(connections[using]).blocking_heads(blocked) if blocked else {}
+    overviews = []
+    for stats in all_stats:
+        serving = [worker for worker in workers if stats.queue in worker.queues]
+        overviews.append(
+            QueueOverview(
+                stats=stats,
+                workers=len(serving),
+                slots=slots_for(stats.queue, serving),
+                busy=busy.of(stats.queue, serving),
+                head=heads.get(stats.oldest_blocked or 0),
+                minutes=periods(counters, "minutes", stats.queue, now=now),
+                half_hours=periods(counters, "half_hours", stats.queue, now=now),
+                wait=delivery_times(counters, "waits", stats.queue),
+                run=delivery_times(counters, "runs", stats.queue),
+            )
+        )
+    return overviews
 
 
 def _with_retries(using: str, stats: QueueStats) -> QueueStats:

@@ -14,6 +14,7 @@ from ...store.base.statement import Connection, Statement, Template
 from ...store.base.subject import Subject
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from ...types import BlockingHead, QueueStats
+from ...utils.validation import MAX_INTEGER
 from .key_usage import key_usage_store
 
 RECENT_MS = 3_600_000
@@ -26,15 +27,19 @@ class QueueCounts(Subject, Protocol):
     BLOCKING_HEADS: Statement
     OLDEST_ENQUEUED_AT: Statement
 
-    def queue_stats(self, *, now: int) -> list[QueueStats]:
-        """Return the number of messages per state for every queue, sorted by queue name."""
-        rows = self.QUEUE_STATS.all(self.connection, now=now, recent=now - RECENT_MS)
-        return [_queue_stats(self.connection, row, now=now) for row in rows]
+    def queue_stats(
+        self, name: str | None = None, *, now: int, finished: int = MAX_INTEGER
+    ) -> list[QueueStats]:
+        """Return the number of messages per state of every queue, sorted by name, or of one.
 
-    def stats_of(self, name: str, *, now: int) -> QueueStats | None:
-        """Return the number of messages per state of this queue, or None if it does not exist."""
-        row = self.STATS_OF_QUEUE.one(self.connection, name=name, now=now, recent=now - RECENT_MS)
-        return _queue_stats(self.connection, row, now=now) if row else None
+        The counts of completed messages and of dead letters stop at `finished`.
+        """
+        values = {"now": now, "recent": now - RECENT_MS, "finished": finished}
+        if name is None:
+            rows = self.QUEUE_STATS.all(self.connection, **values)
+        else:
+            rows = self.STATS_OF_QUEUE.all(self.connection, name=name, **values)
+        return [_queue_stats(self.connection, row, now=now) for row in rows]
 
     def blocking_heads(self, ids: Sequence[int]) -> dict[int, BlockingHead]:
         """Return the head that each blocked message waits for, by the id of the blocked one."""
@@ -115,10 +120,14 @@ READY = f"""
 SHARED_COLUMNS = f"""
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'),
+           (SELECT count(*)
+              FROM (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'
+                     ORDER BY finished_at LIMIT %(finished)s) AS kept),
            (SELECT count(*) FROM mqlite_messages
              WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
-           (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'completed'),
+           (SELECT count(*)
+              FROM (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = 'completed'
+                     ORDER BY finished_at LIMIT %(finished)s) AS kept),
            (SELECT visible_at FROM mqlite_messages
              WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND $unblocked
              ORDER BY visible_at LIMIT 1),
@@ -127,9 +136,8 @@ SHARED_COLUMNS = f"""
              ORDER BY locked_until LIMIT 1),
            {LIMIT_COLUMNS}"""
 
-# Each subquery reads one partial index, so a large number of finished messages costs nothing. Where
-# an index answers two questions, json_array() returns both, because a second subquery would read
-# it again.
+# Each subquery reads one partial index. Where an index answers two questions, json_array() returns
+# both, because a second subquery would read it again.
 #
 # The two columns after the counts, and the second value of the first column, are the earliest times
 # at which a message became due. For active messages it is the smallest visible_at of any priority,

@@ -6,6 +6,7 @@
     const part = document.querySelector("[data-mqlite-refresh]");
     const status = document.querySelector("[data-mqlite-status]");
     const toggle = document.querySelector("[data-mqlite-toggle]");
+    const asOf = document.querySelector("#mqlite-as-of");
     let enabled = true;
     let timer = null;
 
@@ -21,9 +22,14 @@
 
     const replace = (html) => {
         const focused = part.contains(document.activeElement) ? target(document.activeElement) : "";
-        const scrolled = [...part.querySelectorAll(".mqlite-scroll")].map((box) => box.scrollLeft);
+        const scrolled = [...part.querySelectorAll(".mqlite-box")].map((box) => box.scrollLeft);
+        const before = part.querySelector("details");
         part.innerHTML = html;
-        part.querySelectorAll(".mqlite-scroll").forEach((box, index) => {
+        // The workers stay as the user has folded them, unless there is a new reason to look.
+        const workers = part.querySelector("details");
+        workers.open = before.open || (workers.open && !before.dataset.urgent);
+        asOf.textContent = part.querySelector("[data-as-of]").dataset.asOf;
+        part.querySelectorAll(".mqlite-box").forEach((box, index) => {
             box.scrollLeft = scrolled[index] || 0;
         });
         const same = [...part.querySelectorAll("a, button, [id]")].find(

@@ -14,11 +14,12 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
-from ...admin.formatting import ngettext_lazy, printable
+from ...admin.formatting import printable
 from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
 from ...admin.messages.single_actions import act_on_message
+from ...admin.words import ngettext_lazy
 from ...models import Message
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed

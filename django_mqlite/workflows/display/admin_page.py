@@ -10,12 +10,13 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...admin.formatting import preformatted, printable, time_with_age
+from ...admin.formatting import clock_time, preformatted, printable, time_with_age
+from ...admin.marks import ALARM, FINE, IDLE, WARNING, mark
 from ...admin.messages.actions import REDRIVE, is_permitted
+from ...admin.messages.attempts import emphasized
 from ...admin.messages.content import ContentView, content_of, has_masks
 from ...admin.messages.page import AdminHooks, MessagePage
 from ...admin.messages.single_actions import offered_actions
-from ...admin.tasks.runs import MAX_BODY_BYTES
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
 from ...timing import epoch_ms
@@ -41,6 +42,9 @@ from .timeline import (
 PAGE = 50
 """The number of steps on a page, or of the children of one step."""
 
+MAX_VALUE = 16_384
+"""A longer value is only on the page of its step, because masking it takes time."""
+
 WAKES = ("run_now", "activate")
 
 NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
@@ -50,16 +54,16 @@ KINDS = {
     "version": _("version"),
 }
 STATUSES = {
-    "done": _("done"),
-    "failed": _("error"),
-    "in_doubt": _("in doubt"),
-    "timed_out": _("timed out"),
-    "cancelled": _("cancelled"),
-    "pending": _("pending"),
-    "waiting": _("waiting"),
-    "requested": _("requested"),
-    "stopped": _("not finished"),
-    "early": _("received, not read yet"),
+    "done": (FINE, _("done")),
+    "failed": (ALARM, _("error")),
+    "in_doubt": (WARNING, _("in doubt")),
+    "timed_out": (WARNING, _("timed out")),
+    "cancelled": (WARNING, _("cancelled")),
+    "pending": (State.ACTIVE, _("pending")),
+    "waiting": (State.DEFERRED, _("waiting")),
+    "requested": (WARNING, _("requested")),
+    "stopped": (IDLE, _("not finished")),
+    "early": (IDLE, _("received, not read yet")),
 }
 
 
@@ -83,7 +87,7 @@ class Panel:
         if not is_run(self._message):
             return context
         context |= self._timeline()
-        return context | self._buttons(context["steps"]) | {"edit_url": None}
+        return context | {"links": []} | self._buttons(context["steps"])
 
     def _buttons(self, steps: list[dict[str, Any]]) -> dict[str, Any]:
         admin, request, run = self._own_admin, self._request, self._message
@@ -91,7 +95,7 @@ class Panel:
         if run.state == State.DEAD_LETTERED:
             if not can_resume(run):
                 return {"cannot_resume": True}
-            actions = [(RESUME if a is REDRIVE else a, url) for a, url in actions]
+            actions = [(RESUME if a.name == REDRIVE.name else a, url) for a, url in actions]
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         links = []
         if (doubts := doubts_of(run)) and is_permitted(admin, request, RESUME, run):
@@ -174,22 +178,23 @@ class Panel:
             "label": _label(step),
             "kind": KINDS.get(step.kind),
             "status": status,
-            "status_label": STATUSES[status],
+            "level": STATUSES[status][0],
+            "mark": mark(*STATUSES[status]),
             "events": awaited_events(step),
-            "started": time_with_age(start),
+            "started": clock_time(start),
             "took": start and end and format_precise_duration(epoch_ms(end) - epoch_ms(start)),
             "due": time_with_age(step.due) if status == "waiting" else "",
             "url": "?" + urlencode({"step": step.name}),
         }
-        if step.state == "done" and len(step.value or "") > MAX_BODY_BYTES and not in_full:
-            return row | {"is_long": True}  # masking takes time
+        if step.state == "done" and len(step.value or "") > MAX_VALUE and not in_full:
+            return row | {"is_long": True}
         value, error = outcome_of(step)
         if error:
             text, traceback = (
                 error[key] and content.error(error[key]) for key in ("message", "traceback")
             )
             row["error"] = printable(": ".join(filter(None, (error["class"], text))))
-            row["traceback"] = traceback and preformatted(traceback)
+            row["traceback"] = traceback and emphasized(traceback)
         elif value is not None:
             text = content.value(name_of(step), value)
             row |= {"is_hidden": True} if text is None else {"value": preformatted(text)}

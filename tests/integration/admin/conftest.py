@@ -11,6 +11,7 @@ from django.contrib.sessions.backends.db import SessionStore
 from django.test import Client, RequestFactory
 
 from django_mqlite.admin.messages import bulk_actions
+from django_mqlite.handlers import Handler
 
 VIEW = ("view_queue", "view_message", "view_deadletter", "view_subscription", "view_body")
 PERMISSIONS = {
@@ -31,6 +32,19 @@ PERMISSIONS = {
 def _unlimited_time(monkeypatch):
     """Stop the clock of actions, so that one request does all batches on any machine."""
     monkeypatch.setattr(bulk_actions, "time", SimpleNamespace(monotonic=lambda: 0.0))
+
+
+@pytest.fixture(autouse=True)
+def project_handlers(monkeypatch):
+    """The project has a handler, because most of these tests use plain messages."""
+    handlers = {"other": Handler(queue="other", function=print)}
+    monkeypatch.setattr("django_mqlite.handlers._handlers", handlers)
+    return handlers
+
+
+@pytest.fixture
+def only_tasks(project_handlers):
+    project_handlers.clear()
 
 
 @pytest.fixture

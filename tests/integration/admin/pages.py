@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from html import unescape
 from typing import Any
 
 from django.db import OperationalError, connection, transaction
@@ -69,9 +70,37 @@ def text_of(response: Any) -> str:
     return response.content.decode()
 
 
+def texts(html: str) -> str:
+    """Return the words of a part of a page, without its tags."""
+    inline = re.sub(r"</?(a|b|span|strong|time|wbr)\b[^>]*>", "", html)
+    return " ".join(unescape(re.sub(r"<[^>]*>", " ", inline)).split())
+
+
+def words_of(response: Any) -> str:
+    return texts(text_of(response))
+
+
+def notices(page: str) -> list[str]:
+    """Return the level and the title of each row at the top of the overview."""
+    rows = re.findall(r'<li class="is-(\w+)">.*?<strong>(.*?)</strong>', page, flags=re.DOTALL)
+    return [f"{level} {texts(title)}" for level, title in rows]
+
+
+def tabs(response: Any) -> list[str]:
+    """Return the label and the count of each tab."""
+    tabs = text_of(response).partition('class="mqlite-tabs"')[2].partition("</nav>")[0]
+    return list(map(texts, re.findall("<a .*?</a>", tabs)))
+
+
+def groups(response: Any) -> list[str]:
+    """Return the count and the name of each error above the dead letters."""
+    pattern = r'mqlite-total">(.*?)</td>\s*<th[^>]*><a[^>]*>(.*?)</a>'
+    return list(map(" × ".join, re.findall(pattern, text_of(response))))
+
+
 def listed(response: Any) -> list[int]:
     """Return the sequence numbers in the list, in order."""
-    pattern = r'<th class="field-id"><a href="[^"]*/(\d+)/change/'
+    pattern = r'<th class="field-call"><a href="[^"]*/(\d+)/change/'
     return list(map(int, re.findall(pattern, text_of(response))))
 
 

@@ -1,0 +1,79 @@
+"""A message in one line: its call, and a phrase that continues its state."""
+
+from django.utils.html import format_html
+from django.utils.text import Truncator
+from django.utils.translation import gettext, ngettext
+
+from ... import timing
+from ...message.mail import MAIL
+from ...models import Message
+from ...monitoring.inspection.shown_calls import format_call, has_small_body, is_call
+from ...monitoring.inspection.shown_mail import format_recipients
+from ...timing import epoch_ms
+from ...types import State
+from ...utils.formatting import is_retrying
+from ..formatting import age, joined, printable, rough, shortened
+from .content import content_of
+
+MAX_ARGUMENTS = 120
+"""The most characters of the arguments. The stored fields have them in full."""
+
+
+def call_of(message: Message) -> str:
+    """Return the call of a task, the recipient of a mail, or else the subject or the number."""
+    content, arguments = content_of(message), ""
+    name = shortened(message.subject) or f"#{message.pk}"
+    if message.content_type == MAIL:
+        name = format_recipients(content.recipients(), shortened) or gettext("Mail")
+    elif is_call(message):
+        call = printable(format_call(message, content.body() if has_small_body(message) else None))
+        name, _bracket, arguments = call.removesuffix(")").partition("(")
+        arguments = f"({Truncator(arguments).chars(MAX_ARGUMENTS)})"
+    html = '<span class="mqlite-call" title="{}"><b>{}</b><span>{}</span></span>'
+    return format_html(html, printable(message.subject or ""), name, arguments)
+
+
+def phrase_of(message: Message, max_attempts: int) -> str:
+    """Return the words after the state, such as "in 4 s" after "Retrying"."""
+    if message.state in (State.COMPLETED, State.DEAD_LETTERED):
+        return age(message.finished_at)
+    if is_retrying(message):
+        text = gettext("%(error)s in attempt %(count)s of %(limit)s")
+        words = {"count": message.delivery_count, "limit": max_attempts}
+        error = shortened(message.error_class)
+        return joined(_due(message), error and text % {"error": error, **words})
+    if (wait := message.run_wait) and not wait.is_sleep:
+        deadline = format_html("{} {}", gettext("deadline"), _due(message))
+        text = gettext("for %(event)s") % {"event": shortened(wait.text)}
+        return joined(text, deadline if message.state == State.SCHEDULED else "")
+    if message.state == State.SCHEDULED:
+        return joined(_due(message), wait and shortened(wait.text))
+    return gettext("to be activated") if message.state == State.DEFERRED else _duration(message)
+
+
+def _due(message: Message) -> str:
+    is_ahead = message.visible_at and epoch_ms(message.visible_at) > timing.now_ms()
+    return age(message.visible_at) if is_ahead else gettext("now")
+
+
+def _duration(message: Message) -> str:
+    """Return for how long the message has been ready or running, and its progress."""
+    now, is_running = timing.now_ms(), message.state == State.LOCKED
+    times = [message.locked_at] if is_running else [message.visible_at, message.enqueued_at]
+    since = max(map(epoch_ms, filter(None, times)), default=now)
+    text = gettext("for %(time)s") % {"time": rough(now - since)}
+    if is_running and message.locked_until and epoch_ms(message.locked_until) <= now:
+        text = joined(text, gettext("its worker does not respond"))
+    return joined(text, shortened(content_of(message).progress())) if is_running else text
+
+
+def reason_of(letter: Message) -> str:
+    """Return why a message has failed for good. A reason of the project's own stays as it is."""
+    count, reason = letter.delivery_count, letter.dead_letter_reason or ""
+    exhausted = ngettext("after %(count)d attempt", "after using all %(count)d attempts", count)
+    return {
+        "MaxDeliveryCountExceeded": exhausted % {"count": count},
+        "NotRetried": gettext("with an error that is not retried"),
+        "TTLExpired": gettext("because it expired"),
+        "Discarded": gettext("because it was discarded"),
+    }.get(reason) or gettext("with the reason %(reason)s") % {"reason": printable(reason or "?")}

@@ -1,0 +1,137 @@
+"""The rows at the top of the overview: what is wrong, where, and what to open or do."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from django.http import HttpRequest
+from django.utils.text import capfirst
+from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext_lazy as _
+
+from ...models import DeadLetter
+from ...monitoring.health.rules import TASK, Finding
+from ...types import State
+from ..formatting import grouped, printable
+from ..marks import ALARM, FINE, WARNING, mark
+from ..messages.page import MessagePage
+from ..words import TITLES
+from .situation import Situation, Urls
+
+MAX_NAMED = 5
+"""The most queues that a row names, and the most calls that get a row."""
+
+MAX_ROWS = 10
+
+LEVELS = {ALARM: _("Problem"), WARNING: _("Warning"), FINE: _("OK")}
+OPEN = _("Details")
+CAUSES = {"task_fails": _("Traceback"), "hung": _("Stack"), "long_running": _("Stack")}
+"""The links that replace the advice, because the page of the call shows the cause."""
+
+
+class Notice(NamedTuple):
+    """A row. Each link is a label and a URL, which is "" if the user may not open it."""
+
+    title: str
+    details: Sequence[str] = ()
+    links: Sequence[tuple[object, str]] = ()
+    level: str = WARNING
+    advice: str = ""
+
+    @property
+    def mark(self) -> str:
+        return mark(self.level, LEVELS[self.level])
+
+    @property
+    def text(self) -> str:
+        return printable(" · ".join(filter(None, self.details)))
+
+
+def notices(
+    request: HttpRequest, messages: Any, situation: Situation, urls: Urls, jumps: Sequence[Notice]
+) -> list[Notice]:
+    """Return the rows, the worst first. `messages` is the site's admin of messages, if any."""
+    may_view = isinstance(messages, MessagePage) and messages.has_view_permission(request)
+    if may_view and not messages.hides_rows(request):
+        rows = [_with_cause(finding, situation, urls) for finding in situation.findings]
+    else:  # the cause may name any task or message
+        rows = list(dict.fromkeys(_titled(finding, urls) for finding in situation.findings))
+    rows += _of_calls(request, messages, situation) if may_view else _counted_calls(situation)
+    rows += [*jumps, *_others(situation, urls)]
+    if more := rows[MAX_ROWS:]:
+        title = gettext("%(count)s more") % {"count": grouped(len(more))}
+        rows[MAX_ROWS:] = [Notice(title, ["manage.py mqlite health"], level=more[0].level)]
+    return rows or [Notice(gettext("Nothing is wrong"), level=FINE)]
+
+
+def _titled(finding: Finding, urls: Urls) -> Notice:
+    rule, problem, is_problem = finding
+    title = capfirst(str(rule.title)) % {"queue": problem.queue, "schedule": problem.schedule}
+    links = ((OPEN, urls.schedules),) if problem.schedule else ()
+    return Notice(printable(title), links=links, level=ALARM if is_problem else WARNING)
+
+
+def _with_cause(finding: Finding, situation: Situation, urls: Urls) -> Notice:
+    rule, problem, _is_problem = finding
+    notice = _titled(finding, urls)._replace(details=[problem.text])
+    links = list(notice.links)
+    if problem.message:
+        links = [(CAUSES.get(rule.code, OPEN), urls.of_message(problem.message))]
+    if rule.scope == TASK:
+        title, _colon, cause = problem.text.removesuffix(".").partition(": ")
+        notice = notice._replace(title=printable(title), details=[_queue(problem.queue), cause])
+        if situation.count(problem.queue, State.DEAD_LETTERED):
+            links.append((TITLES[DeadLetter], urls.of_dead_letters(problem.queue)))
+    advice = "" if problem.message and rule.code in CAUSES else printable(problem.advice)
+    return notice._replace(links=links, advice=advice)
+
+
+def _queue(name: str) -> str:
+    return gettext("Queue %(name)s") % {"name": name}
+
+
+def _of_calls(request: HttpRequest, admin: MessagePage, situation: Situation) -> Iterator[Notice]:
+    """Yield the warnings about calls that the user may view, unless a problem names the call."""
+    sees_all = not admin.hides_rows(request)
+    named = {finding.details.message for finding in situation.findings if sees_all}
+    warnings = [warning for warning in situation.health.task_warnings if warning.id not in named]
+    rows = admin.get_queryset(request).filter(pk__in=[w.id for w in warnings[:MAX_NAMED]])
+    visible = set(admin.viewable(request, rows).values_list("pk", flat=True))
+    for warning in (warning for warning in warnings if warning.id in visible):
+        more = gettext("%(count)s more") % {"count": grouped(warning.calls - 1)}
+        yield Notice(
+            printable(f"{warning.task.rpartition('.')[2]} {warning.text}"),
+            [_queue(warning.queue), f"#{warning.id}", more * (sees_all and warning.calls > 1)],
+            [(CAUSES.get(warning.code, OPEN), admin.url("change", warning.id))],
+        )
+    yield from _counted_calls(situation) if sees_all and warnings[MAX_NAMED:] else ()
+
+
+def _counted_calls(situation: Situation) -> Iterator[Notice]:
+    if count := sum(warning.calls for warning in situation.health.task_warnings):
+        text = ngettext("%(count)s call may be stuck", "%(count)s calls may be stuck", count)
+        yield Notice(text % {"count": grouped(count)}, ["manage.py mqlite health"])
+
+
+def _others(situation: Situation, urls: Urls) -> Iterator[Notice]:
+    health = situation.health
+    if count := len(health.lost_workers):
+        text = ngettext("%(count)s worker is gone", "%(count)s workers are gone", count)
+        yield Notice(text % {"count": grouped(count)}, links=[(OPEN, "#mqlite-workers")])
+    if silent := health.silent_subscriptions:
+        text = ngettext(
+            "subscription %(names)s seems to receive nothing",
+            "subscriptions %(names)s seem to receive nothing",
+            len(silent),
+        )
+        yield _named(text, silent)
+    if paused := health.paused_queues:
+        text = ngettext("queue %(names)s is paused", "queues %(names)s are paused", len(paused))
+        yield _named(text, paused)
+    if count := len(health.paused_schedules):
+        text = ngettext("%(count)s schedule is paused", "%(count)s schedules are paused", count)
+        yield Notice(text % {"count": grouped(count)}, links=[(OPEN, urls.schedules)])
+
+
+def _named(text: str, queues: Sequence[str]) -> Notice:
+    names = ", ".join(queues[:MAX_NAMED]) + ", …" * (len(queues) > MAX_NAMED)
+    return Notice(capfirst(text) % {"names": names})

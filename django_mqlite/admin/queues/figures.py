@@ -1,0 +1,90 @@
+"""The figures that only a queue's own page has: limits, keys, times, rates and the backlog."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from django.utils.translation import gettext
+
+from ...limits import KeyLimits
+from ...models import Queue
+from ...monitoring.statistics.backlog import Trend, format_per_minute, trends
+from ...types import KeyStats, QueueOverview
+from ...utils.formatting import format_estimate, format_key_limits, printable
+from ..charts import Bar, Chart, attempts_chart, count_chart
+from ..formatting import grouped, linked
+from ..messages.tabs import TABS
+from ..overview.queue_table import queue_row
+from ..overview.situation import Situation, Urls
+
+
+def figures_of(situation: Situation, urls: Urls, *, is_day: bool) -> dict[str, Any]:
+    """Return the figures of the only queue, with its attempts of the last hour or day."""
+    (overview,) = situation.overviews
+    trend = trends(Queue.objects.database, [overview.stats.queue]).get(overview.stats.queue)
+    row = queue_row(overview, situation, urls, trend)
+    times = {gettext("Wait time"): overview.wait, gettext("Run time"): overview.run}
+    unit = gettext("attempts per half-hour") if is_day else gettext("attempts per minute")
+    return {
+        "row": row,
+        "counts": [(label, row.counts[state]) for state, label in TABS.items()],
+        "facts": list(_limits_and_rates(overview, trend)),
+        "times": [
+            (label, format_estimate(ms.median_ms), format_estimate(ms.p95_ms))
+            for label, ms in times.items()
+            if ms is not None
+        ],
+        "is_day": is_day,
+        "chart": attempts_chart(overview.half_hours if is_day else overview.minutes, unit),
+        "backlog": _backlog_charts(trend) if trend else [],
+    }
+
+
+def _limits_and_rates(overview: QueueOverview, trend: Trend | None) -> Iterator[str]:
+    limits = overview.stats.limits
+    if overview.is_busy:  # otherwise the slots would mislead, because other queues use them too
+        words = {"busy": grouped(overview.busy), "slots": grouped(overview.slots)}
+        yield gettext("%(busy)s of %(slots)s slots busy") % words
+    if limits.max_in_flight:
+        words = {"count": grouped(limits.in_flight), "limit": grouped(limits.max_in_flight)}
+        yield gettext("%(count)s of %(limit)s in flight") % words
+    if limits.bucket is not None:
+        words = {"rate": str(limits.bucket.rate), "tokens": grouped(limits.bucket.tokens)}
+        yield gettext("%(rate)s, %(tokens)s left") % words
+    yield from format_key_limits(limits.keys, overview.stats.held_by_keys, grouped)
+    if trend and trend.rates and any(trend.rates):
+        words = {name: format_per_minute(rate) for name, rate in trend.rates._asdict().items()}
+        yield gettext("%(arrived)s/min arrive, %(completed)s/min complete") % words
+
+
+def _backlog_charts(trend: Trend) -> list[Chart]:
+    minutes, text = trend.minutes, gettext("%(arrived)s arrived, %(completed)s completed")
+    if len(minutes) < 2 or not any(minute.size or minute.arrived for minute in minutes):
+        return []
+    sizes = [Bar(m.began_ms, m.size, 0, grouped(m.size)) for m in minutes]
+    flows = [Bar(m.began_ms, m.completed, 0, text % m._asdict(), m.arrived) for m in minutes]
+    legend = {"done": gettext("completed"), "line": gettext("arrived")}
+    return [
+        count_chart(sizes, gettext("Backlog"), gettext("ready and running")),
+        count_chart(flows, gettext("Arrivals"), gettext("per minute"), **legend),
+    ]
+
+
+def key_rows(
+    overview: QueueOverview, keys: Iterable[KeyStats], urls: Urls, *, named: bool
+) -> list[tuple[str, str, str]]:
+    """Return each key, or "hidden", with its waiting messages and its leases."""
+    queue, limits = overview.stats.queue, overview.stats.limits.keys or KeyLimits()
+    rows = []
+    for key in keys:
+        name = printable(key.key) if named else gettext("hidden")
+        if key.is_group:
+            name = gettext("group %(group)s") % {"group": name}
+            name = linked(name, urls.of_messages(queue=queue, group=key.key) if named else "")
+        in_flight = grouped(key.in_flight)
+        if limit := 1 if key.is_group else limits.max_in_flight:
+            in_flight = gettext("%(count)s of %(limit)s") % {
+                "count": in_flight,
+                "limit": grouped(limit),
+            }
+        rows.append((name, grouped(key.waiting), in_flight))
+    return rows

@@ -1,0 +1,50 @@
+"""The names of the pages and of their rows, in the words of the project."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from django.db.models import Model
+from django.utils import translation
+from django.utils.translation import gettext_lazy as _
+from django.utils.translation import ngettext
+
+from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
+from ..message import CELERY, TASK
+from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
+
+TITLES: Mapping[type[Model], object] = {
+    Queue: _("Overview"),
+    Message: worded_lazy(_("Calls"), _("Messages")),
+    DeadLetter: worded_lazy(_("Failed tasks"), _("Dead letters")),
+    Schedule: _("Schedules"),
+    Task: _("Statistics"),
+    Subscription: _("Subscriptions"),
+    AccessKey: _("Access keys"),
+}
+"""The title of each list, in the order of the menu."""
+
+FAILED = worded_lazy(_("Failed"), _("Dead letters"))
+
+
+def has_task_words(message: Message | None = None) -> bool:
+    """Return whether to say "failed" and "retry". A task has these words in any project."""
+    return bool(message and message.content_type in (TASK, CELERY)) or not has_plain_messages()
+
+
+class Plural:
+    """A text that `text % {"count": 2}` translates and fills in; `noun` is "calls" or "messages".
+
+    Django's ngettext_lazy() is similar, but creates two classes for each text at import.
+    """
+
+    def __init__(self, singular: str, plural: str) -> None:
+        self.forms = singular, plural
+
+    def __mod__(self, values: Mapping[str, Any]) -> str:
+        count = values["count"]
+        noun = worded(ngettext("call", "calls", count), ngettext("message", "messages", count))
+        return translation.ngettext(*self.forms, count) % {"noun": noun, **values}
+
+
+ngettext_lazy = Plural
+"""The name by which makemessages finds these texts."""
