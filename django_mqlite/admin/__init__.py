@@ -3,7 +3,7 @@
 A project restricts the admin by registering subclasses that override these methods:
 
 - `get_queryset(request)` and `has_view_permission(request, obj)` hide rows from lists, pages,
-  counts, downloads and actions, and from the status line and the workers of the overview, which
+  counts, downloads and actions, and from the problems and the workers of the overview, which
   then omits the schedules. A hidden message looks like one that never existed. Forms offer neither
   a hidden queue nor a topic with a hidden subscription, and users cannot enqueue a message that
   would be hidden from them. The explanation of a message's state may still reveal a hidden
@@ -18,10 +18,9 @@ A project restricts the admin by registering subclasses that override these meth
 - The figures of tasks leave out hidden queues, and their recent runs and errors leave out hidden
   messages. `TaskAdmin` describes how to hide a task.
 
-No page needs more than ten queries, except the overview (fifteen), the page of a workflow's run
-(twenty) and the list of schedules (six per schedule). Running calls, waiting runs and warnings add
-some to the overview and to the page of a message. Pages have no inline scripts or styles and
-load nothing from other sites.
+The number of queries does not grow with a page's rows, except for one per error above the dead
+letters and six per schedule. No page counts all kept results.
+Pages have no inline scripts or styles and load nothing from other sites.
 """
 
 from django.contrib import admin

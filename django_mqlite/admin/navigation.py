@@ -7,6 +7,7 @@ from typing import Any
 
 from django.contrib.admin import AdminSite
 from django.db import DatabaseError
+from django.db.models import Value
 from django.http import HttpRequest
 from django.utils.text import capfirst
 
@@ -46,10 +47,13 @@ def has_rows(request: HttpRequest, model: type[AccessKey | Subscription]) -> boo
     page = (request.resolver_match and request.resolver_match.url_name) or ""
     if not page.startswith(("index", "app_list", "django_mqlite_")):
         return False  # the pages of other apps must not depend on the queue's database
-    try:
-        return model.objects.exists()
-    except DatabaseError:  # the index has to work before the first migrate
-        return False
+    if not hasattr(request, "mqlite_used"):
+        keys, topics = (m.objects.values_list(Value(m.__name__)) for m in (AccessKey, Subscription))
+        try:
+            vars(request)["mqlite_used"] = list(keys.order_by().union(topics.order_by()))
+        except DatabaseError:  # the index has to work before the first migrate
+            return False
+    return (model.__name__,) in vars(request)["mqlite_used"]
 
 
 def order_entries(site: AdminSite) -> None:

@@ -8,13 +8,14 @@ from functools import cache
 from typing import TypeVar
 
 from django.apps import apps
+from django.conf import settings
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.functional import lazy
 
 from ..conf import get_settings
 from ..extensions import extensions
 from . import get_handlers
-from .discovery import broken_modules, handlers_can_be_read, module_names
+from .discovery import broken_modules, handlers_can_be_read, is_excluded
 
 T = TypeVar("T")
 
@@ -35,8 +36,9 @@ def has_plain_messages() -> bool:
     has_tasks = any(extension.content_type for extension in extensions.values())
     if not (has_tasks and apps.ready and handlers_can_be_read()):
         return True
-    urlconfs = set(module_names().urls) - set(broken_modules())
-    has_view = any(routes_to(get_resolver(name), "django_mqlite.http.views.") for name in urlconfs)
+    urlconf = getattr(settings, "ROOT_URLCONF", None)
+    is_usable = urlconf and urlconf not in broken_modules() and not is_excluded(str(urlconf))
+    has_view = bool(is_usable) and routes_to(get_resolver(), "django_mqlite.http.views.")
     return bool(get_handlers()) or has_view or has_tokens()
 
 

@@ -77,7 +77,7 @@ def test_phone_shows_the_link_to_the_blocking_message(page, site, head):
     page.goto(site.url + OVERVIEW)
 
     link = page.get_by_role("link", name=f"#{head.pk}", exact=True)
-    box, cell = link.bounding_box(), link.locator("xpath=ancestor::th").bounding_box()
+    box, cell = link.bounding_box(), link.locator("xpath=ancestor::td").bounding_box()
     assert box["x"] + box["width"] <= cell["x"] + cell["width"]
 
 
@@ -85,7 +85,6 @@ def test_explanation_is_below_the_title(page, site, head):
     page.goto(f"{site.url}{MESSAGES}{head.pk}/change/")
 
     title = page.locator("#content h1").bounding_box()
-    box = page.get_by_role("region", name="Why").bounding_box()
-    history = page.get_by_role("link", name="History").bounding_box()
+    box = page.get_by_role("region", name="State").bounding_box()
     assert box["x"] == title["x"]
-    assert box["y"] >= max(title["y"] + title["height"], history["y"] + history["height"])
+    assert box["y"] >= title["y"] + title["height"]

@@ -84,7 +84,7 @@ def test_overview_changes_while_a_worker_runs(page, site, boss, stopped_clock):
 
         wait_until(shows_worker, "a refresh that shows the worker")
         depth(page, "4").wait_for()
-        page.get_by_role("row").get_by_role("img", name="54 failed").wait_for()
+        page.get_by_role("img", name="54 failed").wait_for()
 
     assert page.evaluate("window.untouched")
 
@@ -108,15 +108,17 @@ def refreshed(page, site, boss, stopped_clock):
     return requested
 
 
-def test_refresh_keeps_the_focus(page, site, refreshed):
+def test_refresh_keeps_the_focus_and_the_folded_workers(page, site, refreshed):
+    page.get_by_text("0 workers").click()
     page.get_by_role("button", name=f"Pause {QUEUE}").focus()
     site.dead_letters(1)
 
     pass_time(page, 3)
 
     depth(page, "1").wait_for()
-    focused = page.evaluate("document.activeElement.ariaLabel")
+    focused = page.evaluate("document.activeElement.textContent")
     assert focused == f"Pause {QUEUE}"
+    assert page.get_by_text("No worker is running").is_hidden()
 
 
 def test_refresh_can_be_stopped_and_resumed(page, site, refreshed):
@@ -187,11 +189,9 @@ def test_dead_letter_is_read_and_redriven(page, site, boss):
         letter = site.wait_dead()
         page.goto(site.url + OVERVIEW)
         depth(page, "1").click()
-        page.get_by_role("link", name=str(letter.pk), exact=True).click()
-        page.locator("summary", has_text="CardDeclined").first.click()
+        page.locator(".field-call a").click()
         assert "raise CardDeclined" in text_of(page)
-        assert "became a dead letter" in page.get_by_role("region", name="Why").inner_text()
-        page.locator("details summary").first.click()
+        assert "all 3 attempts" in page.get_by_role("region", name="State").inner_text()
 
         site.correct_cards()
         page.get_by_role("button", name="Redrive").click()
@@ -205,7 +205,7 @@ def test_all_matching_dead_letters_are_redriven_when_confirmed(page, site, boss)
     (other,) = site.dead_letters(1, group_id="customer-8", subject="order.paid")
     page.goto(site.url + DEAD_LETTERS)
 
-    page.locator(".mqlite-filters > summary").click()
+    page.get_by_text("More filters").click()
     page.get_by_role("textbox", name="Group").fill("customer-7")
     page.get_by_role("textbox", name="Group").press("Enter")
     page.get_by_role("button", name="Redrive all matching").click()
@@ -222,8 +222,8 @@ def test_long_redrive_shows_progress_and_continues(page, site, boss, count):
     site.many_dead_letters(count)
     page.goto(f"{site.url}{DEAD_LETTERS}?queue={QUEUE}")
 
-    page.get_by_role("button", name="Redrive all matching").click()
-    page.get_by_label("Messages per second").fill("1000000")
+    page.get_by_role("button", name=f"Redrive all {count:,}").click()
+    page.get_by_label("Per second").fill("1000000")
     page.get_by_role("button", name="Redrive").click()
     for left in range(count - BATCH, 0, -BATCH):
         assert f"{left} left." in text_of(page)
@@ -239,7 +239,7 @@ def test_purge_is_confirmed_first(page, site, boss):
 
     page.get_by_role("checkbox").first.check()
     page.get_by_label("Action:").select_option(label="Purge selected dead letters")
-    page.get_by_role("button", name="Run").or_(page.get_by_role("button", name="Go")).click()
+    page.get_by_role("button", name="Go").click()
     assert "Purge 2 dead letters?" in text_of(page)
     assert site.count("dead_lettered") == 2
     page.get_by_role("button", name="Purge").click()
@@ -255,7 +255,7 @@ def test_queue_is_paused_and_resumed(page, site, boss):
     assert f"Queue {QUEUE} paused." in messages_of(page)
     message = site.enqueue()
     page.goto(f"{site.url}{MESSAGES}{message.pk}/change/")
-    assert "is paused" in page.get_by_role("region", name="Why").inner_text()
+    assert "is paused" in page.get_by_role("region", name="State").inner_text()
     page.goto(site.url + OVERVIEW)
     page.get_by_role("button", name=f"Resume {QUEUE}").click()
 
@@ -335,50 +335,45 @@ def test_overview_and_queue_show_everything_at_each_width(
     for address in (OVERVIEW, f"{OVERVIEW}{QUEUE}/change/"):
         page.goto(site.url + address)
         assert page.evaluate("document.documentElement.scrollWidth") <= width, address
-        boxes = page.locator(".mqlite-queues").evaluate_all(
-            "tables => tables.map(t => t.closest('.mqlite-scroll'))"
-            ".map(box => box.scrollWidth - box.clientWidth)"
+        boxes = page.locator(".mqlite-box").evaluate_all(
+            "boxes => boxes.map(box => box.scrollWidth - box.clientWidth)"
         )
         assert boxes, address
         assert max(boxes) <= 0, address
 
 
-def test_phone_shows_cards_with_labels_and_filters_at_the_top(page, site, boss):
+def test_phone_shows_the_call_its_state_and_filters_at_the_top(page, site, boss):
     site.enqueue(delay=3600, subject="order.placed")
     page.set_viewport_size({"width": 390, "height": 844})
 
     page.goto(f"{site.url}{MESSAGES}?state=scheduled")
 
-    filters = page.locator(".mqlite-filters > summary")
+    filters = page.get_by_text("More filters")
     assert filters.bounding_box()["y"] < 500
     assert not page.get_by_role("textbox", name="Group").is_visible()
     filters.click()
     page.get_by_role("textbox", name="Group").wait_for()
-    labels = page.locator("#result_list td").evaluate_all(
-        "cells => cells.map(c => c.dataset.label)"
-    )
-    assert {"Call or subject", "Due", "Last error"} <= set(labels)
+    row = " ".join(page.locator("#result_list tbody").inner_text().split())
+    assert row == "order.placed Scheduled in 1 h"
 
 
-def test_message_page_begins_with_the_failures_and_the_body(
-    page, site, boss, messages_of_all_kinds
-):
+def test_message_page_begins_with_the_last_error(page, site, boss, messages_of_all_kinds):
     page.goto(f"{site.url}{MESSAGES}{messages_of_all_kinds['retrying'].pk}/change/")
 
-    headings = page.locator("fieldset h2").all_inner_texts()
-    assert headings[:2] == ["Failed attempts", "Content"]
-    assert page.locator("fieldset").first.bounding_box()["y"] < 500
+    error = page.get_by_role("region", name="Last error")
+    assert error.inner_text().startswith("ConnectionRefusedError: refused by")
+    assert error.bounding_box()["y"] < 300
 
 
 def test_dead_letter_is_redriven_with_an_edited_body(page, site, boss):
     (letter,) = site.dead_letters(1)
     page.goto(f"{site.url}{DEAD_LETTERS}{letter.pk}/change/")
 
-    page.get_by_role("link", name="Redrive with an edited body").click()
+    page.get_by_role("link", name="Edit and redrive").click()
     page.get_by_label("Body").fill('{"order": 1}')
     page.get_by_role("button", name="Redrive").click()
 
-    assert f"#{letter.pk} was redriven with an edited body" in messages_of(page)
+    assert f"#{letter.pk} was edited and enqueued again" in messages_of(page)
     assert (site.state(letter), site.count("active")) == ("gone", 1)
 
 
@@ -403,6 +398,7 @@ def test_purge_works_with_the_keyboard_alone(page, site, boss):
     page.goto(f"{site.url}{DEAD_LETTERS}{letter.pk}/change/")
 
     page.get_by_role("button", name="Redrive").focus()
+    page.keyboard.press("Tab")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     page.get_by_text("Purge 1 dead letter?").wait_for()

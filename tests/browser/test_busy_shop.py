@@ -63,15 +63,17 @@ LAPTOP = {"width": 1366, "height": 768}
 
 
 def count_a_day():
-    random, now, tasks, deliveries = Random(1), timing.now_ms(), TaskCounter(), DeliveryCounter()
+    random, now, deliveries = Random(1), timing.now_ms(), DeliveryCounter()
+    tasks = {False: TaskCounter(), True: TaskCounter()}
     for task, (queue, usual_ms, runs) in TASKS.items():
         for ago in sorted((int(86_400_000 * random.random()) for _ in range(runs)), reverse=True):
             has_failed = queue == "invoices" and ago < 1_140_000
             state = "scheduled" if has_failed else "completed"
             waited, ran = (round(ms * random.lognormvariate(0, 0.4)) for ms in (12, usual_ms))
-            tasks.add(task, queue, (now - ago, 0, state, waited, ran))
+            tasks[has_failed].add(task, queue, (now - ago, 0, state, waited, ran))
             deliveries.add(queue, state, waited_ms=waited, ran_ms=ran, now=now - ago)
-    write(tasks, using=ALIAS)
+    for counter in tasks.values():
+        write(counter, using=ALIAS)
     return deliveries.recent(now=now)
 
 
@@ -199,7 +201,7 @@ def test_one_error_is_retried_in_three_clicks_without_scripts(browser, context, 
         page = plain.new_page()
         page.goto(site.with_only_tasks() + OVERVIEW)
 
-        page.get_by_role("link", name="Failed tasks").first.click()
+        page.get_by_role("main").get_by_role("link", name="Failed tasks").click()
         page.get_by_role("button", name="Retry 4 tasks").click()
         page.get_by_role("button", name="Retry", exact=True).click()
 

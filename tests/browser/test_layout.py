@@ -90,13 +90,13 @@ def test_no_page_cuts_anything_off(page, site, addresses):
         assert page.goto(site.url + address).ok, address
         faults += cut_off(page)
     page.goto(site.url + DEAD_LETTERS)
-    page.get_by_role("button", name="Redrive all matching").click()
+    page.get_by_role("button", name="Redrive all").click()
     page.get_by_label("Into queue").wait_for()
 
     assert [*faults, *cut_off(page)] == []
 
 
-def test_states_differ_in_color(page, site, log_in):
+def test_states_differ_in_shape(page, site, log_in):
     log_in(site.make_superuser())
     site.dead_letters(1, group_id="dead")
     site.enqueue()
@@ -106,9 +106,9 @@ def test_states_differ_in_color(page, site, log_in):
 
     page.goto(site.url + MESSAGES)
 
-    badges = page.locator(".mqlite-badge")
-    assert badges.all_inner_texts() == ["scheduled", "ready", "retrying", "dead-lettered"]
-    assert len({*badges.evaluate_all("all => all.map(box => getComputedStyle(box).color)")}) == 4
+    states = page.locator(".mqlite-state")
+    assert states.all_inner_texts() == ["Scheduled", "Ready", "Retrying", "Dead-lettered"]
+    assert len({*states.evaluate_all("all => all.map(box => box.firstChild.innerHTML)")}) == 4
 
 
 @pytest.mark.exhaustive
@@ -118,4 +118,4 @@ def test_colored_states_have_enough_contrast(page, site, addresses, scheme):
 
     for address in (MESSAGES, f"{APP}schedule/", f"{APP}accesskey/"):
         assert serious_faults(page, site.url + address) == []
-        assert page.locator(".mqlite-badge").count() > 0
+        assert page.locator(".mqlite-state").count() > 0

@@ -60,11 +60,12 @@ def settled(site, n):
 def test_slow_task_is_one_click_from_the_overview(page, site):
     page.goto(site.url + OVERVIEW)
 
-    page.get_by_role("link", name=f"{PLANTED}: median run time rose").click()
+    row = page.get_by_role("listitem").filter(has_text=f"{PLANTED}: median run time rose")
+    row.get_by_role("link").click()
 
     page.get_by_role("img", name="Run time").wait_for()
     assert "did not answer" in page.get_by_role("region", name="Last error").inner_text()
-    assert '4739, size="large"' in page.get_by_role("region", name="Recent runs").inner_text()
+    assert "4739, size='large'" in page.get_by_role("region", name="Recent attempts").inner_text()
     assert serious_faults(page, page.url) == []
 
 

@@ -1,7 +1,5 @@
 """The admin under django-unfold and django-jazzmin with their default settings."""
 
-import re
-
 import pytest
 
 from django_mqlite.models import Queue
@@ -24,11 +22,11 @@ def test_buttons_of_a_message_work(page, site, url):
     scheduled = site.enqueue(group_id="later", delay=3600)
 
     for message, button, why, done in (
-        (letter, "Redrive", "became a dead letter", "was redriven."),
+        (letter, "Redrive", "with the reason UnknownOrder", "was redriven."),
         (scheduled, "Run now", "is not due before", "is due now."),
     ):
         page.goto(f"{url}{MESSAGES}{message.pk}/change/")
-        assert why in page.get_by_role("region", name="Why").inner_text()
+        assert why in page.get_by_role("region", name="State").inner_text()
         page.get_by_role("button", name=button).click()
         page.get_by_text(done).wait_for()
 
@@ -72,7 +70,7 @@ def test_action_runs_on_a_selection(page, site, url):
 
     page.locator("input.action-select").first.check()
     page.locator("select[name=action]").select_option("purge")
-    page.get_by_role("button", name=re.compile("^(Run|Go)")).click()
+    page.get_by_role("button", name="Go", exact=True).click()
     page.get_by_role("button", name="Purge", exact=True).click()
 
     page.get_by_text("1 dead letter purged.").wait_for()
@@ -84,10 +82,10 @@ def test_list_is_filtered_and_all_matching_are_redriven(page, site, url):
     site.dead_letters(1, group_id="customer-8")
     page.goto(url + DEAD_LETTERS)
 
-    page.locator("a, summary").filter(has_text=re.compile("Filters|By group")).first.click()
+    page.get_by_text("More filters").click()
     page.get_by_role("textbox", name="Group").fill("customer-7")
     page.get_by_role("textbox", name="Group").press("Enter")
-    page.wait_for_url("**group=customer-7")
+    page.wait_for_url("**group=customer-7*")
     page.get_by_role("button", name="Redrive all matching").click()
     page.get_by_role("button", name="Redrive", exact=True).click()
 

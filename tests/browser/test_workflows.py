@@ -32,7 +32,7 @@ def test_phone_shows_the_progress_of_a_run_and_sends_its_event(page, site, log_i
 
     assert serious_faults(page, f"{site.url}{MESSAGES}{run.pk}/change/") == []
     bar, done = (
-        page.locator(f".mqlite-progress{part}").bounding_box() for part in ("", " .is-done")
+        page.locator(f".mqlite-progress{part}").bounding_box() for part in ("", " .is-fine")
     )
     assert (done["width"], bar["height"]) == (pytest.approx(bar["width"] / 2, abs=1), 8)
     assert page.evaluate("document.documentElement.scrollWidth") == 390
@@ -41,4 +41,4 @@ def test_phone_shows_the_progress_of_a_run_and_sends_its_event(page, site, log_i
     page.get_by_label("Value").fill('"parcel-7"')
     page.get_by_role("button", name="Send").click()
 
-    page.locator("li.is-done", has_text="packed").get_by_text("parcel-7").wait_for()
+    page.locator("li.is-fine", has_text="packed").get_by_text("parcel-7").wait_for()

@@ -208,7 +208,7 @@ def test_entry_is_listed_paused_and_run_like_any_schedule(declare, tick, admin_c
 
     call_command("mqlite", "schedules", stdout=out)
     assert re.search(r"sum .* every 60 s +add", out.getvalue())
-    assert "every 60 s" in admin_client.get(url).text
+    assert "every minute" in admin_client.get(url).text
 
     admin_client.post(url, {"schedule": "sum", "action": "pause"})
     assert tick() == []

@@ -56,7 +56,7 @@ def test_arguments_are_masked_by_the_names_of_the_parameters(login, admin_client
             assert "!x" not in text
             assert MASK in text
     page = html.unescape(admin_client.get(f"{MESSAGES}{first.pk}/change/").text)
-    assert f'login(\n    "ann",\n    "{MASK}",\n    true,\n)' in page
+    assert f"='ann', password='{MASK}', " in page
 
 
 CANVASES = {
@@ -146,5 +146,5 @@ def test_report_hides_the_error_from_a_user_without_view_body(login, client, dja
     assert report.subject == "celery.report"
     assert "!x" not in shown(report)
     page = client.get(f"{MESSAGES}{report.pk}/change/").text
-    assert "celery.report(…)" in page
+    assert "report</b><span>(…)" in page
     assert "hunter2" not in page

@@ -104,8 +104,8 @@ def test_runs_are_counted_by_name_and_a_retry_is_no_success(clock, flaky, add, t
     ]
     retried = {"task": "flaky", "queue": "celery", "outcome": "retried"}
     assert [sample.value for sample in samples if sample.labels == retried] == [1]
-    assert "failed, retried" in admin_client.get(LIST.format("task") + "flaky/change/").text
-    assert "3, 4" in admin_client.get(LIST.format("task") + "add/change/").text
+    assert ">Failed attempt<" in admin_client.get(LIST.format("task") + "flaky/change/").text
+    assert "=4)" in admin_client.get(LIST.format("task") + "add/change/").text
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -122,13 +122,13 @@ def test_task_is_selected_by_its_name_whatever_its_form(task, name, admin_client
 
     page = admin_client.get(LIST.format("task"))
     (url,) = (row["url"] for row in page.context["rows"] if row["name"] == name)
-    links = admin_client.get(url).context
+    calls, failed = (url for _label, url in admin_client.get(url).context["lists"])
 
     def behind(link):
-        return [row.pk for row in admin_client.get(links[link]).context["cl"].result_list]
+        return [row.pk for row in admin_client.get(link).context["cl"].result_list]
 
-    assert behind("messages_url") == [waiting, dead]
-    assert behind("dead_letters_url") == [dead]
+    assert behind(calls) == [waiting, dead]
+    assert behind(failed) == [dead]
     assert Message.objects.find(task=tasks[name], state="active").ids == (waiting,)
     mqlite("redrive", "celery", "--task", name, "--yes")
     assert DeadLetter.objects.count() == 2

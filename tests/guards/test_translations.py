@@ -69,7 +69,7 @@ def compiled(language: str) -> dict[str, list[str]]:
 
 
 def test_texts_were_found():
-    assert {"Redrive", "running", "as of %(time)s", "%(count)d dead letter purged."} <= texts()
+    assert {"Redrive", "running", "As of %(time)s", "%(count)d dead letter purged."} <= texts()
     assert len(texts()) > 150
 
 

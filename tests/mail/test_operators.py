@@ -74,7 +74,7 @@ def clerk(client):
 
 
 def subjects(response):
-    return re.findall(r'<td class="field-short_subject">(.*?)</td>', response.text)
+    return re.findall(r'<th class="field-call">.*?<b>(.*?)</b>', response.text)
 
 
 def hide_ann(text, message, part):
@@ -257,7 +257,7 @@ def test_search_finds_waiting_dead_and_sent_mail(admin_client, letter, sent):
 
 
 def test_search_offers_addresses_only_with_view_body(admin_client, clerk):
-    hint = "An email address finds the mail"
+    hint = "or an email address"
 
     assert hint in admin_client.get(MESSAGES).text
     assert hint not in clerk.get(MESSAGES).text
@@ -305,7 +305,7 @@ def test_search_reports_where_it_stopped(admin_client, monkeypatch):
 
     page = admin_client.get(MESSAGES, {"q": ANN})
 
-    assert "The search stopped after 100 messages." in page.text
+    assert "The search stopped after 100 rows." in page.text
     assert "Nothing has been found so far" in page.text
     assert listed(admin_client.get(MESSAGES + page.context["cl"].next_page_url)) == [first.pk]
     assert "among the 100 that were searched" in mqlite("list", "--search", ANN)
@@ -333,7 +333,7 @@ def test_selected_match_of_an_address_can_be_redriven(admin_client, letter):
 
     question = admin_client.post(f"{DEAD_LETTERS}?q={ANN}", action)
 
-    assert "Redrive 1 dead letter?" in question.text
+    assert "Retry 1 failed task?" in question.text
 
 
 def test_sent_mail_shows_the_reply_and_no_content(admin_client, sent):

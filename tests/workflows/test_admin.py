@@ -44,6 +44,8 @@ def _queues(default_queue, make_queue, settings):
     settings.MQLITE = {"QUEUES": {"default": {}, "elsewhere": {}}}
     make_queue("elsewhere")
     broken.clear()
+    yield
+    broken.clear()
 
 
 @pytest.fixture
@@ -57,7 +59,7 @@ def url_of(run, name):
 
 def html_of(client, run, **query):
     page = text_of(client.get(page_of(run), query))
-    return re.search(r'<section class="mqlite-timeline.*?</section>', page, re.DOTALL)[0]
+    return re.search(r'<section class="mqlite-steps.*?</section>', page, re.DOTALL)[0]
 
 
 def timeline(client, run, **query):
@@ -77,9 +79,8 @@ def test_timeline_has_the_steps_in_order_with_times_and_values(viewer, clock):
     send(result, "unread", 1)
 
     assert re.fullmatch(
-        r'Steps charge done [\d:]+ \(1 min 30 s ago\) · 0 ms "paid" '
-        r'packed event done .* · 1 min 30 s "parcel-7" '
-        r"pause sleep waiting until .* \(in 7 d\) .* unread event received, not read yet .* 1",
+        r'Steps [\d:]+ charge Done 0 ms "paid" [\d:]+ packed event Done 1 min 30 s "parcel-7" '
+        r"\S+ pause sleep Waiting until .* \(in 7 d\) .* unread event Received, not read yet.* 1",
         timeline(viewer, run),
     )
 
@@ -92,10 +93,10 @@ def test_children_have_counts_a_bar_and_links_in_both_directions(viewer):
     html = html_of(viewer, run)
 
     assert "6 of 9 succeeded, 1 failed, 2 pending" in html
-    assert re.search(r'viewBox="0 0 9 1".*"is-done" width="6".*"is-failed" x="6" width="1"', html)
-    assert re.findall(r'<li class="is-(\w+)', html) == [
+    assert re.search(r'viewBox="0 0 9 1".*"is-fine" width="6".*"is-alarm" x="6" width="1"', html)
+    assert re.findall(r"</svg>(\w+)", html.lower()) == [
         "waiting",
-        "failed",
+        "error",
         "pending",
         "pending",
         "done",
@@ -110,7 +111,7 @@ def test_outcome_of_a_deleted_child_is_shown_without_a_link(viewer):
     run = started(fan_out.enqueue(1, late=1))
     Message.objects.filter(state="completed").delete()
 
-    assert 'The message has been deleted. done 0 ms "item-0"' in timeline(viewer, run)
+    assert 'deleted Done 0 ms "item-0"' in timeline(viewer, run)
 
 
 def test_pages_reach_every_step_and_every_child(viewer, monkeypatch):
@@ -223,7 +224,7 @@ def test_hidden_child_or_parent_is_left_out(viewer, monkeypatch, shown):
 @pytest.mark.sample
 def test_cancel_button_asks_then_cancels_once_and_logs(boss):
     run = started(order.enqueue())
-    assert buttons(boss, run) == ["Send an event", "Cancel run", "Discard", "Run now"]
+    assert buttons(boss, run) == ["Send an event", "Cancel run…", "Discard…", "Run now"]
 
     assert "Cancel 1 run?" in text_of(boss.post(url_of(run, "cancel")))
     assert run.explain().code == "waiting_for_event"
@@ -231,7 +232,7 @@ def test_cancel_button_asks_then_cancels_once_and_logs(boss):
         boss.post(url_of(run, "cancel"), {"confirmed": "yes"})
 
     assert "was already asked to cancel" in text_after(boss)
-    assert "Cancellation requested" in timeline(boss, run)
+    assert "Cancellation Requested" in timeline(boss, run)
     drain(raise_errors=False)
     assert DeadLetter.objects.get().dead_letter_reason == "Cancelled"
     entry = LogEntry.objects.get()
@@ -288,8 +289,8 @@ def test_button_needs_its_permission_a_post_and_a_token(make_staff, boss, name, 
 def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     task, members = message_of(child.enqueue(1)), message_of(batch([Call(child, 1)]))
 
-    assert buttons(boss, task) == ["Discard"]
-    assert buttons(boss, members) == ["Cancel run", "Discard", "Activate"]
+    assert buttons(boss, task) == ["Discard…"]
+    assert buttons(boss, members) == ["Cancel run…", "Discard…", "Activate"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
 
@@ -314,9 +315,9 @@ def in_doubt(count=2):
 
 def test_form_resumes_the_chosen_work_in_doubt(boss):
     run, (first, second) = in_doubt()
-    assert buttons(boss, run) == ["Cancel run", "Resume…", "Send an event"]
+    assert buttons(boss, run) == ["Resume…", "Send an event", "Cancel run…"]
     assert "Step “load” is in doubt" in text_of(boss.get(page_of(run)))
-    assert timeline(boss, run).count("in doubt") == 2
+    assert timeline(boss, run).count("In doubt") == 2
 
     boss.post(url_of(run, "resume"), {"doubts": first, "outcome": "done", "value": '"found"'})
     stale = boss.post(url_of(run, "resume"), {"doubts": [first, second], "outcome": "failed"})
@@ -381,7 +382,7 @@ def test_resume_is_offered_only_if_it_helps(boss, start, fails, helps):
     run = started(start())
 
     assert buttons(boss, run) == (
-        ["Resume", "Cancel run", "Send an event"] if helps else ["Redrive"]
+        ["Resume", "Cancel run…", "Send an event"] if helps else ["Retry"]
     )
     assert ("cannot be resumed" in text_of(boss.get(page_of(run)))) is not helps
     broken.clear()
@@ -405,7 +406,7 @@ def test_refused_redrive_is_a_message(boss):
     confirm(boss, "redrive", run, into="elsewhere")
     edited = boss.post(action_of(run, "edit"), {"format": "json", "body": "1"})
 
-    assert "0 dead letters redriven. 1 were left. Dead letter #" in text_of(edited)
+    assert "0 tasks will run again. 1 were left. Dead letter #" in text_of(edited)
     assert re.search(r'errorlist nonfield"><li>Dead letter #\d+ is a workflow run', text_of(edited))
 
 
@@ -467,5 +468,5 @@ def test_failed_run_takes_events_and_a_cancellation(boss):
         boss.post(url_of(run, "send"), {"name": "scan", "value": value, "append": "on"})
     boss.post(url_of(run, "cancel"), {"confirmed": "yes"})
 
-    assert timeline(boss, run).count("scan event received, not read yet") == 2
-    assert "Cancellation requested" in timeline(boss, run)
+    assert timeline(boss, run).count("scan event Received, not read yet") == 2
+    assert "Cancellation Requested" in timeline(boss, run)

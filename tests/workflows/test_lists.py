@@ -87,9 +87,9 @@ def test_run_with_a_deadline_is_waiting_and_not_scheduled(runs, viewer):
     page = text_of(viewer.get(f"{MESSAGES}?q={runs['timed'].pk}&runs=all"))
 
     assert (counts.waiting, counts.scheduled) == (5, 2)
-    assert ">waiting</span></td>" in page
+    assert ">Waiting</span>" in page
     assert "the event “packed”" in page
-    assert ">waiting</span></div>" in text_of(viewer.get(page_of(runs["timed"])))
+    assert ">Waiting</span>" in text_of(viewer.get(page_of(runs["timed"])))
     assert "state: waiting" in mqlite("show", str(runs["timed"].pk))
 
 
@@ -125,12 +125,12 @@ def test_queries_use_the_index_of_waiting_runs(runs, viewer):
     assert [plan for plan in plans if "SCAN mqlite_" in plan or "Seq Scan" in plan] == []
 
 
-def test_counts_of_the_overview_link_to_as_many_messages(runs, viewer):
+def test_counts_of_a_queue_link_to_as_many_messages(runs, viewer):
     deferred("default")
     enqueue_and_claim("default").abandon(delay=60)
 
     pattern = r'href="([^"]*queue=default&amp;state=[^"]*)"[^>]*>(\d+)<'
-    links = re.findall(pattern, text_of(viewer.get(QUEUES)))
+    links = re.findall(pattern, text_of(viewer.get(f"{QUEUES}default/change/")))
 
     assert [count for _, count in links] == ["1", "2", "6", "1"]
     assert [len(listed(viewer.get(html.unescape(url)))) for url, _ in links] == [1, 2, 6, 1]

@@ -59,7 +59,7 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
     texts = {
         gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
         gettext(
-            "Kept because an unfinished or newer one has their unique key: %(ids)s"
+            "Kept because an unfinished or newer message has their unique key: %(ids)s"
         ): count.duplicates,
         gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
     }

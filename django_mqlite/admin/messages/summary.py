@@ -24,7 +24,7 @@ def call_of(message: Message) -> str:
     content, arguments = content_of(message), ""
     name = shortened(message.subject) or f"#{message.pk}"
     if message.content_type == MAIL:
-        name = format_recipients(content.recipients(), shortened) or gettext("Mail")
+        name = format_recipients(content.recipients(), shortened) or name
     elif is_call(message):
         call = printable(format_call(message, content.body() if has_small_body(message) else None))
         name, _bracket, arguments = call.removesuffix(")").partition("(")

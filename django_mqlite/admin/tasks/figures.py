@@ -34,7 +34,7 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     # The figure of a whole day may not show a recent jump.
     halfway = {jump.kind: (jump.before + jump.after) / 2 for jump in task.jumps}
     is_failing = rate and rate > halfway.get("failure_rate", inf)
-    failure_level = ALARM if rate and rate >= 0.5 else WARNING if is_failing else ""
+    failure_level = ALARM if is_failing or (rate or 0) >= 0.5 else WARNING * ((rate or 0) >= 0.05)
     is_slow = run and run.median_ms > halfway.get("run_time", inf)
     return {
         "name": printable(task.name),

@@ -7,10 +7,15 @@ None for a user who may not view messages.
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from django.db.models import Case, QuerySet, When
+from django.db.models.functions import Length
+from django.db.models.lookups import LessThanOrEqual
 from django.http import HttpRequest
 from django.utils.translation import gettext, gettext_lazy
 
+from ...models import Message
 from ...monitoring.inspection.find import RETRYING
+from ...monitoring.inspection.shown_calls import MAX_LISTED_BYTES
 from ...monitoring.statistics.task_counts import EndedAttempt
 from ...monitoring.statistics.task_stats import TaskStats
 from ...timing import moment
@@ -37,14 +42,20 @@ def error_classes(
     names = {run.id: task.name for task in tasks if (run := task.counts.last_failure)}
     if message_admin is None:
         return {}
-    messages = _visible(request, message_admin, names)
+    rows = message_admin.get_queryset(request).only("queue", "subject", "error_class")
+    messages = _visible(request, message_admin, rows, names)
     return {names[id]: printable(message.error_class or "") for id, message in messages.items()}
 
 
-def _visible(request: HttpRequest, admin: MessagePage, names: Mapping[int, str]) -> dict[int, Any]:
+def _visible(
+    request: HttpRequest, admin: MessagePage, rows: QuerySet[Message], names: Mapping[int, str]
+) -> dict[int, Any]:
     """Return the messages by id. After a restore or a flush, an id may be another task's."""
-    rows: list[Any] = admin.rows_of(request, list(names))
-    return {message.pk: message for message in rows if message.subject == names[message.pk]}
+    return {
+        message.pk: message
+        for message in rows.filter(pk__in=names).order_by()
+        if message.subject == names[message.pk] and admin.has_view_permission(request, message)
+    }
 
 
 def runs_of(
@@ -55,7 +66,7 @@ def runs_of(
     if message_admin is None:
         return {"runs": list(map(_row, runs)), "failure": failure and _row(failure)}
     names = {run.id: task.name for run in [*runs, failure] if run}
-    messages = _visible(request, message_admin, names)
+    messages = _with_small_bodies(request, message_admin, names)
     if message_admin.hides_rows(request):  # a message that is gone may have been a hidden one
         runs = [run for run in runs if run.id in messages]
         failure = failure if failure and failure.id in messages else None
@@ -72,6 +83,21 @@ def runs_of(
             context["error"] = next(reversed(failed_attempts(message)), None)
             context["reason"] = printable(message.dead_letter_reason or "")
     return context
+
+
+def _with_small_bodies(
+    request: HttpRequest, admin: MessagePage, names: Mapping[int, str]
+) -> dict[int, Message]:
+    """Return the messages by id; a large body stays deferred."""
+    is_small = LessThanOrEqual(Length("body"), MAX_LISTED_BYTES)
+    rows = admin.get_queryset(request).defer("body", "result")
+    rows = rows.annotate(small_body=Case(When(is_small, then="body")))
+    messages = _visible(request, admin, rows, names)
+    for message in messages.values():
+        message.content_view = admin.content_view(request, message)
+        if message.small_body is not None:
+            message.body = message.small_body
+    return messages
 
 
 def _row(run: EndedAttempt) -> dict[str, Any]:

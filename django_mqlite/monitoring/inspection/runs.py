@@ -8,8 +8,8 @@ from ...extensions import extensions
 ALL_RUNS = "all"
 
 RUN_REASONS = {
-    ALL_RUNS: _("all runs and batches"),
-    "waiting": _("waiting for an event or children"),
+    ALL_RUNS: _("All"),
+    "waiting": _("waiting"),
     "event": _("waiting for an event"),
     "children": _("waiting for children"),
     "sleep": _("sleeping"),

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from ...utils.formatting import format_precise_duration, format_share
+from ...utils.formatting import format_estimate, format_share
 from .delivery_stats import duration_class
 from .task_counts import Period, sum_of
 
@@ -45,7 +45,7 @@ class Jump:
         """The values before and after, for people."""
         values = {"before": self.before, "after": self.after}
         if self.kind == "run_time":
-            return {name: format_precise_duration(round(ms)) for name, ms in values.items()}
+            return {name: format_estimate(round(ms)) for name, ms in values.items()}
         return {name: format_share(rate) for name, rate in values.items()}
 
     def __str__(self) -> str:

@@ -98,6 +98,11 @@ def groups(response: Any) -> list[str]:
     return list(map(" × ".join, re.findall(pattern, text_of(response))))
 
 
+def calls_in(response: Any) -> list[str]:
+    """Return the first column of the list."""
+    return list(map(texts, re.findall(r'<th class="field-call">(.*?)</th>', text_of(response))))
+
+
 def listed(response: Any) -> list[int]:
     """Return the sequence numbers in the list, in order."""
     pattern = r'<th class="field-call"><a href="[^"]*/(\d+)/change/'

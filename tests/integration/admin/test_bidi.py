@@ -8,9 +8,10 @@ from django.urls import reverse
 from django_mqlite.message import TASK
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Schedule, Subscription
+from django_mqlite.queue.workers import register
 from django_mqlite.types import Completion, State
 from django_mqlite.utils.formatting import escape_bidi
-from tests.support.operations import claim_one
+from tests.support.operations import claim_one, record
 from tests.support.task_runs import deliver, enqueue_call, json_call, new_entry
 
 from .pages import DEAD_LETTERS, MESSAGES, QUEUES, action_of, page_of, text_of
@@ -54,6 +55,7 @@ def addresses(make_queue, clock):
         f'{{"recipients": ["{TEXT}@example.com"], "from": "{TEXT}", "message_id": "1"}}\n{{}}'
     )
     Message.objects.enqueue("jobs", envelope.encode(), content_type=MAIL, group_id=TEXT)
+    register("default", record(TEXT))
     Schedule.objects.create_schedule("nightly", every=60, queue="jobs", data=TEXT)
     Subscription.objects.subscribe("orders", "paid", filter=f"subject == '{TEXT}'")
     return [

@@ -9,14 +9,16 @@ from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 from django.urls import include, path, reverse
 
+from django_mqlite import handler
 from django_mqlite.admin import MessageAdmin, QueueAdmin, register
 from django_mqlite.http.metrics import metrics
-from django_mqlite.models import AccessKey, Message, Queue
+from django_mqlite.models import AccessKey, Message, Queue, Subscription
+from tests.support.extensions import without_tasks
 
 from .pages import MESSAGES, text_of
 
 INDEX = reverse("admin:index")
-ENTRIES = ["Overview", "Tasks", "Messages", "Dead letters", "Recurring schedules", "Subscriptions"]
+ENTRIES = ["Overview", "Messages", "Dead letters", "Schedules", "Statistics"]
 
 
 @pytest.fixture(autouse=True)
@@ -49,6 +51,32 @@ def names(site, request):
 @pytest.mark.parametrize("url", [INDEX, f"{INDEX}django_mqlite/", MESSAGES, f"{INDEX}auth/user/"])
 def test_overview_is_first_and_unused_keys_are_left_out(admin_client, route, url):
     assert entries(admin_client, url) == ENTRIES
+
+
+def test_subscriptions_are_listed_if_there_is_a_topic(admin_client, route):
+    Subscription.objects.subscribe("orders", "paid")
+
+    assert entries(admin_client) == [*ENTRIES, "Subscriptions"]
+
+
+@pytest.mark.parametrize("use", ["tasks", "metrics", "handler", "tokens", "broker", "no tasks"])
+def test_words_follow_the_code_and_the_settings(
+    admin_client, only_tasks, route, settings, monkeypatch, use
+):
+    {
+        "tasks": route,
+        "metrics": lambda: route(path("metrics", metrics)),
+        "handler": lambda: handler("jobs")(print),
+        "tokens": lambda: setattr(settings, "MQLITE", {"TOKENS": ["a" * 32]}),
+        "broker": lambda: route(path("mqlite/", include("django_mqlite.http.urls"))),
+        "no tasks": lambda: without_tasks(monkeypatch),
+    }[use]()
+
+    page, is_plain = text_of(admin_client.get(MESSAGES)), use not in ("tasks", "metrics")
+
+    assert entries(admin_client)[1:3] == (ENTRIES[1:3] if is_plain else ["Calls", "Failed tasks"])
+    assert ("Message queue" if is_plain else "Task queue") in page
+    assert ("Enqueue a message" in page) == is_plain
 
 
 def test_unlisted_page_of_keys_still_opens(admin_client, route):
@@ -110,4 +138,4 @@ def test_order_of_the_project_is_kept(make_request, route, monkeypatch, replaced
     if replaced == "on the class afterwards":
         monkeypatch.setattr(admin.AdminSite, "get_app_list", backwards)
 
-    assert names(site, make_request())[:2] == ["Tasks", "Subscriptions"]
+    assert names(site, make_request())[:2] == ["Statistics", "Schedules"]

@@ -74,8 +74,8 @@ def test_counts_of_errors_are_left_out_of_a_restricted_list(make_request, letter
 
     unrestricted = DeadLetterAdmin(DeadLetter, admin.admin_site)
 
-    assert "× Broken" in unrestricted.changelist_view(make_request()).render().content.decode()
-    assert "× Broken" not in admin.changelist_view(make_request()).render().content.decode()
+    assert "mqlite-groups" in unrestricted.changelist_view(make_request()).render().content.decode()
+    assert "mqlite-groups" not in admin.changelist_view(make_request()).render().content.decode()
 
 
 @both

@@ -12,7 +12,7 @@ from django.urls import reverse
 from django_mqlite.models import DeadLetter, Message, Subscription
 from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.queue.workers import register
-from tests.integration.admin.pages import hidden_in, text_of
+from tests.integration.admin.pages import hidden_in, notices, text_of, texts
 from tests.integration.mqlite_command.calls import failed, mqlite
 from tests.support.operations import claim_one, deferred, enqueue_and_claim, record, state_of
 
@@ -73,7 +73,7 @@ class Operator:
     def click(self, text):
         """Follow the link with this text."""
         links = re.findall(r'<a href="([^"]*)"[^>]*>\s*(.*?)\s*</a>', self.page, flags=re.DOTALL)
-        href = next(href for href, label in links if label == text)
+        href = next(href for href, label in links if texts(label) == text)
         self.clicks += 1
         assert self.clicks <= MAX_CLICKS
         self.open(html.unescape(href))
@@ -94,16 +94,14 @@ def operator(client, planted):
 
 
 def test_overview_names_the_six_problems(operator):
-    line = re.search(r'class="mqlite-status alarm">(.*?)</p>', operator.page)[1]
-
-    assert re.sub(r"<[^>]*>", "", line).replace("\xa0", " ").split(" · ") == [
-        "the disk is nearly full",
-        "no worker serves queue emails",
-        "queue orders is stuck behind a message",
-        "1 dead letter in the last hour",
-        "1 worker is gone",
-        "subscription german seems to receive nothing",
+    assert notices(operator.page) == [
+        "alarm The disk is nearly full",
+        "alarm No worker serves queue emails",
+        "alarm Queue orders is stuck behind a message",
+        "warn 1 worker is gone",
+        "warn Subscription german seems to receive nothing",
     ]
+    assert "1 in the last hour" in operator.page
 
 
 def test_health_names_the_six_problems(planted):
@@ -129,11 +127,9 @@ def test_health_names_the_six_problems(planted):
 
 
 def test_starving_queue_is_found_in_the_admin(operator, planted):
-    operator.click("no worker serves queue emails")
-
     row = operator.page.partition(">emails</a>")[2].partition("</tr>")[0]
-    assert "no worker" in row
-    assert ">newsletter</a>" not in operator.page
+    assert "No worker" in row
+    assert operator.page.index(">emails</a>") < operator.page.index(">newsletter</a>")
     operator.click("1")  # the number of active messages
     assert f"/{planted['starving'].pk}/change/" in operator.page
 
@@ -148,9 +144,9 @@ def test_stuck_group_is_found_and_activated_in_the_admin(operator, planted):
 
 
 def test_poison_message_is_found_and_corrected_in_the_admin(operator, planted):
-    operator.click("1 dead letter in the last hour")
-    assert "KeyError: &#x27;template_id&#x27;" in operator.page
-    operator.click(str(planted["poison"].pk))
+    operator.click("Failed tasks")
+    assert "KeyError: 'template_id'" in texts(operator.page)
+    operator.click(f"#{planted['poison'].pk}")
     assert "invoice" in operator.page
 
     address = re.search(r'href="([^"]*/edit/)"', operator.page)[1]

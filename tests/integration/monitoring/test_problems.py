@@ -715,7 +715,8 @@ def test_overview_has_the_cause_only_for_those_who_may_view_messages(clock, view
 
     full, limited = (text_of(user.get(QUEUES)) for user in (viewer, make_staff("view_queue")))
 
-    assert all("work keeps failing in queue jobs" in page for page in (full, limited))
-    assert problem.text in full
-    assert '<small class="alarm">failing' in full
+    assert "Work keeps failing in queue jobs" in limited
+    assert all(part in full for part in problem.text.removesuffix(".").split(": "))
+    assert f'/{problem.message}/change/">Traceback</a>' in full
+    assert ">Failing<" in full
     assert "charge" not in limited

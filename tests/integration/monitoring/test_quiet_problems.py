@@ -14,7 +14,7 @@ from django_mqlite.queue.workers import register, registered_workers
 from django_mqlite.testing import drain
 from django_mqlite.workflows import send, workflow
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
-from tests.integration.admin.pages import QUEUES, page_of, text_of
+from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.integration.tasks import calls
 from tests.support import task_runs
@@ -72,8 +72,8 @@ def shown(client, url=QUEUES):
 def test_problem_is_a_warning_everywhere(clock, viewer, plant):
     message, text = plant(clock), TEXTS[plant]
 
-    assert f"{message.subject} #{message.pk} {text}" in shown(viewer)
-    assert f'href="{page_of(message)}" class="warn"' in text_of(viewer.get(QUEUES))
+    assert f"{message.subject.rpartition('.')[2]} {text}" in shown(viewer)
+    assert f'href="{page_of(message)}"' in text_of(viewer.get(QUEUES))
     assert f"WARNING: #{message.pk} ({message.subject}) {text}" in mqlite("health")
     assert f"WARNING ({plant.__name__}): #{message.pk}" in mqlite("doctor", "--quick")
     assert text in mqlite("why", str(message.pk))
@@ -113,7 +113,7 @@ def test_call_without_evidence_is_listed_but_no_warning(clock, viewer, seconds, 
     message = long_running(clock, seconds, runs)
 
     assert health("default").task_warnings == ()
-    assert f"#{message.pk} resize(image=7)" in shown(viewer)
+    assert listed(viewer.get(MESSAGES, {"state": "locked"})) == [message.pk]
 
 
 def test_calls_of_one_task_share_a_warning(clock):

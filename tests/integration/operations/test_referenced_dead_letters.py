@@ -160,7 +160,7 @@ def test_admin_action_names_the_kept_dead_letters(
 
     messages = [str(message) for message in done.context["messages"]]
     assert f"Kept because other tables refer to them: #{kept.pk}" in messages
-    gone = "4 messages skipped: they have changed or were deleted in the meantime."
+    gone = "4 calls skipped: they have changed or were deleted in the meantime."
     assert (gone in messages) == (count == 1 and not across)
     assert len(messages) == (1 if count == 1 and across else 2)
     assert list(DeadLetter.objects.values_list("pk", flat=True)) == [kept.pk]

@@ -159,7 +159,7 @@ def test_jump_within_one_minute_shows_and_outlasts_the_merging_of_periods(clock)
         clock.advance(seconds)
         record("shop.mail", [(0, 800, False)] * 5)
         assert list(map(str, task_stats("default")[0].jumps)) == [
-            "median run time rose from 21 ms to 790 ms"
+            "median run time rose from ~20 ms to ~800 ms"
         ]
 
 

@@ -114,7 +114,7 @@ def test_release_ends_only_the_lease_that_was_shown(operator, queue):
     press(operator, second, "release", lease=seen)
 
     assert row_of(second)["lock_token"] == token
-    assert "the leases shown on the page have already ended" in text_after(operator)
+    assert "the attempts shown on the page have already ended" in text_after(operator)
 
 
 @pytest.mark.parametrize("action", ["release", "discard"])
@@ -135,7 +135,7 @@ def test_message_that_backs_off_cannot_be_cancelled(operator, queue):
     press(operator, message, "cancel", confirmed="")
 
     assert state_of(message) == "scheduled"
-    assert "have never run" in text_after(operator)
+    assert "has never run" in text_after(operator)
 
 
 def test_deleted_message_is_reported(operator, queue):
@@ -145,7 +145,7 @@ def test_deleted_message_is_reported(operator, queue):
     response = operator.post(action_of(message, "redrive"))
 
     assert response.status_code == 302
-    assert f"There is no message #{message.pk} any more." in text_after(operator)
+    assert f"#{message.pk} has changed or was deleted." in text_after(operator)
 
 
 def test_redriven_dead_letter_leads_back_to_the_list(operator, queue):

@@ -56,7 +56,7 @@ def test_dead_letter_is_redriven_with_the_edited_body(editor, queue):
         str(letter.pk),
         f"Redriven with an edited body as #{copy.pk}.",
     )
-    assert f"#{letter.pk} was redriven with an edited body as {copy}." in text_after(editor)
+    assert f"#{letter.pk} was edited and enqueued again as {copy}." in text_after(editor)
 
 
 def test_text_is_edited_as_text_and_keeps_its_lines(editor, queue):
@@ -105,7 +105,7 @@ def test_message_that_is_no_longer_dead_is_not_redriven_again(editor, queue):
 
     assert editor.post(edit_url(message), JSON | {"body": "2"}).status_code == 302
 
-    assert f"There is no dead letter #{message.pk} any more." in text_after(editor)
+    assert f"#{message.pk} has changed or was deleted." in text_after(editor)
     assert Message.objects.get().data == 1
 
 

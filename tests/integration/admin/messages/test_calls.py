@@ -1,6 +1,5 @@
 """Lists show the call of a task, the Tasks page counts calls, and the log names them."""
 
-import html
 import json
 import re
 
@@ -12,7 +11,7 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.statistics import unfinished_calls
 from django_mqlite.queue.upkeep.sweeps import release_expired_leases
 from django_mqlite.testing import drain
-from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, text_of
+from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, calls_in, text_of
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support.task_runs import enqueue_call, record
 
@@ -30,8 +29,7 @@ def _default_queue(clock, make_queue):
 
 
 def calls(client, url=MESSAGES):
-    found = re.findall(r'class="mqlite-call"[^>]*>([^<]*)</code>', text_of(client.get(url)))
-    return list(map(html.unescape, found))
+    return calls_in(client.get(url))
 
 
 @pytest.mark.parametrize(
@@ -67,14 +65,14 @@ def test_arguments_are_masked(viewer, settings, name):
 
 
 @pytest.mark.parametrize("hook", [None, lambda text, message, part: message.properties and text])
-def test_list_of_calls_needs_at_most_ten_queries(
+def test_list_of_calls_needs_no_query_per_row(
     viewer, settings, hook, django_assert_max_num_queries
 ):
     settings.MQLITE = {"ADMIN_BODY": hook} if hook else {}
     for number in range(20):
         approve.using(run_after=60).enqueue(number)
 
-    with django_assert_max_num_queries(10):
+    with django_assert_max_num_queries(13):  # three are for the tabs
         assert len(calls(viewer)) == 20
 
 
@@ -135,7 +133,7 @@ def test_due_task_waits_for_a_worker(clock):
 
 def row_of(client, name):
     (row,) = client.get(f"{TASKS}?q={name}").context["rows"]
-    return row
+    return row | client.get(row["url"]).context["task"]
 
 
 def test_tasks_page_counts_running_and_queued_calls(make_staff):
@@ -162,8 +160,9 @@ def test_count_of_a_long_backlog_is_a_lower_bound(make_staff, monkeypatch):
     assert row_of(make_staff("view_task"), approve.module_path)["queued"] == "3+"
 
 
-@pytest.mark.parametrize(("failed", "level"), [(0, "quiet"), (1, "warn"), (10, "alarm")])
+@pytest.mark.parametrize(("failed", "level"), [(0, []), (1, ["warn"]), (10, ["alarm"])])
 def test_failure_rate_has_a_color_without_a_jump(make_staff, failed, level):
     record("shop.tasks.bill", [(1, 20, n < failed) for n in range(10)], queue="default")
 
-    assert row_of(make_staff("view_task"), "tasks.bill")["failure_level"] == level
+    rate = row_of(make_staff("view_task"), "tasks.bill")["failure_rate"]
+    assert re.findall(r"is-(\w+)", rate) == level

@@ -120,7 +120,7 @@ def test_page_warns_of_the_limit_of_checks_for_each_row(operator, queue, monkeyp
 
     page = ask(operator, "purge", "")
 
-    assert [text for text in ("Purge 2 dead", "More messages") if text not in page] == []
+    assert [text for text in ("Purge 2 dead", "More rows") if text not in page] == []
 
 
 def test_dead_letters_are_moved_in_the_order_of_their_failures(operator, queue, clock):
@@ -160,7 +160,7 @@ def test_page_counts_only_the_messages_that_fit(operator, queue, monkeypatch):
 
     answer(operator, page, "")
 
-    assert [text for text in ("Purge 2 dead", "jobs: 2", "More messages") if text not in page] == []
+    assert [text for text in ("Purge 2 dead", "jobs: 2", "More rows") if text not in page] == []
     assert DeadLetter.objects.get() == newest
 
 

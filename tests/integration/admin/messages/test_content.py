@@ -8,7 +8,7 @@ from django.urls import reverse
 
 from django_mqlite.models import Message
 from tests.integration.admin.masking import SECRET
-from tests.integration.admin.pages import DEAD_LETTERS, page_of, text_of
+from tests.integration.admin.pages import DEAD_LETTERS, page_of, text_of, texts
 from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite
 from tests.support.pages import blocks_of
 from tests.support.source import ROOT
@@ -73,7 +73,7 @@ def test_content_of_a_task_is_hidden_without_its_permission(reader, queue):
 
     page = text_of(reader.get(page_of(message)))
 
-    assert "shop.tasks.pay(…)" in page
+    assert "pay(…)" in texts(page)
     assert SECRET not in page
 
 
@@ -101,7 +101,7 @@ def test_configured_callable_masks_every_text(viewer, queue, settings):
 
     for part in ("body", "result", "error"):
         assert f"({part} of #{message.pk})" in page
-    assert f"ValueError: (error of #{message.pk})" in list_of_letters
+    assert f"ValueError: (error of #{message.pk})" in texts(list_of_letters)
     for text in (page, letter_page, list_of_letters):
         assert SECRET not in text
     response = viewer.get(download(message))

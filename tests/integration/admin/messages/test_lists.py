@@ -15,9 +15,12 @@ from tests.integration.admin.pages import (
     LISTS,
     MESSAGES,
     confirmation,
+    groups,
     listed,
     page_of,
     text_of,
+    texts,
+    words_of,
 )
 from tests.support.operations import (
     claim_one,
@@ -123,11 +126,14 @@ def test_invalid_position_leads_back_to_the_list(viewer, queue, url, place):
 
 
 def test_filter_form_keeps_the_other_filters(viewer, queue):
-    page = text_of(viewer.get(f"{MESSAGES}?queue=jobs&q=x&p=0-1"))
+    page = text_of(viewer.get(f"{MESSAGES}?queue=jobs&state=active&q=x&since=1h&p=0-1"))
 
-    form, _, _ = page[page.index('class="mqlite-text-filter"') :].partition("</form>")
-    assert '<input type="hidden" name="queue" value="jobs">' in form
-    assert '<input type="hidden" name="q" value="x">' in form
+    form = page[page.index('id="mqlite-find"') : page.index('id="changelist"')]
+    assert '<option value="jobs" selected>' in form
+    assert re.findall(r'type="(\w+)" name="(\w+)" value="(\w+)"', form) == [
+        ("search", "q", "x"), ("hidden", "state", "active"), ("text", "since", "1h"),
+    ]  # fmt: skip
+    assert "<details open><summary>More filters" in form
     assert 'name="p"' not in form
 
 
@@ -157,22 +163,26 @@ def test_list_needs_at_most_ten_queries(
         dead_letter(f"queue-{number}")
     Message.objects.enqueue("jobs", 1)
 
-    # The overview's status line also looks for problems, and reads the counts of tasks.
-    for_status_line = 12 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
+    # The overview also looks for problems, and reads the counts of tasks.
+    for_problems = 13 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
 
-    with django_assert_max_num_queries(10 + for_status_line):
+    for_groups = 2 * (url == DEAD_LETTERS and not query)
+
+    with django_assert_max_num_queries(10 + for_problems + for_groups):
         operator.get(f"{url}?{query}")
 
 
-def test_dead_letters_are_listed_with_reason_and_last_error(viewer, queue):
+def test_dead_letters_are_listed_with_their_last_error(viewer, queue):
     message = enqueue_and_claim("jobs", 1)
     message.abandon(delay=0, error=ValueError("the first error"))
     claim_one("jobs").reject("NoStock", "article 17 is out", error=ValueError("the last error"))
 
     page = text_of(viewer.get(DEAD_LETTERS))
 
-    texts = ("NoStock", "article 17 is out", "the last error", "the first error")
-    assert [text in page for text in texts] == [True, True, True, False]
+    assert "ValueError: the last error" in texts(page)
+    assert "the first error" not in page
+    own_page = words_of(viewer.get(page_of(message))).partition("Stored fields")[0]
+    assert re.search("with the reason NoStock .* article 17 is out", own_page)
 
 
 def test_dead_letters_are_counted_and_filtered_by_error_class(viewer, queue, make_queue):
@@ -181,43 +191,31 @@ def test_dead_letters_are_counted_and_filtered_by_error_class(viewer, queue, mak
         enqueue_and_claim("jobs", 1).reject("Broken", error=error)
     enqueue_and_claim("other", 1).reject("Invalid")
 
-    page = text_of(viewer.get(DEAD_LETTERS))
-    of_queue = text_of(viewer.get(DEAD_LETTERS, {"queue": "jobs"}))
+    page, of_queue = viewer.get(DEAD_LETTERS), viewer.get(DEAD_LETTERS, {"queue": "jobs"})
 
-    assert "KeyError: &#x27;id&#x27;" in page
-    assert '<a href="?error_class=KeyError">2 × KeyError</a>' in page
-    assert '<a href="?reason=Invalid">1 × Invalid</a>' in page
-    assert "× Invalid" not in of_queue
-    assert '<a href="?queue=jobs&amp;error_class=ConnectionRefusedError">1 ×' in of_queue
+    assert "KeyError: 'id'" in words_of(page)
+    assert groups(page) == ["2 × KeyError", "1 × Invalid", "1 × ConnectionRefusedError"]
+    assert groups(of_queue) == ["2 × KeyError", "1 × ConnectionRefusedError"]
+    assert '<a href="?error_class=KeyError&amp;queue=jobs">' in text_of(of_queue)
     filtered = viewer.get(DEAD_LETTERS, {"error_class": "KeyError"})
     assert len(listed(filtered)) == 2
-    assert "2 × KeyError" not in text_of(filtered)
+    assert groups(filtered) == []
     assert listed(viewer.get(DEAD_LETTERS, {"error_class": "Key"})) == []
 
 
 def test_error_counts_of_an_unknown_queue_are_left_out(viewer, queue):
     enqueue_and_claim("jobs", 1).reject("Broken", error=KeyError("id"))
 
-    assert "× KeyError" not in text_of(viewer.get(DEAD_LETTERS, {"queue": "nope"}))
+    assert groups(viewer.get(DEAD_LETTERS, {"queue": "nope"})) == []
 
 
 def test_error_equal_to_the_description_is_listed_once(viewer, make_queue, clock):
     make_queue("jobs", max_delivery_count=1)
     enqueue_and_claim("jobs", 1).abandon(error=ValueError("the stock is out"))
 
-    assert text_of(viewer.get(DEAD_LETTERS)).count("the stock is out") == 1
-
-
-COLUMNS_BY_STATE = {
-    "": ["State", "Call or subject", "Group id", "Attempts", "Enqueued"],
-    "active": ["Call or subject", "Group id", "Behind", "Attempts", "Due"],
-    "locked": ["Call or subject", "Worker", "Running for", "Progress", "Attempts"],
-    "scheduled": ["State", "Call or subject", "Due", "Last error", "Attempts"],
-    "deferred": ["Call or subject", "Waits for", "Group id", "Attempts", "Enqueued"],
-    "completed": ["Call or subject", "Completed", "Result", "Attempts"],
-    "dead_lettered": ["Call or subject", "Error", "Dead-letter reason", "Attempts", "Died"],
-}
-HEADING = re.compile(r'<div class="text"><span>([A-Z][^<]*)</span></div>')
+    assert (
+        text_of(viewer.get(DEAD_LETTERS)).partition("result_list")[2].count("the stock is out") == 1
+    )
 
 
 @pytest.fixture
@@ -236,31 +234,26 @@ def one_of_each(make_queue, clock):
     return held
 
 
-@pytest.mark.parametrize(("state", "columns"), COLUMNS_BY_STATE.items())
-def test_list_has_the_columns_of_its_state(viewer, one_of_each, state, columns):
-    deferred("jobs")
-
-    page = text_of(viewer.get(MESSAGES, {"state": state}))
-    assert HEADING.findall(page) == ["Id", "Queue", *columns]
-    page = text_of(viewer.get(MESSAGES, {"state": state, "queue": "jobs"}))
-    assert HEADING.findall(page) == ["Id", *columns]
-
-
 @pytest.mark.parametrize(
-    ("state", "texts"),
+    ("state", "phrase"),
     [
-        ("", [">blocked<", ">retrying<", ">running<", ">10 s ago<"]),
-        ("active", [">#{head}</a>", ">10 s ago<"]),
-        ("locked", [">host-a:7</a>", ">10 s<"]),
-        ("scheduled", [">in 50 s<", "KeyError: &#x27;template_id&#x27;"]),
-        ("completed", [">10 s ago<", "{{ &quot;rows&quot;: 7 }}"]),
-        ("dead_lettered", ["Broken", ">10 s ago<"]),
+        ("active", "Blocked behind #{head}"),
+        ("locked", "Running for 10 s"),
+        ("retrying", "Retrying in 50 s · KeyError in attempt 1 of 10"),
+        ("not_due", "Scheduled in 7 d"),
+        ("waiting", "Waiting to be activated"),
+        ("completed", "Completed 10 s ago"),
+        ("dead_lettered", "Dead-lettered 10 s ago · Broken"),
     ],
 )
-def test_list_shows_what_matters_in_its_state(viewer, one_of_each, state, texts):
-    page = text_of(viewer.get(MESSAGES, {"state": state}))
+def test_one_phrase_continues_the_state(viewer, one_of_each, state, phrase):
+    deferred("jobs")
+    Message.objects.enqueue("jobs", 1, delay=7 * 86_400 - 5)
 
-    assert [t for t in texts if t.format(head=one_of_each.pk) not in page] == []
+    for query in ({}, {"state": state}):
+        words = words_of(viewer.get(MESSAGES, query))
+        assert "Message State Queue Enqueued ID" in words
+        assert f"{phrase.format(head=one_of_each.pk)} jobs" in words
 
 
 @pytest.fixture
@@ -351,7 +344,7 @@ def test_search_in_contents_says_where_it_stopped(viewer, queue, monkeypatch):
     Message.objects.enqueue_many("jobs", [1] * 150)
 
     page = text_of(viewer.get(MESSAGES, {"contains": "rare"}))
-    assert "The search stopped after 100 messages." in page
+    assert "The search stopped after 100 rows." in page
     (url,) = re.findall(r'<a href="([^"]*)">Continue the search', page)
 
     assert listed(viewer.get(MESSAGES + html.unescape(url))) == [rare.pk]
@@ -377,8 +370,8 @@ def test_search_in_contents_offers_no_action_on_all_that_match(operator, queue):
     url = f"{DEAD_LETTERS}?contains=secret"
     fields = {"action": "purge", "select_across": "1", "_selected_action": "0"}
 
-    assert "all matching …" in text_of(operator.get(DEAD_LETTERS))
-    assert "all matching …" not in text_of(operator.get(url))
+    assert "Purge all" in text_of(operator.get(DEAD_LETTERS))
+    assert "Purge all" not in text_of(operator.get(url))
     operator.post(url, fields | confirmation())
 
     assert state_of(letter) == "dead_lettered"
@@ -389,7 +382,7 @@ def test_empty_list_names_what_was_looked_for(viewer, queue):
 
     page = text_of(viewer.get(MESSAGES, query))
 
-    for text in ("Queue: <strong>jobs", "State: <strong>dead-lettered", "Group: <strong>&lt;a&gt;"):
+    for text in ("Queue: <strong>jobs", "State: <strong>Dead letters", "Group: <strong>&lt;a&gt;"):
         assert text in page
     assert "Search: <strong>order" in page
     assert "There is nothing in this list." in text_of(viewer.get(MESSAGES))
@@ -425,4 +418,4 @@ def test_description_of_a_rejection_is_shown_once(viewer, queue):
     error = Reject("Unknown", "no article 17")
     enqueue_and_claim("jobs").reject(error.reason, error.description, error=error)
 
-    assert viewer.get(DEAD_LETTERS).content.decode().count("no article 17") == 1
+    assert text_of(viewer.get(DEAD_LETTERS)).partition("result_list")[2].count("no article 17") == 1

@@ -6,8 +6,8 @@ import pytest
 from django.urls import reverse
 
 from django_mqlite.models import Message
-from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, page_of, text_of
-from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite, row_of
+from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, page_of, text_of, texts
+from tests.support.operations import claim_one, enqueue_and_claim, overwrite, row_of
 
 EVIL = "<script>alert(1)</script>"
 
@@ -66,7 +66,7 @@ def test_progress_is_shown_on_the_page_and_in_the_list_of_locked_messages(viewer
 
     assert "40 %, page 12 of 30" in text_of(viewer.get(page_of(message)))
     assert "40 %, page 12 of 30" in text_of(viewer.get(MESSAGES, {"state": "locked"}))
-    assert "page 12" not in text_of(viewer.get(MESSAGES))
+    assert "40 %, page 12 of 30" in text_of(viewer.get(MESSAGES))
 
 
 def test_expired_lease_is_shown_as_waiting_for_the_reaper(viewer, queue, clock):
@@ -89,16 +89,16 @@ def test_failed_deliveries_are_shown_with_tracebacks(viewer, queue):
 
     page = text_of(viewer.get(page_of(message)))
 
-    errors = [page.index(f"builtins.ValueError: {name} trouble") for name in ("second", "first")]
+    errors = [page.index(f"ValueError: {name} trouble") for name in ("second", "first")]
     assert errors == sorted(errors)
     assert page.count("Traceback (most recent call last)") == 2
-    assert "attempt 2, host-b:1" in page
+    assert "Attempt 2 ValueError, shown above 0 ms on host-b:1" in texts(page)
 
 
 def test_message_texts_are_escaped(viewer, queue):
     names = ("subject", "group_id", "correlation_id", "reply_to", "message_id")
-    texts = dict.fromkeys(names, EVIL)
-    message = Message.objects.enqueue("jobs", EVIL, **texts, properties={EVIL: EVIL})
+    fields = dict.fromkeys(names, EVIL)
+    message = Message.objects.enqueue("jobs", EVIL, **fields, properties={EVIL: EVIL})
     claim_one("jobs", worker=EVIL).abandon(delay=0, error=ValueError(EVIL))
     held = claim_one("jobs", worker=EVIL)
     claimed = text_of(viewer.get(page_of(held)))
@@ -111,10 +111,10 @@ def test_message_texts_are_escaped(viewer, queue):
         assert "&lt;script&gt;" in page
 
 
-def test_message_page_needs_at_most_ten_queries(viewer, queue, django_assert_max_num_queries):
+def test_message_page_needs_at_most_eleven_queries(viewer, queue, django_assert_max_num_queries):
     message = Message.objects.enqueue("jobs", 1)
 
-    with django_assert_max_num_queries(10):
+    with django_assert_max_num_queries(11):
         viewer.get(page_of(message))
 
 
@@ -141,7 +141,7 @@ def test_body_download_requires_the_view_permission(make_staff, queue, caplog):
     assert make_staff("view_message").get(url.replace(str(message.pk), "999")).status_code == 404
 
 
-@pytest.mark.parametrize("make", [enqueue_and_claim, dead_letter, Message.objects.enqueue])
+@pytest.mark.parametrize("make", [enqueue_and_claim, Message.objects.enqueue])
 def test_message_page_explains_the_state(viewer, queue, make):
     message = make("jobs", 1)
 

@@ -3,7 +3,7 @@
 import re
 
 from django_mqlite.message import shown_fields
-from django_mqlite.message.shown_fields import SHOWN_FIELDS, Section, ShownField
+from django_mqlite.message.shown_fields import SHOWN_FIELDS, ShownField
 from django_mqlite.models import Message
 from tests.integration.admin.pages import page_of, text_of
 from tests.integration.mqlite_command.calls import answer, mqlite
@@ -22,12 +22,12 @@ def test_one_entry_shows_a_column_on_the_page_in_the_text_and_in_json(
 ):
     message = enqueue_and_claim("jobs")
     clock.advance(10)
-    entry = ShownField("locked_at", Section.DELIVERY)
+    entry = ShownField("locked_at")
     monkeypatch.setattr(shown_fields, "SHOWN_FIELDS", (*SHOWN_FIELDS, entry))
 
     page = text_of(viewer.get(page_of(message)))
 
-    assert re.search(r"Locked at:.*?>18:00:00 \(10 s ago\)</time>", page, re.DOTALL)
+    assert re.search(r"Locked at</dt>.*?>18:00:00 \(10 s ago\)</time>", page, re.DOTALL)
     assert re.search(r"^  locked at: .* 18:00:00$", mqlite("show", message.pk), re.MULTILINE)
     assert answer("show", message.pk)["locked_at"] == message.locked_at.isoformat()
 

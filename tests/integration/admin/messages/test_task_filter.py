@@ -15,7 +15,7 @@ from tests.integration.admin.pages import (
 )
 from tests.integration.tasks.test_search import MAIL, OTHER_MAIL, store_lookalikes, stored
 
-FOR_ALL = "All matching messages"
+FOR_ALL = 'form="mqlite-all"'
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import pytest
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, listed, page_of, text_of
+from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, listed, page_of, text_of, texts
 from tests.integration.tasks import calls
 
 
@@ -25,17 +25,16 @@ def test_task_is_shown_with_call_status_and_attempts(viewer, tasks):
 
     text = page(viewer)
 
-    assert "tests.integration.tasks.calls.one_or_two(\n    {\n" in text
+    assert "one_or_two(first={'order': '<17>'}, second='two')" in texts(text)
     assert "&quot;order&quot;: &quot;&lt;17&gt;&quot;" in text
-    assert "second = &quot;two&quot;,\n)</pre>" in text
-    assert ">READY<" in text
+    assert ">Ready<" in text
     assert "<17>" not in text
 
 
 def test_call_with_types_is_shown_with_plain_values(viewer, tasks):
     calls.echo.enqueue({1: 2})
 
-    assert "calls.echo(\n    {\n  &quot;1&quot;: 2" in page(viewer)
+    assert "echo(value={'1': 2})" in texts(page(viewer))
 
 
 def test_finished_task_shows_status_worker_and_result(viewer, tasks):
@@ -44,9 +43,9 @@ def test_finished_task_shows_status_worker_and_result(viewer, tasks):
 
     text = page(viewer)
 
-    assert "tests.integration.tasks.calls.meaning_of_life()</pre>" in text
-    assert ">SUCCESSFUL<" in text
-    assert f">1: {Message.objects.get().locked_by}<" in text
+    assert "meaning_of_life()" in texts(text)
+    assert ">Completed<" in text
+    assert f" on {Message.objects.get().locked_by}<" in text
     assert ">42</pre>" in text
 
 
@@ -57,11 +56,11 @@ def test_failed_task_is_redriven_like_a_dead_letter(make_staff, tasks):
     letter = DeadLetter.objects.get()
 
     text = text_of(operator.get(page_of(letter)))
-    assert ">FAILED<" in text
+    assert ">Failed<" in text
     assert "because" in text
     operator.post(f"{DEAD_LETTERS}{letter.pk}/redrive/")
 
-    assert ">READY<" in page(operator)
+    assert ">Ready<" in page(operator)
 
 
 @pytest.mark.parametrize(
@@ -90,5 +89,5 @@ def test_list_filters_and_finds_tasks(viewer, tasks):
 
     response = viewer.get(MESSAGES, {"state": "completed"})
     assert listed(response) == [done]
-    assert "state: completed" in text_of(response)
+    assert 'aria-current="page">Completed' in text_of(response)
     assert listed(viewer.get(MESSAGES, {"q": "tests.integration.tasks.calls.bare"})) == [waiting]

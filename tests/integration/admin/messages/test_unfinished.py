@@ -66,7 +66,7 @@ def test_list_offers_actions_that_its_state_allows(operator, make_queue, state, 
     enqueue_and_claim("lines", 1, group_id="g").abandon(delay=60)
     Message.objects.enqueue("lines", 1, group_id="g")
 
-    page = text_of(operator.get(MESSAGES, {"state": state}))
+    page = text_of(operator.get(MESSAGES, {"state": state, "since": "1h"}))
 
     for action in BULK_OFFERS[""]:
         assert (f'<option value="{action}">' in page) == (action in offered)
@@ -111,7 +111,7 @@ def test_selection_without_unfinished_messages_is_reported(manager, queue):
 
     act(manager, MESSAGES, "discard", dead)
 
-    assert "the messages have already ended." in text_after(manager)
+    assert "they have already ended." in text_after(manager)
 
 
 def test_all_matching_messages_are_discarded_in_batches(

@@ -9,11 +9,11 @@ from django_mqlite.admin import MessageAdmin
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.workers import register
 from tests.integration.admin.conftest import VIEW
-from tests.integration.admin.pages import MESSAGES, QUEUES, page_of, text_of
+from tests.integration.admin.pages import MESSAGES, QUEUES, notices, page_of, text_of
 from tests.support.operations import activate, claim_ids, record
 
 from .test_forms import JOBS, OPTIONS, error_of
-from .test_overview import facts, status, texts
+from .test_overview import texts
 
 KEY, ESCAPED = "<i>tenant", "&lt;i&gt;tenant"
 
@@ -39,22 +39,21 @@ def test_queue_page_lists_the_busiest_keys(viewer, held):
     assert f'href="{MESSAGES}?queue=jobs&amp;group=%3Cb%3E"' in table
 
 
-def test_overview_shows_the_options_and_raises_no_alarm(viewer, held, clock):
+def test_queue_shows_its_options_and_raises_no_alarm(viewer, held, clock):
     clock.advance(100)
     register("default", record())
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["warn work in queue jobs waits behind a call"]
-    assert status(page, "jobs")[1].endswith(
-        "up to 1 in flight per key · 9/s per key · fair · 2 held back by keys"
-    )
+    assert notices(page) == ["warn Work in queue jobs waits behind a call"]
+    limits = "up to 1 in flight per key 9/s per key fair 2 held back by keys"
+    assert limits in texts(text_of(viewer.get(JOBS)))
 
 
 def test_message_page_names_the_key_and_links_to_its_holder(viewer, held):
     page = text_of(viewer.get(page_of(held[1])))
 
-    assert f"Limit key: {ESCAPED}" in texts(page)
+    assert f"Limit key {ESCAPED}" in texts(page)
     assert f'“{ESCAPED}”: 1 of 1 in flight (<a href="{page_of(held[0])}">' in page
 
 
@@ -73,7 +72,7 @@ def test_key_is_hidden_like_the_arguments(make_staff, held, settings, permission
 
 def test_page_shows_debouncing_until_the_message_is_due(viewer, queue, clock):
     message = enqueue("jobs", 1, unique_key="a", debounce=5)
-    assert "Debounced at most until: unlimited" in texts(text_of(viewer.get(page_of(message))))
+    assert "Debounced at most until unlimited" in texts(text_of(viewer.get(page_of(message))))
 
     clock.advance(5)
     activate()

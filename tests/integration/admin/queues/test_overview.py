@@ -24,6 +24,7 @@ from tests.integration.admin.pages import (
     MESSAGES,
     QUEUES,
     listed,
+    notices,
     text_after,
     text_of,
 )
@@ -42,7 +43,8 @@ from tests.support.task_runs import enqueue_call
 PART = reverse("admin:django_mqlite_queue_overview")
 JOBS = reverse("admin:django_mqlite_queue_change", args=["jobs"])
 EVIL = "<script>alert(1)</script>"
-ACTIVE, LOCKED, RETRYING, SCHEDULED, DEFERRED, DEAD, TIMES, CHART = range(8)
+STATUS, READY, OLDEST, LOCKED, RETRYING, DEAD = range(6)
+FINE = ["fine Nothing is wrong"]
 
 
 def texts(html: str) -> str:
@@ -63,18 +65,7 @@ def cells(page: str, name: str) -> list[str]:
 
 def status(page: str, name: str) -> tuple[str, str]:
     """Return the CSS class and the text of a queue's status."""
-    level, text = re.search(
-        r'<small class="(\w*)"[^>]*>(.*?)</small></th>', row(page, name)
-    ).groups()
-    return level, texts(text)
-
-
-def facts(page: str) -> list[str]:
-    """Return the facts of the status line, each with its CSS class."""
-    line = re.search(r'<p class="mqlite-status ?(\w*)">(.*?)</p>', page, flags=re.DOTALL)
-    parts = re.findall(r'<(?:span|a href="[^"]*")(?: class="(\w+)")?>(.*?)</(?:span|a)>', line[2])
-    assert line[1] == parts[0][0]
-    return [" ".join(filter(None, part)) for part in parts]
+    return re.search(r"is-(\w+)", row(page, name))[1], cells(page, name)[STATUS].lower()
 
 
 @pytest.mark.sample
@@ -86,11 +77,9 @@ def test_queue_is_shown_with_counts_by_state(viewer, queue, url):
 
     page = text_of(viewer.get(url))
 
-    assert cells(page, "jobs")[: DEAD + 1] == [
-        "0", "1", "0", "1,234", "0", "1 1 last hour",
-    ]  # fmt: skip
-    for state, count in (("scheduled", "1,234"), ("dead_lettered", "1")):
-        assert f'/message/?queue=jobs&amp;state={state}">{count}</a>' in page
+    assert cells(page, "jobs") == ["No worker", "0", "–", "1", "0", "1"]
+    assert '/message/?queue=jobs&amp;state=locked">1</a>' in page
+    assert '/message/?queue=jobs&amp;state=not_due">1,234</a>' in text_of(viewer.get(JOBS))
 
 
 # What is wrong
@@ -101,7 +90,7 @@ def test_nothing_is_wrong_while_no_message_is_due(viewer, queue):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["Nothing is wrong: no due message waits for long."]
+    assert notices(page) == FINE
     assert status(page, "jobs") == ("quiet", "no worker")
 
 
@@ -113,13 +102,13 @@ def test_due_queue_without_a_worker_is_an_alarm(viewer, queue, make_queue, clock
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["alarm no worker serves queue jobs"]
+    assert notices(page) == ["alarm No worker serves queue jobs"]
     assert status(page, "jobs") == ("alarm", "no worker")
-    assert 'class="alarm">for 2 min</small>' in page
+    assert cells(page, "jobs")[OLDEST] == "2 min"
     assert status(page, "idle") == ("quiet", "no worker")
 
 
-def test_retries_and_recent_dead_letters_are_in_the_status_line(viewer, queue, clock):
+def test_retries_and_recent_dead_letters_are_only_in_the_table(viewer, queue, clock):
     register("default", record())
     dead_letter("jobs")
     for _ in range(2):
@@ -127,10 +116,12 @@ def test_retries_and_recent_dead_letters_are_in_the_status_line(viewer, queue, c
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["alarm 1 dead letter in the last hour", "warn 2 messages are retrying"]
-    assert status(page, "jobs") == ("warn", "retrying")
-    assert 'class="warn">2</a>' in page
-    assert "1 last hour</a></small>" in page
+    assert notices(page) == FINE
+    assert status(page, "jobs") == ("quiet", "retrying")
+    assert cells(page, "jobs")[RETRYING:] == ["2", "1"]
+    assert "is-alarm" in row(page, "jobs")
+    clock.advance(3_601)
+    assert "in the last hour" not in row(text_of(viewer.get(QUEUES)), "jobs")
 
 
 def test_fifo_queue_stuck_behind_its_head_is_an_alarm(viewer, strict_queue, clock):
@@ -142,9 +133,7 @@ def test_fifo_queue_stuck_behind_its_head_is_an_alarm(viewer, strict_queue, cloc
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == [
-        "alarm queue strict is stuck behind a message", "warn 1 message is retrying",
-    ]  # fmt: skip
+    assert notices(page) == ["alarm Queue strict is stuck behind a message"]
     assert status(page, "strict") == (
         "alarm", f"stuck · 69 behind #{head.pk} (retrying, in 58 min 59 s)",
     )  # fmt: skip
@@ -158,7 +147,7 @@ def test_queue_that_is_handled_in_order_is_no_alarm(viewer, strict_queue, clock)
 
     page = text_of(viewer.get(QUEUES))
 
-    assert status(page, "strict") == ("", f"working · 2 behind #{head.pk} (running)")
+    assert status(page, "strict") == ("quiet", f"working · 2 behind #{head.pk} (running)")
     assert cells(page, "strict")[LOCKED] == "1"
 
 
@@ -169,18 +158,18 @@ def test_queue_without_a_free_slot_is_shown(viewer, queue, clock):
     Message.objects.claim("jobs", limit=2, worker="w1", lock_duration=3_600)
 
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["warn queue jobs waits for a free slot"]
-    assert status(page, "jobs") == ("warn", "all slots busy")
-    assert cells(page, "jobs")[LOCKED] == "2 2/2 slots"
+    assert notices(page) == FINE
+    assert status(page, "jobs") == ("quiet", "all slots busy")
+    assert "2 of 2 slots busy" in text_of(viewer.get(JOBS))
 
     clock.advance(61)
     register("default", record(slots=2))
-    assert facts(text_of(viewer.get(QUEUES))) == ["warn queue jobs has a backlog"]
+    assert notices(text_of(viewer.get(QUEUES))) == ["warn Queue jobs has a backlog"]
 
     clock.advance(840)
     register("default", record(slots=2))
     page = text_of(viewer.get(QUEUES))
-    assert facts(page) == ["alarm queue jobs has a backlog"]
+    assert notices(page) == ["alarm Queue jobs has a backlog"]
     assert "the slots of its workers (2) are all busy" in page
     assert status(page, "jobs") == ("alarm", "all slots busy")
 
@@ -194,9 +183,8 @@ def test_queue_at_its_limits_is_shown(viewer, make_queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    level, text = status(page, "jobs")
-    assert level == "warn"
-    assert text.startswith("at its limit · 1 of 1 in flight · 100/min, ")
+    assert status(page, "jobs") == ("quiet", "at its limit")
+    assert "1 of 1 in flight 100/min, " in texts(text_of(viewer.get(JOBS)))
 
 
 def test_late_queue_is_an_alarm(viewer, queue, clock):
@@ -206,7 +194,7 @@ def test_late_queue_is_an_alarm(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["alarm queue jobs is late"]
+    assert notices(page) == ["alarm Queue jobs is late"]
     assert status(page, "jobs") == ("alarm", "late")
 
 
@@ -217,14 +205,14 @@ def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page) == ["warn queue jobs is paused"]
+    assert notices(page) == ["warn Queue jobs is paused"]
     assert status(page, "jobs") == ("warn", "paused")
 
 
 def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
     monkeypatch.setattr(project_rules, "wal_bytes", lambda using: LARGE_WAL + 1)
 
-    assert facts(text_of(viewer.get(QUEUES))) == ["alarm the write-ahead log is too large"]
+    assert notices(text_of(viewer.get(QUEUES))) == ["alarm The write-ahead log is too large"]
 
 
 def test_schedules_that_are_overdue_failing_or_paused_are_shown(
@@ -241,9 +229,9 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
     Message.objects.all().delete()
     clock.advance(80)
 
-    assert facts(text_of(viewer.get(QUEUES))) == [
-        "alarm schedule a is overdue",
-        "alarm schedule c cannot enqueue its message",
+    assert notices(text_of(viewer.get(QUEUES))) == [
+        "alarm Schedule a is overdue",
+        "alarm Schedule c cannot enqueue its message",
         "warn 1 schedule is paused",
     ]
 
@@ -251,7 +239,7 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
 # Figures of a queue
 
 
-def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
+def test_one_chart_shows_the_attempts_of_the_last_hour(viewer, queue, clock):
     counter = DeliveryCounter()
     for _ in range(3):
         counter.add("jobs", "completed", waited_ms=100, ran_ms=5_000, now=clock.ms)
@@ -260,9 +248,8 @@ def test_median_times_and_the_last_hour_are_shown(viewer, queue, clock):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert cells(page, "jobs")[TIMES] == "wait 99 ms run 5.31 s"
-    assert ">3 completed, 1 failed</small>" in page
-    assert "<title>3 completed, 1 failed</title>" in page
+    assert page.count('role="img"') == 1
+    assert "<title>Attempts per minute: 3 completed, 1 failed attempt</title>" in page
 
 
 def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, settings):
@@ -280,17 +267,17 @@ def test_page_of_a_queue_has_its_figures_chart_and_times(viewer, queue, clock, s
     day = text_of(viewer.get(JOBS, {"chart": "day"}))
 
     assert "Attempts per minute: 16 completed, 3 failed" in page
-    assert "<title>00:00: 12 completed, 3 failed</title>" in page
+    assert "<title>00:00: 12 completed, 3 failed attempts</title>" in page
     assert ">20</text>" in page
     assert ">23:30</text>" in page
     assert "Attempts per half-hour: 21 completed, 0 failed" in day
-    assert "<title>22:00: 1 completed, 0 failed</title>" in day
-    assert ">21:00</text>" in day
+    assert "<title>22:00: 1 completed, 0 failed attempts</title>" in day
+    assert ">20:00</text>" in day
     assert [texts(row(page, name)) for name in ("Wait time", "Run time")] == [
-        "Wait time 10 ms 1 min",
-        "Run time 5.31 s 5.31 s",
+        "Wait time ~10 ms ~1 min",
+        "Run time ~5 s ~5 s",
     ]
-    assert "1 last hour</a></small>" in page
+    assert "1 in the last hour" in page
 
 
 def test_page_of_a_queue_without_deliveries_is_shown(viewer, queue):
@@ -307,7 +294,7 @@ def test_counts_link_to_messages_only_with_permission(make_staff, strict_queue, 
 
     page = text_of(make_staff("view_queue").get(QUEUES))
 
-    assert cells(page, "strict")[DEAD] == "1 1 last hour"
+    assert cells(page, "strict")[DEAD] == "1"
     assert "behind #" in page
     assert "/message/" not in page
 
@@ -327,7 +314,7 @@ def test_workers_are_shown_and_those_that_are_gone_marked(viewer, queue, clock):
     assert cells(page, "host-a:4711") == ["host", "jobs, a, b, c, 2 more", "4", "2", "–", "5 s ago"]
     assert "gone: not seen for a minute" in row(page, "host-b:1")
     assert "gone" not in row(page, "host-a:4711")
-    assert "warn 1 worker is gone" in facts(page)
+    assert "warn 1 worker is gone" in notices(page)
 
 
 def test_worker_that_died_is_shown_for_an_hour(viewer, queue, clock):
@@ -340,7 +327,7 @@ def test_worker_that_died_is_shown_for_an_hour(viewer, queue, clock):
 
     assert "gone: died or stopped responding" in row(page, "host-a:1")
     assert cells(page, "host-a:1") == ["host", "jobs", "4", "–", "–", "5 s ago"]
-    assert "warn 1 worker is gone" in facts(page)
+    assert "warn 1 worker is gone" in notices(page)
     assert "No worker is running" in page
     assert "host-a:1" not in text_of(viewer.get(QUEUES))
 
@@ -374,11 +361,13 @@ def test_backlog_is_shown_with_its_trend(viewer, queue, clock, arrivals, forecas
     arrive(104)
     traffic.run(minutes=3, arrivals=arrivals, completions=12)
 
-    for page in (text_of(viewer.get(QUEUES)), text_of(viewer.get(JOBS))):
-        assert forecast in page
-        assert f"{arrivals}/min arrive, 12/min complete" in page
-        assert f"{arrivals} arrived, 12 completed" in page
-        assert "Ready and running messages" in page
+    page = text_of(viewer.get(JOBS))
+
+    assert forecast in cells(text_of(viewer.get(QUEUES)), "jobs")[STATUS]
+    assert forecast in page
+    assert f"{arrivals}/min arrive, 12/min complete" in page
+    assert f"{arrivals} arrived, 12 completed" in page
+    assert "Ready and running" in page
 
 
 def test_figures_lead_to_the_messages_that_they_count(viewer, make_queue):
@@ -389,9 +378,9 @@ def test_figures_lead_to_the_messages_that_they_count(viewer, make_queue):
 
     page = text_of(viewer.get(QUEUES))
 
-    for state, text in (("retrying", ' class="warn">1'), ("blocked", ">1 behind")):
+    for state, text in (("retrying", ">1"), ("blocked", ">1 behind")):
         assert f'<a href="{MESSAGES}?queue=jobs&amp;state={state}"{text}</a>' in page
-    assert f'<a href="{DEAD_LETTERS}?queue=jobs&amp;since=1h">1 last hour</a>' in page
+    assert f'<a href="{DEAD_LETTERS}?queue=jobs">' in page
     assert listed(viewer.get(f"{MESSAGES}?queue=jobs&state=blocked")) == [blocked.pk]
 
 
@@ -399,12 +388,12 @@ def test_subscription_that_receives_nothing_is_named(viewer, clock):
     for name, condition in (("all", ""), ("german", "properties.country == 'DE'")):
         Subscription.objects.subscribe("orders", name, filter=condition)
     Subscription.objects.subscribe("other", "unused")
-    assert not any("subscription" in fact for fact in facts(text_of(viewer.get(QUEUES))))
+    assert not any("Subscription" in fact for fact in notices(text_of(viewer.get(QUEUES))))
     Message.objects.publish("orders", 1, properties={"country": "de"})
 
     page = text_of(viewer.get(QUEUES))
 
-    assert "warn subscription german seems to receive nothing" in facts(page)
+    assert "warn Subscription german seems to receive nothing" in notices(page)
     assert "/subscription/german/change/" in row(page, "german")
     assert "receives nothing" not in row(page, "unused")
 
@@ -439,7 +428,7 @@ def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
 
     page = text_of(viewer.get(QUEUES))
 
-    assert facts(page)[0] == "alarm the disk is nearly full"
+    assert notices(page)[0] == "alarm The disk is nearly full"
 
 
 def test_empty_overview_explains_what_to_do(viewer, db):
@@ -464,9 +453,9 @@ def test_worker_texts_are_escaped(viewer, queue):
 @pytest.mark.parametrize(
     ("query", "names"),
     [
-        ("", ["emails", "jobs", "mail-in", "mail-out"]),
-        ("?q=MAIL", ["emails", "mail-in", "mail-out"]),
-        ("?problems=1", ["jobs", "mail-out"]),
+        ("", ["mail-out", "jobs", "emails", "mail-in"]),
+        ("?q=MAIL", ["mail-out", "emails", "mail-in"]),
+        ("?problems=1", ["mail-out", "jobs"]),
         ("?q=mail&problems=1", ["mail-out"]),
         ("?q=nothing", []),
     ],
@@ -476,13 +465,32 @@ def test_queues_are_filtered_by_name_and_problems(viewer, make_queue, clock, url
     for name in ("emails", "jobs", "mail-in", "mail-out"):
         make_queue(name)
     dead_letter("jobs")
-    enqueue_and_claim("mail-out").abandon(delay=60)
+    Queue.objects.get(name="mail-out").pause()
 
     page = text_of(viewer.get(url + query))
 
     assert re.findall(r'<th scope="row"><a [^>]*>([^<]*)</a>', page) == names
     assert ("No queue matches the filter." in page) == (not names)
-    assert len(facts(page)) == 2
+    assert notices(page) == ["warn Queue mail-out is paused"]
+
+
+@pytest.mark.parametrize("count", [10, 11])
+def test_filter_is_offered_above_ten_queues(viewer, make_queue, count):
+    for number in range(count):
+        make_queue(f"queue-{number}")
+
+    assert ("Queue name contains" in text_of(viewer.get(QUEUES))) == (count > 10)
+
+
+def test_workers_are_folded_unless_one_is_gone_or_none_runs(viewer, queue, clock):
+    pages = [text_of(viewer.get(PART))]
+    for name in ("w1", "w2"):
+        register("default", record(name))
+        pages.append(text_of(viewer.get(PART)))
+        clock.advance(61)
+
+    assert ['id="mqlite-workers-box" open' in page for page in pages] == [True, False, True]
+    assert all("1 worker 1 of 4 slots busy" in texts(page) for page in pages[1:])
 
 
 def test_refreshed_part_keeps_the_filter(viewer, queue):
@@ -509,7 +517,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
     on_server = 6 * (connection.vendor == "postgresql")  # its state, and a transaction
-    assert counts[0] == counts[1] <= 22 + on_server
+    assert counts[0] == counts[1] <= 23 + on_server
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):
@@ -536,7 +544,7 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
 
     assert len(response.content) < 50 * 1024
     page = gzip.decompress(response.content).decode()
-    assert page.count('<svg class="spark"') == page.count('<button class="mqlite-icon"') == 200
+    assert page.count('form="mqlite-pause"') == 200
 
 
 @pytest.mark.parametrize("action", ["pause", "resume"])
@@ -571,7 +579,7 @@ def test_page_has_no_inline_script_or_style(operator, queue, clock, url):
 
 
 def test_breadcrumbs_are_those_of_this_django(viewer, queue):
-    own, django = (text_of(viewer.get(url)) for url in (QUEUES, JOBS))
+    own, django = (text_of(viewer.get(url)) for url in (QUEUES, f"{QUEUES}jobs/history/"))
 
     (tag,) = re.findall(r'<(\w+) class="breadcrumbs"', django)
     assert f'<{tag} class="breadcrumbs"' in own

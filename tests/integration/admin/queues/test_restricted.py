@@ -101,7 +101,7 @@ def test_overview_shows_own_queues_and_their_figures_only(make_request, mixin, v
 
     assert OWN in page
     assert OTHER not in page
-    assert "1 dead letter in the last hour" in page
+    assert page.count("1 in the last hour") == 1
     assert re.findall(r'<th scope="row"><a [^>]*>(\w+)</a></th>', page) == ["own"]
 
 
@@ -153,8 +153,8 @@ def test_pause_permission_of_one_queue_is_asked(make_request):
 def test_filter_by_queue_offers_own_queues_only(make_request, mixin):
     page = text_of(site_of(mixin).get_model_admin(Message).changelist_view(make_request()))
 
-    assert f"?queue={OWN}" in page
-    assert f"?queue={OTHER}" not in page
+    assert f'<option value="{OWN}"' in page
+    assert f'<option value="{OTHER}"' not in page
 
 
 @both

@@ -7,7 +7,7 @@ from django.urls import reverse
 from django_mqlite.handlers.periodic import periodic
 from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.schedules.dispatcher import Dispatcher
-from tests.integration.admin.pages import read_only, text_of, without_csrf_token
+from tests.integration.admin.pages import read_only, text_of, texts, without_csrf_token
 
 PAGE = reverse("admin:django_mqlite_schedule_changelist")
 EVIL = "<script>alert(1)</script>"
@@ -43,11 +43,9 @@ def test_page_shows_runs_and_outcome(operator, clock):
 
     page = text_of(operator.get(PAGE))
 
-    assert "every 60 s" in page
-    assert "2025-12-31 18:02:00" in page
-    ready = '<span class="mqlite-badge is-active">ready</span>'
-    assert f'/message/{message.pk}/change/">#{message.pk}</a> {ready}' in page
-    assert "runs next at 18:02:00 (in 1 min)" in page
+    assert "every minute in 1 min Ready 0 s ago" in texts(page)
+    assert page.count("2025-12-31 18:02:00") == 1
+    assert f'/message/{message.pk}/change/"><span class="mqlite-state' in page
 
 
 @pytest.mark.sample
@@ -59,9 +57,7 @@ def test_schedule_is_paused_resumed_and_run(operator):
     assert "Schedule s resumed." in text_of(act(operator, "resume"))
     assert "Schedule s was not paused." in text_of(act(operator, "resume"))
     assert "enqueued for schedule s." in text_of(act(operator, "run"))
-    assert "Schedule s not run: its previous message is unfinished." in text_of(
-        act(operator, "run")
-    )
+    assert "Schedule s not run: its previous run is unfinished." in text_of(act(operator, "run"))
 
     assert Message.objects.count() == 1
     entries = LogEntry.objects.order_by("pk").values_list("object_repr", "change_message")

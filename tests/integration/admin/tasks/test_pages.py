@@ -1,4 +1,4 @@
-"""The pages of tasks, and the tasks in the overview's status line."""
+"""The pages of tasks, and the tasks in the overview."""
 
 import re
 from contextlib import contextmanager
@@ -74,8 +74,8 @@ def rows(response):
     return [words(row) for row in re.findall("<tr>(.*?)</tr>", body, re.DOTALL)]
 
 
-def status_line(client):
-    return re.search('<p class="mqlite-status.*?</p>', text_of(client.get(QUEUES)))[0]
+def problems(client):
+    return re.search("<ul [^>]*mqlite-problems.*?</ul>", text_of(client.get(QUEUES)), re.DOTALL)[0]
 
 
 @contextmanager
@@ -99,7 +99,7 @@ def test_planted_slow_task_is_one_click_from_the_overview(reader, clock):
     for task in SIX_TASKS:
         record(task, [(ago, 20, False) for ago in range(1, 100)])
     clock.advance(60)
-    assert "Nothing is wrong" in status_line(reader)
+    assert "Nothing is wrong" in problems(reader)
     with worker() as entry:
         for n in range(20):
             for task in SIX_TASKS if n < 6 else [PLANTED]:
@@ -107,39 +107,39 @@ def test_planted_slow_task_is_one_click_from_the_overview(reader, clock):
                 error = TimeoutError("no answer") if task == PLANTED and n % 10 < 3 else None
                 deliver(entry, clock, ms=800 if task == PLANTED else 20, error=error)
 
-    line = status_line(reader)
-    url, link = re.search('<a href="([^"]*)"[^>]*>(.*?)</a>', line).groups()
+    line = problems(reader)
+    title, url = re.search('<strong>(.*?)</strong>.*?href="([^"]*)"', line, re.DOTALL).groups()
     page = words(text_of(reader.get(url)))
 
-    assert link == (
-        "shop.tasks.resize: median run time rose from 21 ms to 790 ms, "
+    assert title == (
+        "shop.tasks.resize: median run time rose from ~20 ms to ~800 ms, "
         "failure rate rose from 0 % to 30 %"
     )
     assert [task for task in SIX_TASKS if task in line] == [PLANTED]
     assert "Failure rate rose from 0 % to 30 % at about" in page
     assert "TimeoutError: no answer" in page
-    assert re.fullmatch(r"0 s ago completed 800 ms 0 ms #\d+ 19", rows(reader.get(url))[0])
+    assert rows(reader.get(url))[0] == "Completed 0 s ago resize(19) 800 ms 0 ms"
     first, *others = rows(reader.get(TASKS))
     assert (first.split()[0], len(others)) == (PLANTED, 5)
-    assert " 119 0 s ago 5 % " in first
-    assert " 21 ms p95 790 ms " in first
-    assert " TimeoutError " in first
+    assert " 119 5 % " in first
+    assert " ~20 ms TimeoutError " in first
+    assert "95th percentile: ~800 ms" in page
 
 
-def test_status_line_names_three_tasks_and_counts_all(reader):
+def test_overview_names_three_tasks_and_counts_all(reader):
     for task in SIX_TASKS[:4]:
         record_jump(task)
 
-    line = status_line(reader)
+    line = problems(reader)
 
     assert line.count("shop.tasks.") == 2 * 3
-    assert f'<a href="{TASKS}" class="alarm">4 tasks are slower or fail more often</a>' in line
+    assert f'href="{TASKS}"' in line.partition("4 tasks are slower or fail more often")[2]
 
 
 def test_user_without_permission_gets_a_count_and_no_page(viewer):
     record_jump()
 
-    assert words(status_line(viewer)) == "1 task is slower or fails more often"
+    assert words(problems(viewer)) == "Warning 1 task is slower or fails more often"
     assert [viewer.get(url).status_code for url in (TASKS, page_of(PLANTED))] == [403, 403]
 
 
@@ -148,14 +148,14 @@ def test_list_is_filtered_by_name_and_period(reader):
     record("shop.index", [(1, 20, False)])
 
     runs = {
-        query: [row.split()[:5] for row in rows(reader.get(f"{TASKS}?{query}"))]
+        query: [row.split()[:2] for row in rows(reader.get(f"{TASKS}?{query}"))]
         for query in ("q=MAIL", "q=mail&period=hour", "q=%00&period=week")
     }
 
     assert list(runs.values()) == [
-        [["shop.mail", "jobs", "0", "0", "2"]],
-        [["shop.mail", "jobs", "0", "0", "1"]],
-        [["No", "task", "matches", "the", "filter."]],
+        [["shop.mail", "2"]],
+        [["shop.mail", "1"]],
+        [["No", "task"]],
     ]
 
 
@@ -171,7 +171,7 @@ def test_long_list_is_cut_until_all_are_requested(reader, monkeypatch):
 
 
 def test_defined_task_is_listed_before_its_first_run(reader, defined):
-    assert f"{ECHO} default 0 0 0 not run yet – – – – – –" in rows(reader.get(TASKS))
+    assert f"{ECHO} 0 – – – –" in rows(reader.get(TASKS))
     assert rows(reader.get(page_of(ECHO)))[0].startswith("No runs to show.")
 
 
@@ -221,14 +221,15 @@ def test_typed_arguments_are_shown_as_plain_values(reader, defined, settings, cl
     with worker() as entry:
         deliver(entry, clock, queue="default")
 
-    assert rows(reader.get(page_of(ECHO)))[0].endswith(' "2030-01-02"')
+    assert "(value='2030-01-02')" in rows(reader.get(page_of(ECHO)))[0]
 
 
 def test_removed_task_is_listed_for_thirty_days(reader, clock):
     record("shop.mail", [(29 * 1_440, 20, False)])
     record("shop.gone", [(31 * 1_440, 20, False)])
 
-    assert rows(reader.get(TASKS)) == ["shop.mail jobs 0 0 0 29 d ago – – – – – –"]
+    assert rows(reader.get(TASKS)) == ["shop.mail 0 – – – –"]
+    assert "last run 29 d ago" in words(text_of(reader.get(page_of("shop.mail"))))
     assert reader.get(page_of("shop.gone")).status_code == 404
 
 
@@ -236,7 +237,7 @@ def test_pages_need_no_tasks_backend(reader, two_runs, monkeypatch):
     without_tasks(monkeypatch)
 
     assert len(rows(reader.get(TASKS))) == 1
-    assert 'to="<ann>"' in rows(reader.get(page_of("shop.mail")))[0]
+    assert "to='<ann>'" in rows(reader.get(page_of("shop.mail")))[0]
 
 
 def test_page_escapes_and_links_to_messages(reader, two_runs):
@@ -254,7 +255,7 @@ def test_odd_name_has_a_page(reader):
     text = text_of(reader.get(TASKS))
     url = re.search('<th scope="row"><a href="([^"]*/task/[^"]+)"', text)[1]
 
-    assert "<b>" not in text + text_of(reader.get(url))
+    assert "<b>/" not in text + text_of(reader.get(url))
 
 
 def test_admin_log_leads_to_the_page(reader, two_runs):
@@ -267,9 +268,9 @@ def test_admin_log_leads_to_the_page(reader, two_runs):
 @pytest.mark.parametrize(
     ("permissions", "setting", "shown", "hidden"),
     [
-        (["view_message", "view_body"], ["password"], 'password="********"', "hunter2"),
+        (["view_message", "view_body"], ["password"], "password='********'", "hunter2"),
         (["view_message"], [], "ValueError", "hunter2|ann"),
-        (["view_body"], [], "failed, retried", "hunter2|ann|ValueError|#"),
+        (["view_body"], [], "Failed attempt 0 s", "hunter2|ann|ValueError|#"),
     ],
 )
 def test_content_is_masked_or_hidden(
@@ -293,10 +294,10 @@ def test_run_without_readable_arguments_says_why(reader, clock):
     deleted.delete()
     Message.objects.filter(pk=reused.pk).update(subject="shop.other")
 
-    endings = [row.split("#")[1].split(" ", 1)[1] for row in rows(reader.get(page_of("shop.mail")))]
+    shown = [re.search("ago (.*) 20 ms", row)[1] for row in rows(reader.get(page_of("shop.mail")))]
 
-    gone = "The message has been deleted."
-    assert endings == [f'"{"y" * 199}…', "Too long: see the message.", gone, gone]
+    gone = [f"#{id} has been deleted." for id in (reused.pk, reused.pk - 1)]
+    assert shown == [f"mail('{'y' * 118}…)", "mail(…)", *gone]
 
 
 def test_hidden_queue_is_left_out(reader, make_queue, restrict):
@@ -309,10 +310,8 @@ def test_hidden_queue_is_left_out(reader, make_queue, restrict):
 
     restrict(Queue, get_queryset=lambda *both: QueueAdmin.get_queryset(*both).filter(name="jobs"))
 
-    assert [row.split()[:5] for row in rows(reader.get(TASKS))] == [
-        ["shop.mail", "jobs", "0", "0", "1"]
-    ]
-    assert "Nothing is wrong" in status_line(reader)
+    assert [row.split()[:2] for row in rows(reader.get(TASKS))] == [["shop.mail", "1"]]
+    assert "Nothing is wrong" in problems(reader)
     assert reader.get(page_of("shop.spy")).status_code == 404
 
 
@@ -330,7 +329,7 @@ def test_hidden_task_is_left_out(reader, restrict, methods):
     restrict(Task, **methods)
 
     assert [row.split()[0] for row in rows(reader.get(TASKS))] == ["shop.mail"]
-    assert "Nothing is wrong" in status_line(reader)
+    assert "Nothing is wrong" in problems(reader)
     assert reader.get(page_of(PLANTED)).status_code == 404
 
 
@@ -346,7 +345,7 @@ def test_hidden_message_is_left_out(reader, two_runs, restrict, methods):
 
     response = reader.get(page_of("shop.mail"))
 
-    assert [row.split()[3] for row in rows(response)] == ["completed"]
+    assert [row.split()[0] for row in rows(response)] == ["Completed"]
     assert "ValueError" not in text_of(response) + text_of(reader.get(TASKS))
 
 
@@ -358,7 +357,7 @@ def test_pages_stay_within_their_queries(reader, clock, settings, django_assert_
             deliver(entry, clock, error=ValueError())
 
     for url in (TASKS, page_of(PLANTED)):
-        with django_assert_max_num_queries(8):
+        with django_assert_max_num_queries(9):
             text = text_of(reader.get(url))
         assert not re.search(r"<style|\sstyle=|<script(?![^>]*\s(src|type)=)", text)
 
@@ -370,4 +369,4 @@ def test_jump_is_translated(reader, language, expected):
     record_jump()
 
     with translation.override(language):
-        assert expected in status_line(reader)
+        assert expected in problems(reader)

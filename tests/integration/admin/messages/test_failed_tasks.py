@@ -1,0 +1,190 @@
+"""The pages of a project that has only tasks: its words, tabs, errors and attempts."""
+
+import html
+import re
+
+import pytest
+
+from django_mqlite.admin import MessageAdmin
+from django_mqlite.admin.messages import tabs as tabs_module
+from django_mqlite.admin.messages.attempts import emphasized
+from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.monitoring.statistics import queues
+from tests.integration.admin.pages import (
+    DEAD_LETTERS,
+    MAKERS,
+    MESSAGES,
+    QUEUES,
+    action_of,
+    completed,
+    groups,
+    hidden_in,
+    page_of,
+    tabs,
+    text_of,
+    texts,
+    words_of,
+)
+from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, state_of
+from tests.support.task_runs import enqueue_call
+
+pytestmark = pytest.mark.usefixtures("queue")
+
+BROKER_WORDS = re.compile(
+    r".{0,30}(?:message(?! id|s[/\\])|dead.letter|redriv|purge|\blease)", re.IGNORECASE
+)
+
+
+def fail(*errors, call=None):
+    """Return a call after a failed attempt for each error, on two workers in turn."""
+    call = call or enqueue_call("shop.bill", order=7)
+    for number, error in enumerate(errors):
+        try:
+            raise error
+        except type(error):
+            claim_one("jobs", worker=f"w{number % 2}").abandon(delay=0, error=error)
+    return call
+
+
+def attempts(client, call):
+    rows = re.findall(r'class="mqlite-step">.*?(<strong>.*)', text_of(client.get(page_of(call))))
+    return list(map(texts, rows))
+
+
+def test_no_page_has_the_words_of_a_broker(admin_client, only_tasks):
+    failed, running = fail(*[KeyError()] * 10), enqueue_call("shop.bill")
+    claim_one("jobs")
+    urls = [QUEUES, MESSAGES, f"{MESSAGES}?queue=jobs", DEAD_LETTERS, action_of(failed, "edit")]
+    actions = [(failed, "purge"), (running, "release"), (running, "discard")]
+
+    pages = [admin_client.get(url) for url in (*urls, page_of(failed), page_of(running))]
+    pages += [admin_client.post(action_of(*action)) for action in actions]
+    pages += [admin_client.post(action_of(failed, "redrive"), follow=True)]
+
+    assert BROKER_WORDS.findall(" ".join(map(words_of, pages))) == []
+
+
+def test_task_is_retried_even_where_messages_are_redriven(admin_client):
+    task, letter = fail(*[KeyError()] * 10), dead_letter("jobs")
+
+    assert "Retry Edit and retry… Delete…" in words_of(admin_client.get(page_of(task)))
+    assert "Redrive Edit and redrive… Purge…" in words_of(admin_client.get(page_of(letter)))
+    assert "Delete 1 failed task" in words_of(admin_client.post(action_of(task, "purge")))
+
+
+def test_page_has_the_call_the_last_traceback_and_grouped_attempts(viewer):
+    call = fail(TimeoutError("slow"), *(ConnectionError("503") for _ in range(9)))
+
+    unfolded = texts(text_of(viewer.get(page_of(call))).partition("<details")[0])
+
+    assert "bill(order=7) Failed 0 s ago, after using all 10 attempts" in unfolded
+    assert (unfolded.count("order"), unfolded.count("raise error")) == (1, 1)
+    assert attempts(viewer, call) == [
+        "Attempt 10 ConnectionError, shown above 0 ms on w1",
+        "Attempts 2–9 ConnectionError: 503 on 2 workers",
+        "Attempt 1 TimeoutError: slow 0 ms on w0",
+        "Enqueued",
+    ]
+
+
+def test_attempts_before_and_after_a_retry_have_their_own_rows(viewer):
+    call = fail(*[KeyError()] * 10)
+    DeadLetter.objects.redrive([call.pk])
+    fail(KeyError(), KeyError(), call=call)
+    claim_one("jobs", worker="w7")
+
+    assert attempts(viewer, call)[:3] == [
+        "Attempt 3 Running on w7",
+        "Attempts 1–2 KeyError on 2 workers",
+        "Attempts 1–10 KeyError on 2 workers",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "is_own"),
+    [
+        ("/srv/shop/lib/<b>.py", True),
+        ("/srv/.venv/lib/python3.13/site-packages/requests/api.py", False),
+        ("/usr/lib/python3.13/contextlib.py", False),
+        (r"C:\Python313\Lib\contextlib.py", False),
+        ("<frozen runpy>", False),
+    ],
+)
+def test_only_frames_outside_libraries_are_emphasized(file, is_own):
+    traceback = f'Traceback:\n  File "{file}", line 1, in f\n    a < b\nKeyError: <i>'
+
+    shown = emphasized(traceback)
+
+    assert ("<b>    a &lt; b\n</b>" in shown) == is_own
+    assert html.unescape(re.sub("<.*?>", "", shown)) == traceback
+
+
+@pytest.mark.parametrize(("row", "retried"), [(0, [0, 1]), (1, [2])])
+def test_button_retries_exactly_the_calls_of_its_row(
+    operator, only_tasks, make_queue, row, retried
+):
+    make_queue("other")
+    calls = [enqueue_and_claim(queue) for queue in ("jobs", "jobs", "jobs", "other")]
+    for call, error in zip(calls, (KeyError(), KeyError(), None, KeyError()), strict=True):
+        call.reject("Broken", error=error)
+    page = operator.get(DEAD_LETTERS, {"queue": "jobs", "q": "", "since": ""})
+    url = DEAD_LETTERS + html.unescape(re.findall('formaction="(.*?)"', text_of(page))[row])
+
+    question = operator.post(url, {"action": "redrive", "select_across": 1, "_selected_action": 0})
+    operator.post(url, hidden_in(text_of(question)))
+
+    assert groups(page) == ["2 × KeyError", "1 × Broken"]
+    assert "Retry all 3… Delete all 3…" in words_of(page)
+    assert [n for n, call in enumerate(calls) if state_of(call) == "active"] == retried
+
+
+def test_eight_errors_are_shown_with_their_latest_call(viewer, django_assert_max_num_queries):
+    for text in ("older", "latest"):
+        for number in range(9):
+            enqueue_and_claim("jobs").reject(
+                "Broken", error=type(f"E{number}", (OSError,), {})(text)
+            )
+
+    with django_assert_max_num_queries(10 + 8):
+        page = viewer.get(DEAD_LETTERS)
+
+    assert len(groups(page)) == text_of(page).count("<div>latest</div>") == 8
+
+
+def test_tabs_count_the_chosen_queue(viewer, only_tasks, make_queue):
+    make_queue("other")
+    for make in reversed(MAKERS.values()):
+        make("jobs")
+    enqueue_and_claim("other").abandon(delay=60)
+
+    page = viewer.get(MESSAGES, {"queue": "jobs", "state": "locked"})
+
+    assert " ".join(tabs(page)) == (
+        "All Ready 1 Running 1 Retrying 0 Scheduled 1 Waiting 1 Completed 1 Failed 1"
+    )
+    assert f'href="{DEAD_LETTERS}?queue=jobs">Failed' in text_of(page)
+    assert "Retrying 1" in tabs(viewer.get(MESSAGES))
+
+
+def test_tabs_have_no_counts_that_ignore_a_filter_or_a_restriction(viewer, monkeypatch):
+    assert tabs(viewer.get(MESSAGES, {"q": "a"}))[1] == "Ready"
+
+    own = Message.objects.filter(queue="own")
+    monkeypatch.setattr(MessageAdmin, "get_queryset", lambda self, request: own)
+
+    assert tabs(viewer.get(MESSAGES))[1] == "Ready"
+
+
+def test_pages_stop_counting_kept_results(viewer, monkeypatch):
+    for module in (queues, tabs_module):
+        monkeypatch.setattr(module, "MAX_FINISHED", 2)
+    for _ in range(5):
+        completed()
+        dead_letter("jobs")
+
+    (stats,) = queues.bounded_stats("default")
+
+    assert (stats.counts["completed"], stats.counts["dead_lettered"]) == (3, 3)
+    assert Queue.objects.stats_of("jobs").counts["completed"] == 5
+    for url in (MESSAGES, f"{QUEUES}jobs/change/"):
+        assert "Completed 2+ Dead letters 2+" in words_of(viewer.get(url))
