@@ -25,7 +25,9 @@ def worded(for_tasks: T, for_messages: T) -> T:
     return for_messages if has_plain_messages() else for_tasks
 
 
-worded_lazy = lazy(lambda for_tasks, for_messages: str(worded(for_tasks, for_messages)), str)
+def worded_lazy(for_tasks: object, for_messages: object) -> str:
+    """Return a text that is chosen each time it is shown."""
+    return lazy(lambda: str(worded(for_tasks, for_messages)), str)()
 
 
 def has_plain_messages() -> bool:

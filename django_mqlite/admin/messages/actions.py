@@ -88,8 +88,7 @@ class Action:
 
     def worded(self, message: Message | None = None) -> "Action":
         """Return the action in the words of the project, or of the message."""
-        has_variant = self in (REDRIVE, PURGE) and has_task_words(message)
-        return (RETRY if self is REDRIVE else DELETE) if has_variant else self
+        return FOR_TASKS.get(self, self) if has_task_words(message) else self
 
     def is_possible(self, message: Message) -> bool:
         """Return whether the message is in one of the states and meets the condition."""
@@ -216,6 +215,8 @@ DELETE = replace(
     done_single=_("%(message)s was deleted."),
     refused=_("Nothing was deleted: there are no such failed tasks."),
 )
+
+FOR_TASKS = {REDRIVE: RETRY, PURGE: DELETE}
 
 RUN_NOW = Action(
     name="run_now",

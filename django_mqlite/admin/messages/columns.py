@@ -49,7 +49,8 @@ class MessageColumns(MessagePage):
         return state if state in set(State) else ""
 
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
-        rows = self.get_queryset(request).defer("body", "errors", "result", "lock_token")
+        rows: QuerySet[Message] = self.get_queryset(request)
+        rows = rows.defer("body", "errors", "result", "lock_token")
         if get_settings().admin_masked_keys:
             # The body has the values to mask in an error or a progress, but a mail may be huge.
             has_text = Q(state=self.fixed_state or State.LOCKED) & ~Q(content_type=MAIL)

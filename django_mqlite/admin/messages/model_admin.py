@@ -13,7 +13,6 @@ from django.http.response import HttpResponseBase
 from django.shortcuts import redirect
 from django.urls import URLPattern, path, register_converter
 from django.urls.converters import IntConverter
-from django.utils.functional import lazy
 from django.utils.http import urlencode
 from django.utils.translation import gettext_lazy as _
 
@@ -31,7 +30,7 @@ from ...types import Page
 from ...utils.validation import MAX_INTEGER, clamped
 from ..base import selects_all
 from ..formatting import LazyText, printable
-from .actions import ACTIONS, ACTIVATE, DISCARD, MESSAGE_ACTIONS, Action, is_permitted
+from .actions import ACTIONS, ACTIVATE, DISCARD, FOR_TASKS, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
 from .columns import MessageColumns
 from .content import content_of, has_masks
@@ -90,8 +89,8 @@ def _bulk_action(action: Action) -> Any:
         return act_on_many(model_admin, request, matching, action.worded())
 
     run.__name__ = action.name
-    label = lazy(lambda: str(action.worded().label_for_selected), str)
-    return admin.action(run, description=label())
+    label = worded_lazy(FOR_TASKS.get(action, action).label_for_selected, action.label_for_selected)
+    return admin.action(run, description=label)
 
 
 def _label_of(parameter: str, value: str) -> str:
