@@ -16,7 +16,6 @@ from django.utils.translation import gettext_lazy as _
 from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends
-from .handlers.vocabulary import worded_lazy
 from .logs import enable_loggers, escape_tracebacks
 from .monitoring.extension import MonitoringExtension
 from .queue.delivery.failure_logs import connect_logging
@@ -40,7 +39,7 @@ from .transactions.schema_check import (
 
 class MqliteConfig(AppConfig):
     name = "django_mqlite"
-    verbose_name = worded_lazy(_("Task queue"), _("Message queue"))
+    verbose_name = _("Message queue")
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:

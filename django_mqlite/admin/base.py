@@ -1,7 +1,7 @@
 """Base of the admin pages: paged lists without counts, errors of forms, and the admin log."""
 
 from collections.abc import Callable, Sequence
-from copy import copy
+from types import SimpleNamespace
 from typing import Any, ParamSpec, TypeVar, cast
 
 import django
@@ -25,7 +25,7 @@ from ..utils.validation import clamped
 from .formatting import printable
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
-from .words import TITLES
+from .words import TITLES, app_name
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -213,8 +213,13 @@ class BaseAdmin(RestrictedAdmin):
 
     def frame(self) -> dict[str, Any]:
         """Return the context of the title and the breadcrumbs, in the words of the project."""
-        named: Any = copy(self.opts)
-        named.verbose_name_plural = TITLES.get(self.model, capfirst(self.opts.verbose_name_plural))
+        opts = self.opts
+        named = SimpleNamespace(
+            app_label=opts.app_label,
+            app_config=SimpleNamespace(verbose_name=app_name(opts.app_config.verbose_name)),
+            model_name=opts.model_name,
+            verbose_name_plural=TITLES.get(self.model, capfirst(opts.verbose_name_plural)),
+        )
         return {
             "title": named.verbose_name_plural,
             "named_opts": named,
@@ -230,7 +235,10 @@ class BaseAdmin(RestrictedAdmin):
     def history_view(
         self, request: HttpRequest, object_id: str, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        context = {"module_name": self.frame()["title"]} | (extra_context or {})
+        frame = self.frame()
+        context = {"module_name": frame["title"], "opts": frame["named_opts"]} | (
+            extra_context or {}
+        )
         return super().history_view(request, object_id, context)
 
 

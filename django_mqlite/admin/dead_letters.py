@@ -39,9 +39,9 @@ class DeadLetterAdmin(BaseMessageAdmin):
     """Dead letters, the most recent first."""
 
     fixed_state = State.DEAD_LETTERED
-    list_display = ("call", "error", "queue", "attempts", "died", "number")
+    list_display = ("call", "error", "queue", "attempts", "died", "id")
     search_help_text = worded_lazy(
-        _("Task name, error class or id"), _("Subject, task name, error class or id")
+        _("Task name, error class, id"), _("Subject, task name, error class, id")
     )
     list_filter = (
         QueueFilter, TaskFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter,

@@ -25,15 +25,18 @@ def worded(for_tasks: T, for_messages: T) -> T:
     return for_messages if has_plain_messages() else for_tasks
 
 
-def worded_lazy(for_tasks: object, for_messages: object) -> str:
-    """Return a text that is chosen each time it is shown."""
-    return lazy(lambda: str(worded(for_tasks, for_messages)), str)()
+def _worded_text(for_tasks: object, for_messages: object) -> str:
+    return str(worded(for_tasks, for_messages))
+
+
+worded_lazy = lazy(_worded_text, str)
 
 
 def has_plain_messages() -> bool:
     """Return whether the project has a handler or a broker, or has no tasks.
 
     Topics exist only in the database, but a handler or the broker reads their subscriptions.
+    This loads the URLconf, so it must not be called while modules are being imported.
     """
     has_tasks = any(extension.content_type for extension in extensions.values())
     if not (has_tasks and apps.ready and handlers_can_be_read()):

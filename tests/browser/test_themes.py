@@ -43,6 +43,15 @@ def test_queue_is_paused_on_its_page(page, site, url):
     assert Queue.objects.using(ALIAS).get(name=QUEUE).paused
 
 
+def test_history_opens_from_the_page_of_a_message(page, site, url):
+    page.goto(f"{url}{MESSAGES}{site.enqueue().pk}/change/")
+
+    with page.expect_response("**/history/") as history:
+        page.get_by_role("link", name="History").click()
+
+    assert history.value.ok
+
+
 def test_overview_is_the_first_entry(page, url):
     page.goto(url + MESSAGES)
 

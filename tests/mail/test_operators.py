@@ -257,7 +257,7 @@ def test_search_finds_waiting_dead_and_sent_mail(admin_client, letter, sent):
 
 
 def test_search_offers_addresses_only_with_view_body(admin_client, clerk):
-    hint = "or an email address"
+    hint = ", email address"
 
     assert hint in admin_client.get(MESSAGES).text
     assert hint not in clerk.get(MESSAGES).text

@@ -70,5 +70,5 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
 
 
 def warn_of_gone(model_admin: BaseAdmin, request: HttpRequest, id: int) -> None:
-    text = gettext("Nothing was changed: #%(id)d has changed or was deleted.") % {"id": id}
+    text = gettext("Nothing was changed: #%(id)d was deleted or is in another state.") % {"id": id}
     model_admin.message_user(request, text, messages.WARNING)

@@ -36,11 +36,11 @@ class ActionForm(forms.Form):
 class RedriveForm(ActionForm):
     into = forms.ChoiceField(label=_("Into queue"), required=False)
     rate = forms.FloatField(
-        label=_("Per second"),
+        label=_("Rate (per second)"),
         required=False,
         min_value=1 / 3600,
         max_value=1_000_000,
-        help_text=_("Spreads them out. Leave empty to make all of them due immediately."),
+        help_text=_("Leave empty to run everything as soon as possible."),
     )
 
     def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
@@ -235,7 +235,7 @@ RUN_NOW = Action(
     confirm_single=False,
     done=ngettext_lazy("%(count)d %(noun)s is due now.", "%(count)d %(noun)s are due now."),
     done_single=_("%(message)s is due now."),
-    refused=_("Nothing was changed: they are no longer scheduled."),
+    refused=_("Nothing was changed: the work is no longer scheduled."),
     log_text=lambda _options: "Made due now.",
 )
 
@@ -302,7 +302,7 @@ ACTIVATE = Action(
     confirm_single=False,
     done=ngettext_lazy("%(count)d %(noun)s activated.", "%(count)d %(noun)s activated."),
     done_single=_("%(message)s was activated."),
-    refused=_("Nothing was activated: they are no longer waiting."),
+    refused=_("Nothing was activated: the work is no longer waiting."),
     log_text=lambda _options: "Activated.",
 )
 
@@ -323,7 +323,7 @@ DISCARD = Action(
     confirm=_("Discard"),
     done=ngettext_lazy("%(count)d %(noun)s discarded.", "%(count)d %(noun)s discarded."),
     done_single=_("%(message)s was discarded."),
-    refused=_("Nothing was discarded: they have already ended."),
+    refused=_("Nothing was discarded: the work has already ended."),
     log_text=lambda _options: "Discarded.",
 )
 
@@ -344,7 +344,7 @@ PRUNE = Action(
         "%(count)d completed %(noun)s pruned.", "%(count)d completed %(noun)s pruned."
     ),
     done_single=_("%(message)s was pruned."),
-    refused=_("Nothing was pruned: none of them is completed."),
+    refused=_("Nothing was pruned: there is no such completed work."),
     log_flag=DELETION,
     log_text=lambda _options: "Pruned.",
 )
@@ -355,7 +355,7 @@ EMPTY = Action(
     states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
     operation=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
     label=_("Empty queue"),
-    label_for_selected=_("Delete selected, unless running or completed"),
+    label_for_selected=_("Delete selected waiting or failed work"),
     label_for_all=_("Empty queue"),
     question=ngettext_lazy(
         "Delete %(count)d waiting or failed %(noun)s permanently? Running and completed "

@@ -35,6 +35,11 @@ class Attempt(NamedTuple):
     text: str = ""
     traceback: str = ""
 
+    def repeats(self, other: "Attempt") -> bool:
+        """Return whether this is the next attempt, with the same error. Not all attempts count."""
+        steps = (1,) if other.level == ALARM else (0, 1)
+        return self.error == other.error and self.number - other.number in steps
+
     @property
     def error(self) -> str:
         return short_error(self.name, self.text) or gettext("hidden")
@@ -96,12 +101,11 @@ def attempts_context(message: Message) -> dict[str, Any]:
         level = FINE if message.state == State.COMPLETED else "busy"
         facts = message.delivery_count, message.locked_by, message.locked_at, message.finished_at
         last = Attempt(*facts, level, state_label(message.state))
-    elif earlier and not message.run_wait:  # a run that waits has overcome its errors
+    elif earlier and (message.state == State.DEAD_LETTERED or message.delivery_count):
         last = error = earlier.pop()
     rows: list[list[Attempt]] = []
     for attempt in earlier:
-        # The numbers begin again after a retry by hand.
-        if not rows or rows[-1][-1].error != attempt.error or rows[-1][-1].number > attempt.number:
+        if not rows or not attempt.repeats(rows[-1][-1]):
             rows.append([])
         rows[-1].append(attempt)
     return {"error": error, "last": last, "earlier": [_row(row) for row in reversed(rows)]}

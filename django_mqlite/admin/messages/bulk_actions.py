@@ -37,7 +37,7 @@ from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from ..words import ngettext_lazy
 from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
-from .actions import Action, Options, is_permitted
+from .actions import REDRIVE, Action, Options, is_permitted
 from .page import MAX_VIEWABLE
 
 MAX_SECONDS = 2.0
@@ -194,11 +194,18 @@ def act_on_many(
         question=action.question % {"count": progress.left},
         button=action.confirm,
         details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
-        notes=_skipped(action, progress),
+        notes=[*_skipped(action, progress), *_discarded(matching, action)],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
+
+
+def _discarded(matching: QuerySet[Message], action: Action) -> list[str]:
+    """Return a warning if a retry includes work that someone has stopped on purpose."""
+    discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason="Discarded")
+    text = gettext("This includes work that was discarded on purpose.")
+    return [text] if action.name == REDRIVE.name and discarded.exists() else []
 
 
 def _start(

@@ -25,6 +25,9 @@ from .content import content_of
 from .page import MessagePage
 from .summary import call_of, phrase_of
 
+BY_ERROR = ("MaxDeliveryCountExceeded", "NotRetried", "TaskFailed", "StepFailed")
+"""The reasons that the error explains. A row names any other, such as "Discarded"."""
+
 if TYPE_CHECKING:
 
     class ListedMessage(Message):
@@ -93,6 +96,8 @@ class MessageColumns(MessagePage):
     @admin.display(description=_("error"))
     def error(self, letter: "ListedMessage") -> str:
         name, text = error_of(letter)
+        if letter.error_class not in (None, "Reject") and letter.dead_letter_reason not in BY_ERROR:
+            name = joined(shortened(letter.dead_letter_reason), name)
         html = '{}: <span class="mqlite-quiet">{}</span>'
         return format_html(html, name, text) if text else name
 
@@ -108,13 +113,9 @@ class MessageColumns(MessagePage):
     def died(self, message: Message) -> str:
         return age(message.finished_at)
 
-    @admin.display(description="ID")
-    def number(self, message: Message) -> str:
-        return str(message.pk)
-
 
 def error_of(letter: "ListedMessage") -> tuple[str, str | None]:
     """Return the class and the text of the last error, or else the reason and its description."""
     name = shortened(letter.error_class or letter.dead_letter_reason)
-    text = letter.last_error_text if letter.error_class else letter.dead_letter_description
+    text = (not letter.error_class and letter.dead_letter_description) or letter.last_error_text
     return name or gettext("no recorded error"), shortened(text and content_of(letter).error(text))

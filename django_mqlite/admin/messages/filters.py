@@ -107,7 +107,10 @@ class TaskFilter(TextFilter):
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
         """Offer the tasks of the code, unless the project may hide some of them from the user."""
-        admins = (model_admin, model_admin.admin_of(Task), model_admin.admin_of(Queue))
+        tasks = model_admin.admin_of(Task)
+        admins = (model_admin, tasks, model_admin.admin_of(Queue))
+        if not (tasks and tasks.has_view_permission(request)):
+            return []
         if any(isinstance(other, BaseAdmin) and other.hides_rows(request) for other in admins):
             return []
         return [(path, printable(path)) for path in sorted(defined_tasks())]
@@ -151,7 +154,9 @@ def selects_waiting_runs(request: HttpRequest) -> bool:
 class ErrorFilter(TextFilter):
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if self.value() == NO_VALUE:
-            return queryset.filter(Q((self.column, NO_VALUE)) | Q((self.column, None)))
+            return queryset.filter(
+                Q((f"{self.column}__in", [NO_VALUE, ""])) | Q((self.column, None))
+            )
         return super().queryset(request, queryset)
 
 

@@ -106,7 +106,7 @@ class BaseMessageAdmin(MessageColumns):
 
     # Enables the search; get_search_results() decides which columns are searched.
     search_fields = ["id"]
-    search_help_text = worded_lazy(_("Task name or id"), _("Subject, task name or id"))
+    search_help_text = worded_lazy(_("Task name, id"), _("Subject, task name, id"))
     change_list_template = "admin/django_mqlite/messages.html"
 
     def get_urls(self) -> list[URLPattern]:
@@ -148,7 +148,7 @@ class BaseMessageAdmin(MessageColumns):
         if any("\0" in value for values in filters for value in values):  # PostgreSQL refuses NUL
             raise BadRequest("A filter contains a NUL character.")
         # The search form also sends its empty fields.
-        used = [(name, values) for name, values in request.GET.lists() if any(values)]
+        used = [(name, values) for name, values in request.GET.lists() if values[-1]]
         request.GET = QueryDict(urlencode(used, doseq=True))
         response: Any = super().changelist_view(request, extra_context)
         changelist = getattr(response, "context_data", {}).get("cl")
@@ -163,7 +163,7 @@ class BaseMessageAdmin(MessageColumns):
     def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
         """Return the additions to the context of the list."""
         if extension_for(MAIL) and self.has_view_body_permission(request):
-            changelist.search_help_text = f"{self.search_help_text}, {_('or an email address')}"
+            changelist.search_help_text = f"{self.search_help_text}, {_('email address')}"
         looked_for = self.looked_for(request)
         is_exact = not (self._searches_contents(request) or needs_task_filter(request))
         offers_all = is_exact and (looked_for or self.fixed_state)
@@ -210,8 +210,7 @@ class BaseMessageAdmin(MessageColumns):
         if request.GET.get("state") == WAITING:
             return action in (ACTIVATE, DISCARD)
         if action.on_queue:
-            filters = {name for name, value in request.GET.items() if value}
-            return not state and filters - {PAGE_VAR} == {"queue"}
+            return not state and {*request.GET} - {PAGE_VAR} == {"queue"}
         if request.GET.get("state") == RETRYING and action.condition:
             return False  # the only condition is that the message was never delivered
         return not state or state in action.states
@@ -320,7 +319,7 @@ class MessageAdmin(BaseMessageAdmin):
     """All messages, newest first; the list of one queue or state is in delivery order."""
 
     ordering = ("-id",)
-    list_display = ("call", "listed_state", "queue", "enqueued", "number")
+    list_display = ("call", "listed_state", "queue", "enqueued", "id")
     list_filter = (
         QueueFilter, StateFilter, TaskFilter, EnqueuedSinceFilter, EnqueuedUntilFilter,
         GroupFilter, WorkerFilter, ErrorClassFilter,

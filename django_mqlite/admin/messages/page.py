@@ -6,6 +6,7 @@ from contextlib import closing
 from itertools import islice
 from typing import Any
 
+from django.contrib.admin.utils import flatten_fieldsets
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse
@@ -151,6 +152,8 @@ class MessagePage(MessageRows):
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
     ) -> HttpResponse:
         message = options["obj"]
+        if "shown_body" not in flatten_fieldsets(self.get_fieldsets(request, message)):
+            message.content_view = ContentView(message, permitted=False)  # a subclass hides it
         if workflow_extensions(message):
             attach_waits(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)
@@ -178,6 +181,8 @@ class MessagePage(MessageRows):
     def _explanation(self, request: HttpRequest, message: Message) -> dict[str, Any]:
         quote_errors = self._may_quote_errors(request, message)
         explanation = Message.objects.explain(message.pk, quote_errors=quote_errors)
+        if explanation.code in (State.COMPLETED, State.DEAD_LETTERED):
+            return {}  # the head of the page says the same
         named = [explanation.facts.get(fact) for fact in ("head", "longest")]
         for fact in ("holders", "expired", "next"):
             named += explanation.facts.get(fact, ())

@@ -41,7 +41,9 @@ def phrase_of(message: Message, max_attempts: int) -> str:
         text = gettext("%(error)s in attempt %(count)s of %(limit)s")
         words = {"count": message.delivery_count, "limit": max_attempts}
         error = shortened(message.error_class)
-        return joined(_due(message), error and text % {"error": error, **words})
+        # A plain message can be abandoned without an error, so its last one may be older.
+        is_last = error and is_call(message)
+        return joined(_due(message), text % {"error": error, **words} if is_last else error)
     if (wait := message.run_wait) and not wait.is_sleep:
         deadline = format_html("{} {}", gettext("deadline"), _due(message))
         text = gettext("for %(event)s") % {"event": shortened(wait.text)}
@@ -63,7 +65,7 @@ def _duration(message: Message) -> str:
     since = max(map(epoch_ms, filter(None, times)), default=now)
     text = gettext("for %(time)s") % {"time": rough(now - since)}
     if is_running and message.locked_until and epoch_ms(message.locked_until) <= now:
-        text = joined(text, gettext("its worker does not respond"))
+        text = joined(text, gettext("its worker is not responding"))
     return joined(text, shortened(content_of(message).progress())) if is_running else text
 
 
@@ -74,6 +76,8 @@ def reason_of(letter: Message) -> str:
     return {
         "MaxDeliveryCountExceeded": exhausted % {"count": count},
         "NotRetried": gettext("with an error that is not retried"),
+        "TaskFailed": gettext("with no retries left"),
+        "StepFailed": gettext("because a step failed"),
         "TTLExpired": gettext("because it expired"),
         "Discarded": gettext("because it was discarded"),
     }.get(reason) or gettext("with the reason %(reason)s") % {"reason": printable(reason or "?")}

@@ -1,1 +1,1 @@
-"""The overview: a status line, the queues with their figures, and the workers."""
+"""The overview: the problems, the queues with their figures, and the workers."""

@@ -14,7 +14,7 @@ from ...types import State
 from ..formatting import grouped, printable
 from ..marks import ALARM, FINE, WARNING, mark
 from ..messages.page import MessagePage
-from ..words import TITLES
+from ..words import TITLES, ngettext_lazy
 from .situation import Situation, Urls
 
 MAX_NAMED = 5
@@ -60,7 +60,17 @@ def notices(
     if more := rows[MAX_ROWS:]:
         title = gettext("%(count)s more") % {"count": grouped(len(more))}
         rows[MAX_ROWS:] = [Notice(title, ["manage.py mqlite health"], level=more[0].level)]
-    return rows or [Notice(gettext("Nothing is wrong"), level=FINE)]
+    return rows or [_without_problems(situation.health.recent_dead_letters, urls)]
+
+
+def _without_problems(failed: int, urls: Urls) -> Notice:
+    """Return "Nothing is wrong", unless that would deny recent failures."""
+    if not failed:
+        return Notice(gettext("Nothing is wrong"), level=FINE)
+    text = ngettext_lazy(
+        "%(count)d %(noun)s failed in the last hour", "%(count)d %(noun)s failed in the last hour"
+    )
+    return Notice(text % {"count": failed}, links=[(TITLES[DeadLetter], urls.dead_letters)])
 
 
 def _titled(finding: Finding, urls: Urls) -> Notice:

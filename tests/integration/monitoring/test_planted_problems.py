@@ -97,7 +97,7 @@ def test_overview_names_the_six_problems(operator):
     assert notices(operator.page) == [
         "alarm The disk is nearly full",
         "alarm No worker serves queue emails",
-        "alarm Queue orders is stuck behind a message",
+        "alarm Queue orders is stuck behind a call",
         "warn 1 worker is gone",
         "warn Subscription german seems to receive nothing",
     ]

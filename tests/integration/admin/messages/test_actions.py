@@ -145,7 +145,7 @@ def test_deleted_message_is_reported(operator, queue):
     response = operator.post(action_of(message, "redrive"))
 
     assert response.status_code == 302
-    assert f"#{message.pk} has changed or was deleted." in text_after(operator)
+    assert f"#{message.pk} was deleted or is in another state." in text_after(operator)
 
 
 def test_redriven_dead_letter_leads_back_to_the_list(operator, queue):

@@ -105,7 +105,7 @@ def test_message_that_is_no_longer_dead_is_not_redriven_again(editor, queue):
 
     assert editor.post(edit_url(message), JSON | {"body": "2"}).status_code == 302
 
-    assert f"#{message.pk} has changed or was deleted." in text_after(editor)
+    assert f"#{message.pk} was deleted or is in another state." in text_after(editor)
     assert Message.objects.get().data == 1
 
 

@@ -6,6 +6,7 @@ import re
 import pytest
 
 from django_mqlite.admin import MessageAdmin
+from django_mqlite.admin.messages import filters
 from django_mqlite.admin.messages import tabs as tabs_module
 from django_mqlite.admin.messages.attempts import emphasized
 from django_mqlite.models import DeadLetter, Message, Queue
@@ -15,6 +16,7 @@ from tests.integration.admin.pages import (
     MAKERS,
     MESSAGES,
     QUEUES,
+    act,
     action_of,
     completed,
     groups,
@@ -55,6 +57,7 @@ def test_no_page_has_the_words_of_a_broker(admin_client, only_tasks):
     failed, running = fail(*[KeyError()] * 10), enqueue_call("shop.bill")
     claim_one("jobs")
     urls = [QUEUES, MESSAGES, f"{MESSAGES}?queue=jobs", DEAD_LETTERS, action_of(failed, "edit")]
+    urls += [f"{QUEUES}jobs/change/", action_of(failed, "history")]
     actions = [(failed, "purge"), (running, "release"), (running, "discard")]
 
     pages = [admin_client.get(url) for url in (*urls, page_of(failed), page_of(running))]
@@ -136,6 +139,44 @@ def test_button_retries_exactly_the_calls_of_its_row(
     assert groups(page) == ["2 × KeyError", "1 × Broken"]
     assert "Retry all 3… Delete all 3…" in words_of(page)
     assert [n for n, call in enumerate(calls) if state_of(call) == "active"] == retried
+
+
+def test_discarded_call_is_named_in_its_row_and_before_a_retry(operator):
+    call = fail(KeyError())
+    call.discard()
+
+    assert "Discarded · KeyError" in words_of(operator.get(DEAD_LETTERS))
+    assert "discarded on purpose" in words_of(act(operator, DEAD_LETTERS, "redrive", call))
+
+
+def test_error_without_a_class_is_listed_with_its_text(viewer):
+    enqueue_and_claim("jobs").reject("Refused", error="card declined")
+
+    assert "Refused: card declined" in words_of(viewer.get(DEAD_LETTERS))
+
+
+def test_retrying_call_names_its_error_and_attempt(viewer):
+    call = fail(OSError())
+    claim_one("jobs").abandon(delay=4, error=KeyError())
+
+    for url in (MESSAGES, page_of(call)):
+        assert "Retrying in 4 s · KeyError in attempt 2 of 10" in words_of(viewer.get(url))
+
+
+def test_subclass_without_the_body_shows_no_content(viewer, monkeypatch):
+    call = fail(KeyError("secret"))
+    monkeypatch.setattr(MessageAdmin, "get_fieldsets", lambda *_: [(None, {"fields": ["queue"]})])
+
+    words = words_of(viewer.get(page_of(call)))
+
+    assert ("bill(…)" in words, "secret" in words) == (True, False)
+
+
+def test_filter_names_tasks_only_with_view_task(make_staff, monkeypatch):
+    monkeypatch.setattr(filters, "defined_tasks", lambda: ["shop.bill"])
+
+    assert "shop.bill" in words_of(make_staff("view_message", "view_task").get(MESSAGES))
+    assert "shop.bill" not in words_of(make_staff("view_message").get(MESSAGES))
 
 
 def test_eight_errors_are_shown_with_their_latest_call(viewer, django_assert_max_num_queries):

@@ -76,6 +76,7 @@ DEAD_LETTER_LISTS = [
     ("reason=NoStock&group=a", "stock"),
     ("reason=NoStock&group=b", ""),
     ("reason=No", ""),
+    ("queue=jobs&queue=", "card stock"),
 ]
 
 
@@ -155,7 +156,7 @@ def test_lists_read_no_body_and_no_lock_token(viewer, queue, django_assert_max_n
 @pytest.mark.parametrize(
     "query", ["", "queue=jobs", "state=active", "state=locked", "group=a", "q=x", "queue=jobs&q=1"]
 )
-def test_list_needs_at_most_ten_queries(
+def test_list_needs_no_query_per_row(
     operator, queue, make_queue, url, query, django_assert_max_num_queries
 ):
     for number in range(12):
@@ -179,7 +180,7 @@ def test_dead_letters_are_listed_with_their_last_error(viewer, queue):
 
     page = text_of(viewer.get(DEAD_LETTERS))
 
-    assert "ValueError: the last error" in texts(page)
+    assert "NoStock · ValueError: the last error" in texts(page)
     assert "the first error" not in page
     own_page = words_of(viewer.get(page_of(message))).partition("Stored fields")[0]
     assert re.search("with the reason NoStock .* article 17 is out", own_page)
@@ -239,7 +240,7 @@ def one_of_each(make_queue, clock):
     [
         ("active", "Blocked behind #{head}"),
         ("locked", "Running for 10 s"),
-        ("retrying", "Retrying in 50 s · KeyError in attempt 1 of 10"),
+        ("retrying", "Retrying in 50 s · KeyError"),
         ("not_due", "Scheduled in 7 d"),
         ("waiting", "Waiting to be activated"),
         ("completed", "Completed 10 s ago"),
@@ -252,7 +253,7 @@ def test_one_phrase_continues_the_state(viewer, one_of_each, state, phrase):
 
     for query in ({}, {"state": state}):
         words = words_of(viewer.get(MESSAGES, query))
-        assert "Message State Queue Enqueued ID" in words
+        assert "Message State Queue Enqueued Id" in words
         assert f"{phrase.format(head=one_of_each.pk)} jobs" in words
 
 

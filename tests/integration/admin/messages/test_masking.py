@@ -184,6 +184,8 @@ def test_value_of_a_key_is_masked_in_texts_that_quote_it(viewer, settings):
     overwrite(Message.objects.all(), state="completed", kept_until=2**42, result=[f"sent {value}"])
     texts.append(shown(viewer, message))
 
+    for text, words in zip(texts, ("trying ", 'ValueError: "'), strict=False):
+        assert words + MASK in re.sub("<.*?>", "", text.rpartition("result_list")[2])
     for text, word in zip(texts, ("trying", "refused", "sent"), strict=True):
         assert f"{word} {MASK}" in text
         assert "acme" in text

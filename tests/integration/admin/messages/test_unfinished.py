@@ -111,7 +111,7 @@ def test_selection_without_unfinished_messages_is_reported(manager, queue):
 
     act(manager, MESSAGES, "discard", dead)
 
-    assert "they have already ended." in text_after(manager)
+    assert "the work has already ended." in text_after(manager)
 
 
 def test_all_matching_messages_are_discarded_in_batches(

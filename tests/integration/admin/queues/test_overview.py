@@ -108,7 +108,7 @@ def test_due_queue_without_a_worker_is_an_alarm(viewer, queue, make_queue, clock
     assert status(page, "idle") == ("quiet", "no worker")
 
 
-def test_retries_and_recent_dead_letters_are_only_in_the_table(viewer, queue, clock):
+def test_retries_and_recent_dead_letters_are_no_alarm(viewer, queue, clock):
     register("default", record())
     dead_letter("jobs")
     for _ in range(2):
@@ -116,7 +116,7 @@ def test_retries_and_recent_dead_letters_are_only_in_the_table(viewer, queue, cl
 
     page = text_of(viewer.get(QUEUES))
 
-    assert notices(page) == FINE
+    assert notices(page) == ["warn 1 message failed in the last hour"]
     assert status(page, "jobs") == ("quiet", "retrying")
     assert cells(page, "jobs")[RETRYING:] == ["2", "1"]
     assert "is-alarm" in row(page, "jobs")
@@ -133,7 +133,7 @@ def test_fifo_queue_stuck_behind_its_head_is_an_alarm(viewer, strict_queue, cloc
 
     page = text_of(viewer.get(QUEUES))
 
-    assert notices(page) == ["alarm Queue strict is stuck behind a message"]
+    assert notices(page) == ["alarm Queue strict is stuck behind a call"]
     assert status(page, "strict") == (
         "alarm", f"stuck · 69 behind #{head.pk} (retrying, in 58 min 59 s)",
     )  # fmt: skip
@@ -231,7 +231,7 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
 
     assert notices(text_of(viewer.get(QUEUES))) == [
         "alarm Schedule a is overdue",
-        "alarm Schedule c cannot enqueue its message",
+        "alarm Schedule c cannot enqueue its work",
         "warn 1 schedule is paused",
     ]
 
