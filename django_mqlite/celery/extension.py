@@ -28,7 +28,6 @@ class CeleryExtension(Extension):
     queue_setting = "Celery's routes"
     has_dotted_names = False
     has_async_tasks = False
-    logged_reasons = ("TaskFailed",)
     worker_modules = tuple(
         f"django_mqlite.celery.{name}"
         for name in ("results.sweep", "running.handler", "running.worker_signals")
@@ -41,6 +40,9 @@ class CeleryExtension(Extension):
     signature_named = staticmethod(signature_named)
     progress_bar = staticmethod(progress_bar)
     progress_report = staticmethod(read_report)
+
+    def logs_failure(self, facts: Mapping[str, Any]) -> bool:
+        return bool(facts["reason"] == "TaskFailed")
 
     def handler_of(self, message: Message) -> Handler:
         from .running.handler import handler_of  # noqa: PLC0415 - it imports both workers

@@ -55,9 +55,6 @@ class Extension:
     has_async_tasks = True
     """False if none of its handlers is a coroutine, so a worker need not build one to find out."""
 
-    logged_reasons: tuple[str, ...] = ()
-    """The reasons of dead letters that it logs as errors itself; the core logs a warning."""
-
     housekeeping: Mapping[str, Callable[..., int]] = {}
     """Sweeps that only free space, and so run rarely, by the name of what they count."""
 
@@ -79,6 +76,10 @@ class Extension:
     def call_of(self, message: "Message") -> Mapping[str, Any] | None:
         """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
         return None
+
+    def logs_failure(self, facts: Mapping[str, Any]) -> bool:
+        """Return whether its framework logs an error for this `message_dead_lettered` signal."""
+        return False
 
     def declared_limit_ms(self, message: "Message") -> int:
         """Return the time limit of the call or its task, or 0. A default does not count."""

@@ -10,7 +10,7 @@ from .backend import MqliteBackend, prepare_call
 from .catalog import defined_tasks, known_tasks
 from .compat import is_observed, task_backends
 from .from_messages import lacks_task, readable_result
-from .runner import handler_of
+from .runner import handler_of, logs_failure
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -26,6 +26,7 @@ class TaskExtension(Extension):
     known_tasks = staticmethod(known_tasks)
     readable_result = staticmethod(readable_result)
     lacks_task = staticmethod(lacks_task)
+    logs_failure = staticmethod(logs_failure)
     prepare_call = staticmethod(prepare_call)
 
     def call_of(self, message: "Message") -> Mapping[str, Any]:

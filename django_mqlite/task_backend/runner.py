@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
@@ -22,6 +22,7 @@ from ..extensions import extensions, workflow_extensions
 from ..extensions.tasks import add_scheduled_for
 from ..handlers import Handler, check_has_run
 from ..handlers.retries import postpone, retry_policy
+from ..logs import framework_prints_traceback
 from ..message import TASK, encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
@@ -87,6 +88,15 @@ def send_succeeded(messages: "Sequence[Message]") -> None:
     if is_observed("task_finished"):
         for message in messages:
             run_guarded(partial(send_task_finished, message))
+
+
+def logs_failure(facts: Mapping[str, Any]) -> bool:
+    """Return whether task_finished will put an error for this dead letter into the same log."""
+    with suppress(Exception):  # the framework logs only a task that has a result
+        if facts["subject"].rpartition(".")[0] in sys.modules and framework_prints_traceback():
+            result_of(get_model("DeadLetter").objects.using(facts["using"]).get(pk=facts["id"]))
+            return True
+    return False
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")

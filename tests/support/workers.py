@@ -39,7 +39,8 @@ SERVER = {"postgresql": postgresql, "libsql": sqld}.get(ENGINE)
 """The module that creates and drops databases, or None for files."""
 
 TRACEBACK_OF_HANDLER = re.compile(
-    r"(?:will be delivered again|will be retried|to be retried or|is a dead letter|is not retried)"
+    r"(?:will be delivered again|will be retried|to be retried or|is a dead letter|has failed:"
+    r"|is not retried)"
     r".*\n(?:(?:Traceback.*\n(?: .*\n)*)?.+\n\n(?:The above|During handling).*\n\n)*Traceback"
 )
 """The start of the traceback in the record of a failed delivery, with those of its causes."""

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from ...extensions.tasks import extension_for
-from ...logs import escaped_traceback, framework_prints_traceback, task_suffix
-from ...message import CELERY, TASK
+from ...logs import escaped_traceback, task_suffix
+from ...message import CELERY
 from ...message.mail import is_mail_queue
 from ...signals import message_abandoned, message_dead_lettered
 from ...utils.error_text import ErrorDetails, is_frame, stored_failures
@@ -30,7 +30,7 @@ IN_TASK_TERMS = {
 """The causes that are stored and signalled in the terms of messages, as a task's log shows them."""
 
 
-def _traceback(message: "Message", error: ErrorDetails | None) -> str:
+def traceback_for_log(message: "Message", error: ErrorDetails | None) -> str:
     """Return the traceback as a log may show it, or "".
 
     That of a mail has only its frames, because the texts of its errors often quote an address.
@@ -53,22 +53,10 @@ def traceback_if_new(message: "Message", error: ErrorDetails | None, *, counts: 
     if error is None or not error.parts:
         return ""
     if not counts:  # such a retry stores no error, but sets `errors` to an empty list
-        return _traceback(message, error) if message.errors is None else ""
+        return traceback_for_log(message, error) if message.errors is None else ""
     is_first = message.delivery_count == 1
     classes = (failure.get("class") for failure in stored_failures(message.errors))
-    return _traceback(message, error) if is_first or error.kind not in classes else ""
-
-
-def traceback_of_dead_letter(message: "Message", error: ErrorDetails | None, reason: object) -> str:
-    """Return the traceback, unless Celery or the tasks framework logs it."""
-    extension = extension_for(message.content_type)
-    if extension is not None and reason in extension.logged_reasons:
-        return ""
-    # The framework logs only a task that could be imported.
-    is_task = message.content_type == TASK and not isinstance(message.delivery.task, BaseException)
-    if extension is not None and is_task and framework_prints_traceback():
-        return ""
-    return _traceback(message, error)
+    return traceback_for_log(message, error) if is_first or error.kind not in classes else ""
 
 
 def _log_extra(facts: Mapping[str, Any]) -> dict[str, Any]:
@@ -123,10 +111,14 @@ def _log_abandoned(**facts: Any) -> None:
 
 def _log_dead_lettered(**facts: Any) -> None:
     extension = extension_for(facts["content_type"])
-    is_logged = extension is not None and facts["reason"] in extension.logged_reasons
+    is_logged = extension is not None and extension.logs_failure(facts)
+    if is_logged:
+        facts["logged_traceback"] = None
     text = "message #%s of %s is a dead letter: %s %s"
     if facts.get("result_id") is not None:
-        text = "task #%s of %s has failed and is a dead letter: %s %s"
+        text = "task #%s of %s has failed: %s %s"
+    elif is_mail_queue(facts["queue"]):
+        text = "mail #%s of %s has failed: %s %s"
     logger.log(
         logging.WARNING if is_logged else logging.ERROR,
         text,

@@ -25,7 +25,7 @@ from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, operation
 from .arguments import check_outcome, checked_leases
 from .continuations import store_continuations
-from .failure_logs import traceback_if_new, traceback_of_dead_letter
+from .failure_logs import traceback_for_log, traceback_if_new
 from .leases import LeaseOperations, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
 from .progress import keep_newest_progress
@@ -301,7 +301,7 @@ def send_dead_lettered(
         reason=reason,
         description=description,
         exception=settlement.error if is_error(settlement.error) else None,
-        logged_traceback=traceback_of_dead_letter(message, settlement.details, reason),
+        logged_traceback=traceback_for_log(message, settlement.details),
     )
 
 

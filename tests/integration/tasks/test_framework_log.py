@@ -1,4 +1,4 @@
-"""Control characters of a task's message or error in the log of the tasks framework."""
+"""The log of a failed task, to which the worker and the tasks framework both write."""
 
 import logging
 
@@ -14,6 +14,10 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 HOSTILE = "a\nERROR forged\x1b[2J"
 ESCAPED = r"a\nERROR forged\x1b[2J"
+
+
+def errors(caplog):
+    return [record.name for record in caplog.records if record.levelname == "ERROR"]
 
 
 def assert_escaped(log, beginning):
@@ -60,6 +64,26 @@ def test_log_has_the_traceback_of_a_dead_letter_once(
     perform(lambda: {}["total"], max_attempts=1)
 
     assert caplog.text.splitlines().count("KeyError: 'total'") == 1
+    assert errors(caplog) == [
+        signals.logger.name if framework == "same handler" else "django_mqlite"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "logger"),
+    [
+        (calls.note.module_path, {"args": [], "kwargs": {}}, signals.logger.name),
+        (calls.note.module_path, "not a call", "django_mqlite"),
+        (f"{calls.__name__}.removed", {"args": [], "kwargs": {}}, "django_mqlite"),
+    ],
+)
+def test_failure_outside_an_attempt_logs_one_error(tasks_queue, caplog, path, body, logger):
+    message = Message.objects.enqueue("default", body, content_type=TASK, subject=path)
+
+    Message.objects.discard(message.pk)
+
+    assert errors(caplog) == [logger]
+    assert f"task #{message.pk} of default ({path}) has failed: Discarded" in caplog.text
 
 
 def test_dead_letter_of_an_unknown_task_has_one_traceback(tasks_queue, run_all, caplog):
@@ -67,7 +91,7 @@ def test_dead_letter_of_an_unknown_task_has_one_traceback(tasks_queue, run_all, 
 
     run_all()
 
-    retries, dead_letter = caplog.text.split("is a dead letter")
+    retries, dead_letter = caplog.text.split("has failed:")
     cause = "ModuleNotFoundError: No module named 'a'"
     assert dead_letter.splitlines().count(cause) == 1
     assert retries.splitlines().count(cause) == 2  # the first postponement, and the first attempt
