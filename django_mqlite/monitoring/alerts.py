@@ -230,7 +230,7 @@ def _announce(using: str, changes: Changes, previous: threading.Thread | None) -
         # This comes last, because a mail server may never answer.
         if logger.isEnabledFor(logging.ERROR) and not mail_handlers(logger.name):
             for problem in changes.to_mail:
-                _mail_admins(f"problem {problem.code} {events[problem]}: {printable(str(problem))}")
+                _mail_admins(problem, events[problem])
     finally:
         connections.close_all()
 
@@ -241,9 +241,12 @@ def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
     logger.log(level, template, *map(printable, texts), extra={"problem": problem.code, **names})
 
 
-def _mail_admins(text: str) -> None:
+def _mail_admins(problem: Problem, event: str) -> None:
     """Use the handlers with which Django mails its own errors."""
-    record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, text, None, None)
+    name = printable(problem.schedule or problem.task or problem.queue)[:80]
+    subject = f"problem {problem.code} {event}" + (name and f": {name}")
+    record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, subject, None, None)
+    record.stack_info = f"\n{printable(problem.text)}\n{printable(problem.advice)}"  # in the body
     for handler in mail_handlers("django"):
         if handler.filter(record):
             try:

@@ -217,4 +217,5 @@ def test_busy_shop_raises_nothing_until_its_worker_is_gone(open_shop):
     assert old.exit_code() == 0
     shop.call("confirm", queue="nobody")
     (mail,) = wait_until(lambda: shop.inbox.to("ops@example.com"), "a mail to the admins")
-    assert "problem unserved has begun: Queue nobody has work that is due" in mail
+    assert "problem unserved has begun: nobody" in mail
+    assert "Queue nobody has work that is due" in mail

@@ -523,6 +523,19 @@ def test_schedule_that_fails_three_ticks_in_five_is_mailed_hourly(tick, clock, m
     assert mails == [(1, "problem task_fails has begun"), (61, "problem task_fails continues")]
 
 
+@pytest.mark.usefixtures("admins")
+def test_alert_mail_has_a_short_subject_and_the_details_in_its_body(clock, mailoutbox):
+    enqueue("jobs", None)
+    clock.advance(61)
+    register("default", record(alerts=True, queues=()))
+
+    check("w1")
+
+    (mail,) = mailoutbox
+    assert mail.subject == "[Django] ERROR: problem unserved has begun: jobs"
+    assert "Queue jobs has work that is due, but no live worker serves it.\nStart" in mail.body
+
+
 @pytest.mark.rule("29.2")
 @pytest.mark.usefixtures("admins")
 @pytest.mark.parametrize(
