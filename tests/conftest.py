@@ -211,3 +211,9 @@ def admins(settings):
     settings.ADMINS = ["ops@example.com" if django.VERSION >= (6,) else ("Ops", "ops@example.com")]
     # Django 6.1 warns if a project without MAILERS sends mail; older versions ignore the setting.
     settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
+
+
+@pytest.fixture
+def message_words(monkeypatch):
+    """Give the project a broker, so that its commands print "dead letter" and "redrive"."""
+    monkeypatch.setenv("MQLITE_TOKENS", "a-root-token-that-no-request-uses-0123456789")

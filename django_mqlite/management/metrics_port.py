@@ -20,7 +20,7 @@ def add_metrics(parser: ArgumentParser) -> None:
         "--metrics-host",
         default="127.0.0.1",
         metavar="ADDRESS",
-        help="address for --metrics-port, 0.0.0.0 for all (127.0.0.1)",
+        help="address for --metrics-port, 0.0.0.0 for all (default: 127.0.0.1)",
     )
 
 

@@ -48,8 +48,8 @@ NO_RELOAD = (
 )
 
 HELP = (
-    "Run tasks and message handlers. TERM or INT stops claiming and lets running "
-    "tasks finish; a second INT, or a TERM 5 s later, exits immediately."
+    "Run tasks. After Ctrl-C or TERM, the worker lets its running tasks finish; after a second "
+    "Ctrl-C, or a TERM 5 s later, it exits immediately."
 )
 
 POOLS = ("threads", "processes")
@@ -64,9 +64,30 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         action="extend",
         default=[],
         metavar="A,B:N",
-        help="queues in strict order, * for all others (default: all with a task or handler, "
-        "rotating); B:N gives B, or each queue that matches it, N threads of its own in each "
-        "process",
+        help="queues in strict order, * for all others; B:N gives B, or each queue that matches "
+        "it, N threads of its own in each process (default: all queues with tasks, in turn)",
+    )
+    add(
+        "--threads",
+        type=partial(count, maximum=MAX_THREADS),
+        metavar="N",
+        help=f"concurrent tasks per process, up to {MAX_THREADS:,}, including the numbers in "
+        f"--queues (default: {DEFAULT_THREADS}, or their sum if every queue has one)",
+    )
+    add(
+        "--processes",
+        type=partial(count, maximum=MAX_PROCESSES),
+        metavar="N",
+        help=f"processes, up to {MAX_PROCESSES} (default: 1; with --pool processes, one per CPU, "
+        f"at most {DEFAULT_THREADS})",
+    )
+    add("--burst", action="store_true", help="exit when no task is ready to run")
+    add("--reload", action="store_true", help="restart when code changes (for development)")
+    add(
+        "--pool",
+        choices=POOLS,
+        default="threads",
+        help="run tasks in threads, or each in the main thread of a process (default: threads)",
     )
     add(
         "--exclude",
@@ -76,52 +97,30 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         metavar="A,B",
         help="queues to skip",
     )
-    add(
-        "--pool",
-        choices=POOLS,
-        default="threads",
-        help="run tasks in threads, or each in the main thread of its own process (threads)",
-    )
-    add(
-        "--threads",
-        type=partial(count, maximum=MAX_THREADS),
-        metavar="N",
-        help=f"concurrent tasks per process, up to {MAX_THREADS:,}, including the numbers in "
-        f"--queues ({DEFAULT_THREADS}, or their sum if every queue has one)",
-    )
-    add(
-        "--processes",
-        type=partial(count, maximum=MAX_PROCESSES),
-        metavar="N",
-        help=f"processes, up to {MAX_PROCESSES} (1; with --pool processes, one per CPU, at most "
-        f"{DEFAULT_THREADS})",
-    )
-    add(
-        "--prefetch",
-        type=partial(count, minimum=0, maximum=MAX_PREFETCH),
-        default=0,
-        metavar="N",
-        help=f"claim up to N messages, at most {MAX_PREFETCH:,}, beyond the free threads while "
-        "tasks are quick; a crash then repeats more of them (0)",
-    )
-    add("--burst", action="store_true", help="exit when no messages are left to claim")
-    add("--max-messages", type=count, metavar="N", help="exit after N messages")
+    add("--max-messages", type=count, metavar="N", help="exit after N attempts of tasks")
     add(
         "--max-memory",
         dest="max_memory_mb",
         type=count,
         metavar="MB",
         help="end a process that exceeds this much memory (with --processes, replace it); "
-        "exceeding it before the first message is an error",
+        "exceeding it before the first task is an error",
     )
     add(
         "--shutdown-timeout",
         type=seconds,
         default=SHUTDOWN_TIMEOUT,
         metavar="S",
-        help=f"seconds to wait for running tasks after TERM ({SHUTDOWN_TIMEOUT:g})",
+        help=f"seconds to wait for running tasks after TERM (default: {SHUTDOWN_TIMEOUT:g})",
     )
-    add("--reload", action="store_true", help="restart when code changes (for development)")
+    add(
+        "--prefetch",
+        type=partial(count, minimum=0, maximum=MAX_PREFETCH),
+        default=0,
+        metavar="N",
+        help=f"reserve up to N tasks, at most {MAX_PREFETCH:,}, beyond the free threads while "
+        "tasks are quick; a crash then repeats more of them (default: 0)",
+    )
     add(
         "--ignore-other-machines",
         action="store_true",
@@ -131,7 +130,7 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         "--no-reaper",
         dest="reaper",
         action="store_false",
-        help="run no reaper in this worker; use runreaper",
+        help="leave schedules, retries and cleanup to another worker or to runreaper",
     )
     add_metrics(parser)
     add_skip_checks(parser)

@@ -35,10 +35,11 @@ class PendingChange:
     change: Change
     referenced: Sequence[int] = ()
     """Messages that were passed over, because a foreign key of the project refers to them."""
+    limit: int = 0
 
     def apply(self, progress: Progress) -> BulkCount:
         """Change the messages in batches; return their number."""
-        changed = change_ids(self.using, self.ids, self.change, progress=progress)
+        changed = change_ids(self.using, self.ids, self.change, progress=progress, limit=self.limit)
         return BulkCount(referenced=self.referenced).plus(changed)
 
 
@@ -78,12 +79,12 @@ def prepare_empty(messages: DeletionOperations[M], queue: str) -> PendingChange:
 
 
 def prepare_redrive(
-    letters: DeadLetterOperations[Any], queue: str, *, force: bool = False, **destination: Any
+    letters: DeadLetterOperations[Any], matching: QuerySet[Any], *, limit: int, **destination: Any
 ) -> PendingChange:
-    """Select all dead letters of the queue; `destination` is `into` and `rate` of redrive()."""
-    redrive = letters._redrive_action(**destination, force=force)  # noqa: SLF001
-    ids, change = _select_dead_letters(letters.matching(queue), redrive)
-    return PendingChange(letters.database, ids, change)
+    """Select these dead letters; `destination` is `into`, `rate` and `force` of redrive()."""
+    redrive = letters._redrive_action(**destination)  # noqa: SLF001
+    ids, change = _select_dead_letters(matching, redrive)
+    return PendingChange(letters.database, ids, change, limit=limit)
 
 
 def prepare_purge(

@@ -79,21 +79,11 @@ class DeadLetterOperations(Operations[MessageT]):
         The other arguments are as in redrive_queue() and purge_queue(). Raises QueueNotFound.
         """
         queue = checked_text(queue, "queue")
-        reason = optional_text(reason, "reason")
-        error_class = optional_error_class(error_class)
         require_queue(self.connection, queue)
         letters = self.using(self.database).filter(queue=queue)
         if ids is not None:
             letters = letters.filter(pk__in=sequence_numbers(self.connection, ids, DEAD, queue))
-        if older_than is not None:
-            letters = letters.filter(finished_at__lte=moment(_finished_before(older_than)))
-        if reason is not None:
-            letters = letters.filter(dead_letter_reason=reason)
-        if error_class is not None:
-            letters = letters.filter(error_class=error_class)
-        if path := task_path(self.connection, task):
-            letters = letters.filter(of_task(path))
-        return letters
+        return narrowed(letters, older_than, reason, error_class, task_path(self.connection, task))
 
     @operation
     def count_by_error(self, queue: str | None = None, *, limit: int = 20) -> list[ErrorCount]:
@@ -414,6 +404,23 @@ class DeadLetterOperations(Operations[MessageT]):
         ids = sorted(referenced(connection, ids))
         letters = self.using(self.database).filter(pk__in=ids).order_by("pk")
         return tuple(letters.values_list("pk", flat=True)) if ids else ()
+
+
+def narrowed(
+    letters: models.QuerySet[MessageT],
+    older_than: Duration | None,
+    reason: str | None,
+    error_class: str | None,
+    task: str | None,
+) -> models.QuerySet[MessageT]:
+    """Return the dead letters that have all the given facts; `task` is a path."""
+    if older_than is not None:
+        letters = letters.filter(finished_at__lte=moment(_finished_before(older_than)))
+    if (reason := optional_text(reason, "reason")) is not None:
+        letters = letters.filter(dead_letter_reason=reason)
+    if (error_class := optional_error_class(error_class)) is not None:
+        letters = letters.filter(error_class=error_class)
+    return letters.filter(of_task(task)) if task else letters
 
 
 def _redrive_in_place(

@@ -28,7 +28,7 @@ def explain_schedule(
     elif record.paused:
         code, text = "paused", _("is paused")
     elif record.error:
-        code, text = "failing", _("its message cannot be enqueued: %(error)s")
+        code, text = "failing", _("its work cannot be enqueued: %(error)s")
     else:
         code, text = _ticking(schedule, record, context)
     next_ms = _next_ms(schedule, record, context.now)
@@ -45,7 +45,7 @@ def explain_schedule(
 def explain_unreadable(name: str, error: str) -> Explanation:
     """Return the explanation of a schedule created at run time whose options cannot be read."""
     facts = {"schedule": name, "catch_up": None, "overlap": None, "next_run": None, "error": error}
-    text = _("its message cannot be enqueued: %(error)s") % facts
+    text = _("its work cannot be enqueued: %(error)s") % facts
     return Explanation(code="failing", text=text, facts=facts)
 
 

@@ -10,7 +10,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from ..limits import Bucket, KeyLimits, QueueLimits
-from ..message import CELERY_RETRY, LAST_VISIBLE_AT
+from ..message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
+from ..message.mail import MAIL
 from ..timing import EPOCH, epoch_ms, moment
 from ..types import State
 
@@ -25,6 +26,9 @@ STATES = {
     State.COMPLETED: gettext_lazy("completed"),
     State.DEAD_LETTERED: gettext_lazy("dead-lettered"),
 }
+
+TASK_TYPES = (TASK, CELERY, MAIL)
+"""The content types that are described in the words of tasks, in any project."""
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 
@@ -48,6 +52,8 @@ def listed_state_label(message: "Message") -> str:
     """Return the state for a list, or that the message waits for a retry or behind another one."""
     if is_retrying(message):
         return _("retrying")
+    if message.state == State.DEAD_LETTERED and message.content_type in TASK_TYPES:
+        return _("failed")
     if message.state == State.ACTIVE and message.blocked:
         return _("blocked")
     if message.run_wait and not message.run_wait.is_sleep:

@@ -27,7 +27,7 @@ FILE = re.compile(r"# (?P<path>[\w/]+\.py)(?P<more>, at the end)?\n")
 # The environment is there already, with this package in it.
 PREPARED = ("python -m venv", ". .venv/bin/activate", "python -m pip install ")
 # Asked again until the answer is right, because a worker is at it meanwhile.
-LOOKS = ("cat ", "python manage.py mqlite peek")
+LOOKS = ("cat ", "python manage.py mqlite list")
 
 
 @dataclass(kw_only=True)

@@ -3,7 +3,12 @@
 import pytest
 
 from django_mqlite.testing.fake_clock import START_MS
-from django_mqlite.utils.formatting import format_duration, format_progress, format_time
+from django_mqlite.utils.formatting import (
+    format_duration,
+    format_estimate,
+    format_progress,
+    format_time,
+)
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 
@@ -27,6 +32,23 @@ SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 )
 def test_duration_has_at_most_two_units(ms, text):
     assert format_duration(ms) == text
+
+
+@pytest.mark.parametrize(
+    ("ms", "text"),
+    [
+        (0, "<1 ms"),
+        (41, "~40 ms"),
+        (939, "~1 s"),
+        (1_328, "~1.5 s"),
+        (6_320, "~6 s"),
+        (59 * SECOND, "~1 min"),
+        (23 * MINUTE, "~25 min"),
+        (35 * DAY + 1, "~40 d"),
+    ],
+)
+def test_estimate_is_no_more_exact_than_its_bucket(ms, text):
+    assert format_estimate(ms) == text
 
 
 @pytest.mark.parametrize(

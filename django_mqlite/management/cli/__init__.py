@@ -1,7 +1,6 @@
 """The subcommands of `manage.py mqlite`: one entry each in a table."""
 
 from .. import worker_command
-from ..terminal.arguments import Subcommand
 from . import (
     access_keys,
     copies,
@@ -29,25 +28,17 @@ MODULES = (
     empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
     maintenance, copies, runs, worker_command,
 )  # fmt: skip
-SUBCOMMANDS: dict[str, Subcommand] = {
-    subcommand.name: subcommand for module in MODULES for subcommand in module.SUBCOMMANDS
-}
+SUBCOMMANDS = {command.name: command for module in MODULES for command in module.SUBCOMMANDS}
 GROUPS = {
-    "Inspect": (
-        "stats", "tasks", "queues", "workers", "subscriptions", "list", "errors", "show", "why",
-        "peek", "tail",
+    "Everyday": ("stats", "list", "errors", "show", "why", "retry", "tasks", "schedules", "health"),
+    "Remove work (deleting is permanent)": ("cancel", "discard", "purge", "prune", "empty"),
+    "Inspect": ("queues", "workers", "subscriptions", "peek", "tail"),
+    "Act on tasks and messages": (
+        "run-now", "release", "activate", "enqueue", "publish", "redrive", "export", "import",
+        "send-event", "cancel-run", "resume-run",
     ),
-    "Act on messages": (
-        "enqueue", "publish", "redrive", "purge", "cancel", "release", "run-now", "discard",
-        "activate", "empty", "prune", "export", "import", "send-event", "cancel-run",
-        "resume-run",
-    ),
-    "Configure queues, topics and access": (
-        "pause", "resume", "subscribe", "unsubscribe", "schedules", "keys",
-    ),
-    "Check and maintain the database": (
-        "health", "doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy",
-    ),
+    "Configure queues, topics and access": ("pause", "resume", "subscribe", "unsubscribe", "keys"),
+    "Maintain the database": ("doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy"),
     "Run": ("worker",),
 }  # fmt: skip
 """The names of the subcommands, under the headings of `manage.py mqlite --help`."""

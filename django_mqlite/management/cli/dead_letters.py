@@ -1,14 +1,14 @@
-"""Commands for dead letters: redrive and purge."""
+"""Commands for dead letters: retry, which is also named redrive, and purge."""
 
 from argparse import ArgumentParser
-from collections.abc import Sequence
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.db.models import Count, QuerySet
 
-from django_mqlite.managers import DeadLetterManager
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.operations.confirmed import PendingChange, prepare_purge, prepare_redrive
+from django_mqlite.operations.dead_letters import narrowed
 from django_mqlite.queue.support.references import format_ids
 from django_mqlite.types import BulkCount
 
@@ -29,8 +29,8 @@ SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 
 
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
-    add_selection(parser)
-    parser.add_argument("--into", metavar="QUEUE", help="redrive into another queue, with new ids")
+    add_selection(parser, needs_queue=False)
+    parser.add_argument("--into", metavar="QUEUE", help="move them to another queue, with new ids")
     parser.add_argument("--rate", type=rate, metavar="N", help="spread the attempts: N per second")
     parser.add_argument(
         "--force", action="store_true", help="include children whose run has moved on"
@@ -40,94 +40,99 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
 
 def _redrive(options: Options, output: Output) -> None:
     check_selection(options)
+    queue, into, noun = options["queue"], options["into"], output.dead_letter
+    if queue is None and not (options["ids"] or options["task"] or options["error_class"]):
+        text = "Nothing is selected: pass a QUEUE, --id, --task or --error-class."
+        raise CommandError(text, returncode=2)
     options = with_task_path(options)
-    queue, into = options["queue"], options["into"]
     letters = DeadLetter.objects.db_manager(options["database"])
-    destination = {"into": into, "rate": options["rate"]}
-    if options.get("force"):
-        destination["force"] = True
+    if queue and queue.isdecimal() and not Queue.objects.using(letters.database).filter(name=queue):
+        raise CommandError(f"There is no queue {queue!r}. To select #{queue}, pass --id {queue}.")
+    destination = {"into": into, "rate": options["rate"], "force": options.get("force") or None}
     if options["ids"]:
-        ids = checked_ids(letters, queue, options["ids"])
-        _answer_bulk(queue, "redriven", letters.redrive(ids, **destination), output)
-        return
-    matching = letters.matching(queue, **filters(options))
-    if any(options[name] for name in SELECTIONS):  # needs no confirmation
-        count = matching[: options["limit"]].count()
-        with output.progress("dead letters", count) as progress:
-            redriven = letters.redrive_queue(
-                queue, limit=options["limit"], progress=progress, **filters(options), **destination
-            )
+        redriven = letters.redrive(checked_ids(options, output), **destination)
     else:
-        pending = prepare_redrive(letters, queue, **destination)
-        require_terminal(options)
-        where = f" into queue {into}" if into else ""
-        count = len(pending.ids)
-        which = "the only dead letter" if count == 1 else f"all {count:,} dead letters"
-        question = f"Redrive {which} of queue {queue}{where}?"
-        redriven = output.apply_confirmed(pending, question, "dead letters", options)
-    _answer_bulk(queue, "redriven", redriven, output)
+        matching = selected(options, queue)
+        pending = prepare_redrive(letters, matching, limit=options["limit"] or 0, **destination)
+        consent = {"yes": any(options[name] for name in ("yes", *SELECTIONS))}
+        require_terminal(consent)
+        count, where = len(pending.ids), f" into queue {into}" if into else ""
+        which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
+        question = f"{output.worded('Retry', 'Redrive')} {which} of queue {queue}{where}?"
+        redriven = output.apply_confirmed(pending, question, f"{noun}s", consent)
+    _answer_bulk(options, "redriven", redriven, output)
 
 
 def _add_purge_arguments(parser: ArgumentParser) -> None:
     add_selection(parser)
-    parser.add_argument("--all", action="store_true", help="all dead letters of the queue")
+    parser.add_argument("--all", action="store_true", help="all failed tasks of the queue")
     add_yes(parser)
 
 
 def _purge(options: Options, output: Output) -> None:
-    _check_purge_selection(options)
+    _check_purge_selection(options, output.dead_letter)
     require_terminal(options)
     options = with_task_path(options)
     queue = options["queue"]
     letters = DeadLetter.objects.db_manager(options["database"])
     if options["ids"]:
-        ids = checked_ids(letters, queue, options["ids"])
-        pending = PendingChange(letters.database, ids, letters.purge)
+        pending = PendingChange(letters.database, checked_ids(options, output), letters.purge)
     else:
-        pending = prepare_purge(letters, queue, limit=options["limit"], **filters(options))
-    selected = plural(len(pending.ids), "dead letter") + of_task(options)
-    question = f"Delete {selected} of queue {queue}? This is permanent."
-    purged = output.apply_confirmed(pending, question, "dead letters", options)
-    _answer_bulk(queue, "purged", purged, output)
+        pending = prepare_purge(letters, queue, limit=options["limit"], **_filters(options))
+    which = plural(len(pending.ids), output.dead_letter) + of_task(options)
+    question = f"Delete {which} of queue {queue}? This is permanent."
+    purged = output.apply_confirmed(pending, question, f"{output.dead_letter}s", options)
+    _answer_bulk(options, "purged", purged, output)
 
 
-def _check_purge_selection(options: Options) -> None:
+def _check_purge_selection(options: Options, noun: str) -> None:
     check_selection(options, "all")
-    selected = [name for name in (*SELECTIONS, "all") if options[name]]
-    if not selected:
+    is_narrowed = any(options[name] for name in SELECTIONS)
+    if not (is_narrowed or options["all"]):
         raise CommandError(
             "Nothing is selected: pass --id, --limit, --older-than, --reason, --error-class, "
             "--task or --all."
         )
-    if options["all"] and len(selected) > 1:
-        raise CommandError(
-            "--all selects every dead letter: do not combine it with another selection."
-        )
+    if options["all"] and is_narrowed:
+        raise CommandError(f"--all selects every {noun}: do not combine it with another selection.")
 
 
-def filters(options: Options) -> dict[str, Any]:
+def _filters(options: Options) -> dict[str, Any]:
     """Return the options that select dead letters by their facts."""
     return {name: options[name] for name in ("older_than", "reason", "error_class", "task")}
 
 
-def checked_ids(
-    letters: DeadLetterManager[DeadLetter], queue: str, given: Sequence[str]
-) -> list[int]:
+def selected(options: Options, queue: str | None) -> QuerySet[DeadLetter]:
+    """Return the dead letters that the filters select in a queue, or with None in all queues."""
+    letters = DeadLetter.objects.db_manager(options["database"])
+    if queue is None:
+        return narrowed(letters.using(letters.database), **_filters(options))
+    return letters.matching(queue, **_filters(options))
+
+
+def checked_ids(options: Options, output: Output) -> list[int]:
     """Return the unique ids; raise CommandError unless all are dead letters of the queue."""
-    ids = sequence_numbers(Message.objects.db_manager(letters.database), given)
-    dead_ids = set(letters.matching(queue, ids=ids).values_list("pk", flat=True))
-    others = [f"#{id}" for id in ids if id not in dead_ids]
-    if others:
+    queue = options["queue"]
+    ids = sequence_numbers(Message.objects.db_manager(options["database"]), options["ids"])
+    dead_ids = set(selected(options, queue).filter(pk__in=ids).values_list("pk", flat=True))
+    if others := [f"#{id}" for id in ids if id not in dead_ids]:
+        where = f" of queue {queue!r}" if queue else ""
         raise CommandError(
-            f"Not among the dead letters of queue {queue!r}: {', '.join(others)}. Nothing was "
-            f"done. `manage.py mqlite peek {queue} --dead` lists them."
+            f"Not among the {output.dead_letter}s{where}: {', '.join(others)}. Nothing was done. "
+            "`manage.py mqlite list --state failed` lists them."
         )
     return sorted(dead_ids)
 
 
-def _answer_bulk(queue: str, done: str, count: BulkCount, output: Output) -> None:
-    text = f"{plural(count, 'dead letter')} of queue {queue} {done}."
-    output.answer({"queue": queue, done: count, "kept": list(count.kept)}, text + kept_lines(count))
+def _answer_bulk(options: Options, key: str, count: BulkCount, output: Output) -> None:
+    queue, done = options["queue"], output.worded("deleted" if key == "purged" else "retried", key)
+    where = f" of queue {queue}" if queue else ""
+    text = f"{plural(count, output.dead_letter)}{where} {done}.{kept_lines(count)}"
+    output.answer({"queue": queue, key: count, "kept": list(count.kept)}, text)
+    if queue and not (count or count.kept):
+        others = selected(options, None).exclude(queue=queue).order_by("queue")
+        for name, number in others.values_list("queue").annotate(Count("pk")):
+            output.note(f"Queue {name} has {plural(number, f'matching {output.dead_letter}')}.")
 
 
 def kept_lines(count: BulkCount) -> str:
@@ -144,11 +149,12 @@ def kept_lines(count: BulkCount) -> str:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("redrive",
-        "Requeue a queue's dead letters: all, or by age, reason, error, task or id.",
+    Subcommand("retry", "Run failed tasks again: by queue, task, error or id.",
+        _redrive, _add_redrive_arguments, "mqlite retry --error-class ConnectionError"),
+    Subcommand("redrive", "Requeue dead letters; the same as `retry`.",
         _redrive, _add_redrive_arguments,
         "mqlite redrive orders --reason MaxDeliveryCountExceeded --rate 10"),
-    Subcommand("purge", "Delete dead letters of a queue permanently.",
+    Subcommand("purge", "Delete the failed tasks (dead letters) of a queue.",
         _purge, _add_purge_arguments, "mqlite purge orders --older-than 30d"),
 )
 # fmt: on

@@ -9,7 +9,6 @@ from django_mqlite import timing
 from django_mqlite.models import Message, Queue
 from django_mqlite.operations.confirmed import prepare_empty, prepare_prune
 from django_mqlite.types import State
-from django_mqlite.utils.formatting import state_label
 
 from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
 from ..terminal.output import Output, plural, require_terminal
@@ -28,7 +27,7 @@ def _empty(options: Options, output: Output) -> None:
     counts = _counts_of_queue(queue, options)
     require_terminal(options)
     pending = prepare_empty(Message.objects.db_manager(options["database"]), queue)
-    parts = [f"{counts[state]:,} {state_label(state)}" for state in DELETED if counts[state]]
+    parts = [f"{counts[state]:,} {output.state(state)}" for state in DELETED if counts[state]]
     question = (
         f"Delete {plural(len(pending.ids), 'message')} of queue {queue} ({', '.join(parts)})? "
         "This is permanent."
@@ -98,9 +97,9 @@ def _prune(options: Options, output: Output) -> None:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("empty", "Delete the waiting messages of a queue and its dead letters, permanently.",
+    Subcommand("empty", "Delete everything in a queue that is not running or completed.",
         _empty, _add_empty_arguments, "mqlite empty orders"),
-    Subcommand("prune", "Delete completed messages and results of tasks early, permanently.",
+    Subcommand("prune", "Delete completed tasks and their results before they expire.",
         _prune, _add_prune_arguments, "mqlite prune emails --older-than 7d --dry-run"),
 )
 # fmt: on

@@ -55,7 +55,7 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
         type=int,
         default=0,
         metavar="N",
-        help="higher priorities are delivered first (0)",
+        help="higher priorities are delivered first (default: 0)",
     )
     add(
         "--group", dest="group_id", metavar="ID", help="deliver the messages of this group in order"

@@ -19,14 +19,15 @@ from ..terminal.input import (
     read_lines,
 )
 from ..terminal.output import Output, as_command_error, plural
-from .dead_letters import checked_ids, filters
+from .dead_letters import checked_ids, selected
 
 
 def _export(options: Options, output: Output) -> None:
     check_selection(options)
-    queue, letters = options["queue"], DeadLetter.objects.db_manager(options["database"])
-    ids = checked_ids(letters, queue, options["ids"]) if options["ids"] else None
-    matching = letters.matching(queue, ids=ids, **filters(options))
+    queue = options["queue"]
+    matching = selected(options, queue)
+    if options["ids"]:
+        matching = matching.filter(pk__in=checked_ids(options, output))
     json_lines, count = replace(output, as_json=True), 0
     for document in export_dead_letters(matching, limit=options["limit"]):
         json_lines.line(document, "")
@@ -74,9 +75,9 @@ def _store(importing: Import, text: TextIO, output: Output) -> None:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("export", "Write dead letters of a queue to stdout as JSON Lines.",
+    Subcommand("export", "Print the failed tasks (dead letters) of a queue as JSON Lines.",
         _export, add_selection, "mqlite export orders --error-class KeyError"),
-    Subcommand("import", "Store the dead letters of an export again.",
+    Subcommand("import", "Store the contents of an export again.",
         _import, _add_import_arguments, "mqlite import dead.jsonl --into orders"),
 )
 # fmt: on

@@ -53,21 +53,22 @@ def _health(options: Options, output: Output) -> None:
         "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
         "task_warnings": [warning._asdict() for warning in result.task_warnings],
     }
+    noun = output.worded("task", "message")
     verdict = ("healthy, with warnings", WARNING) if result.findings else ("healthy", SUCCESS)
     text = [
         *([] if problems else [output.colored(*verdict)]),
         *(finding_text(finding, output) for finding in result.findings),
         *(output.colored(f"{label}: {printable(jump)}", level) for jump in jumped),
-        f"oldest due message: {_ago(result.oldest_due_age)}",
+        f"oldest due {noun}: {_ago(result.oldest_due_age)}",
         f"last poll of a worker: {_ago(result.last_poll_age)}",
         f"live workers: {result.live_workers}",
         f"queues whose workers are all busy: {_some(result.busy_queues)}",
         f"paused queues: {_some(result.paused_queues)}",
         f"paused schedules: {_some(result.paused_schedules)}",
         f"workers that are gone: {printable(_some(result.lost_workers))}",
-        f"subscriptions without messages: {_some(result.silent_subscriptions)}",
-        f"retrying messages: {result.retrying:,}",
-        f"dead letters in the last hour: {result.recent_dead_letters:,}",
+        f"silent subscriptions: {_some(result.silent_subscriptions)}",
+        f"retrying {noun}s: {result.retrying:,}",
+        f"{output.dead_letter}s in the last hour: {result.recent_dead_letters:,}",
         *([] if result.disk_free is None else [f"free disk space: {result.disk_free:,} bytes"]),
     ]
     if result.wal_bytes is not None:

@@ -22,14 +22,24 @@ LINES = (
     "With --lines, each non-blank line becomes a message with the same options. All lines are held "
     "in memory and stored in one transaction, so an invalid line means that none is stored."
 )
+RETRY = f"""
+    Each task starts again with all its attempts. With --id, --task or --error-class, QUEUE is
+    optional. With only a QUEUE, the command asks for confirmation and retries all its failed tasks.
+    A task is skipped and reported if an unfinished one has its unique key. --rate also accepts a
+    rate such as 100/min.
+
+    {BATCHES}
+
+    {DURATION} {CLASS}
+"""
 
 DETAILS = {
     "stats": """
         Blocked messages wait behind the head of their group, and retrying messages run again after
         a failure. `waiting` counts deferred messages, and runs that wait for an event or children.
-        `busy` counts the occupied slots of the queue's workers, including those
-        shared with other queues. `wait` is the median time that a due message waited to be claimed,
-        and `run` the median duration of an attempt; both are accurate to about 9%.
+        `busy` counts the occupied slots of the queue's workers, including those shared with other
+        queues. `errors/h` counts failed attempts. `wait` estimates the median time that due work
+        waited for a worker, and `run` the median duration of an attempt.
 
         Workers record the last hour's figures every 15 s. The figures omit messages that were
         settled without a worker, and whatever a killed worker had not yet recorded.
@@ -42,10 +52,10 @@ DETAILS = {
     """,
     "list": f"""
         Without a filter, or with --group, the newest messages come first. The messages of a queue
-        are sorted by state (running, ready, scheduled, waiting, dead-lettered, completed), and
-        those in one state by queue. Dead letters are listed with the latest failure first.
+        are sorted by state (running, ready, scheduled, waiting, failed, completed), and
+        those in one state by queue. Failed ones are listed with the latest failure first.
 
-        --state also accepts `dead`, `retrying` and `blocked`; the last two cannot be combined with
+        `failed` and `dead-lettered` are one state. `retrying` and `blocked` cannot be combined with
         --group or --search. --search is case-sensitive and matches only ids, task names, the start
         of the subject and a mail's recipients, not bodies. --error-class and --runs all
         examine up to 10,000 messages per page. `scheduled` selects the stored state, which includes
@@ -53,10 +63,7 @@ DETAILS = {
 
         {CLASS}
     """,
-    "errors": """
-        Only the newest 100,000 dead letters are counted. Those without a recorded error are counted
-        by their reason.
-    """,
+    "errors": "Only the newest 100,000 are counted; those without an error, by their reason.",
     "show": ID,
     "why": f"For a running message, the output ends with its last sampled stack.\n\n{ID}",
     "tail": """
@@ -70,15 +77,8 @@ DETAILS = {
     """,
     "enqueue": f"{LINES}\n\n{ENCODING}\n\n{DURATION}",
     "publish": f"{LINES}\n\n{ENCODING}\n\n{DURATION}",
-    "redrive": f"""
-        Without a selection, the command asks for confirmation and redrives every dead letter of the
-        queue. A dead letter is skipped and reported if an unfinished message has its unique key.
-        --rate also accepts a rate such as 100/min.
-
-        {BATCHES}
-
-        {DURATION} {CLASS}
-    """,
+    "retry": RETRY,
+    "redrive": RETRY,
     "purge": f"{BATCHES}\n\n{DURATION} {CLASS}",
     "cancel": REFUSED,
     "release": f"""
@@ -91,7 +91,7 @@ DETAILS = {
     """,
     "run-now": REFUSED,
     "discard": f"""
-        The dead letters get the reason Discarded. A running coroutine is cancelled. Code in a
+        The tasks fail with the reason Discarded. A running coroutine is cancelled. Code in a
         thread continues, but its outcome is ignored.
 
         {REFUSED}
@@ -99,10 +99,7 @@ DETAILS = {
         {BATCHES}
     """,
     "activate": f"{REFUSED}\n\n{BATCHES}",
-    "empty": """
-        Active, scheduled and deferred messages count as waiting. Messages that are locked,
-        completed or referenced by a foreign key are kept.
-    """,
+    "empty": "This includes failed tasks. Rows that a foreign key refers to are kept.",
     "prune": DURATION,
     "export": f"""
         Dead letters are written in the order of their ids, and nothing is deleted. To delete them
@@ -133,8 +130,7 @@ DETAILS = {
         {ENCODING}
     """,
     "tasks": """
-        A run is one attempt, and `failed` is the share of the runs that were retried or became dead
-        letters. `run` and `wait` are medians, accurate to about 9%; p95 is the 95th percentile.
+        A run is one attempt. `run` and `wait` are estimated medians; p95 is the 95th percentile.
         Workers record their runs every 15 s. An attempt whose worker died counts as failed.
         `running` and `queued` are unfinished calls; a `+` means that not all were counted.
 

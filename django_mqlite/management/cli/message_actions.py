@@ -66,7 +66,7 @@ class Action:
         if self.in_queue:
             check_ids_or_queue(options)
             if options["queue"]:
-                self.in_queue.run(options, output, done=self.done)
+                self.in_queue.run(options, output, self)
                 return
         self._run_on_ids(options, output)
 
@@ -102,14 +102,13 @@ class Action:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InQueue:
-    """An operation for the messages of a queue in some states. `confirm` is the question."""
+    """An operation for the messages of a queue in some states. It always asks for confirmation."""
 
     prepare: Callable[..., PendingChange]
     """The selection. With several states, it takes `state`, `error_class` and `task`."""
     states: Sequence[State]
-    confirm: str
 
-    def run(self, options: Options, output: Output, *, done: str) -> None:
+    def run(self, options: Options, output: Output, action: Action) -> None:
         """Act only on the messages that were confirmed."""
         require_terminal(options)
         options = with_task_path(options)
@@ -122,12 +121,13 @@ class InQueue:
         }
         pending = self.prepare(messages, name, **selection)
         selected = plural(len(pending.ids), "message") + of_task(options)
-        question = self.confirm.format(count=selected, queue=name)
+        template = action.confirm or action.name.capitalize() + " {count}?"
+        question = template.format(count=f"{selected} of queue {name}")
         if options.get("state") == State.SCHEDULED:
             question += " This includes retrying messages, and runs that wait until a deadline."
         changed = output.apply_confirmed(pending, question, "messages", options)
-        text = f"{plural(changed, 'message')} of queue {name} {done}."
-        output.answer({"queue": name, done: changed}, text)
+        text = f"{plural(changed, 'message')} of queue {name} {action.done}."
+        output.answer({"queue": name, action.done: changed}, text)
 
 
 def _refusal(action: Action, explanation: Explanation) -> str:
@@ -142,6 +142,8 @@ def _refusal(action: Action, explanation: Explanation) -> str:
 def _state(explanation: Explanation) -> str:
     if "step" in explanation.facts:
         return f"it is a workflow run that {printable(explanation.text)}"
+    if explanation.facts["state"] == State.DEAD_LETTERED:
+        return "it has failed"
     retrying = explanation.facts["state"] == "scheduled" and explanation.facts["delivery_count"]
     return "it is retrying" if retrying else f"it is {state_label(explanation.facts['state'])}"
 
@@ -172,7 +174,7 @@ def _release(messages: MessageManager[Message], options: Options) -> Callable[[i
 ACTIONS = (
     Action(
         name="cancel",
-        help="Delete scheduled messages that have never run, permanently.",
+        help="Delete scheduled tasks that have never run, by id.",
         example="mqlite cancel 5 6",
         operation=lambda messages, options: messages.cancel,
         done="cancelled",
@@ -192,7 +194,7 @@ ACTIONS = (
     ),
     Action(
         name="run-now",
-        help="Make scheduled messages due now, including those that wait for a retry.",
+        help="Make scheduled or retrying tasks due now.",
         example="mqlite run-now 5",
         operation=lambda messages, options: messages.run_now,
         done="made due",
@@ -202,19 +204,14 @@ ACTIONS = (
     ),
     Action(
         name="discard",
-        help="End unfinished messages without another attempt; they become dead letters.",
+        help="Mark unfinished tasks as failed; `retry` runs them again.",
         example="mqlite discard --queue orders --state deferred",
         operation=lambda messages, options: messages.discard,
         done="discarded",
         refused=_state,
-        confirm="Discard {count}? They become dead letters, and running attempts are cancelled or "
+        confirm="Discard {count}? They are kept as failed, and running attempts are cancelled or "
         "their outcome is ignored.",
-        in_queue=InQueue(
-            prepare=prepare_discard,
-            states=UNFINISHED,
-            confirm="Discard {count} of queue {queue}? They become dead letters, and running "
-            "attempts are cancelled or their outcome is ignored.",
-        ),
+        in_queue=InQueue(prepare=prepare_discard, states=UNFINISHED),
     ),
     Action(
         name="activate",
@@ -224,11 +221,7 @@ ACTIONS = (
         done="activated",
         wakes=True,
         refused=_state,
-        in_queue=InQueue(
-            prepare=prepare_activate,
-            states=(State.DEFERRED,),
-            confirm="Activate {count} of queue {queue}?",
-        ),
+        in_queue=InQueue(prepare=prepare_activate, states=(State.DEFERRED,)),
     ),
 )
 

@@ -19,7 +19,7 @@ from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
 from django_mqlite.types import Page, State
 from django_mqlite.utils.validation import optional_error_class
 
-from ..terminal.arguments import TASK, Options, Subcommand, count, state
+from ..terminal.arguments import LISTED_STATES, TASK, Options, Subcommand, count, state
 from ..terminal.output import Output, shortened
 from ..terminal.table import text_column
 from .message_formats import SUMMARY, columns, document, row
@@ -32,18 +32,13 @@ LIST_COLUMNS = (
 
 def _listed_state(text: str) -> str:
     """Return a state, or "retrying", "blocked" or "waiting", which the table shows as states."""
-    return text if text in (*PARTS, WAITING) else state(text)
+    return text.lower() if text.lower() in (*PARTS, WAITING) else state(text)
 
 
 def _add_list_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    add(
-        "--state",
-        type=_listed_state,
-        metavar="STATE",
-        help="only in this state, such as dead-lettered",
-    )
+    add("--state", type=_listed_state, metavar="STATE", help=f"one of {LISTED_STATES}")
     add("--group", metavar="ID", help="only of this group")
     add("--task", metavar="NAME", help=TASK)
     text = f"only workflow runs: {', '.join(RUN_REASONS)}"
@@ -55,12 +50,8 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
         help="sequence number, message id, correlation id, task name, beginning of the subject, "
         "or address of a mail's recipient",
     )
-    add("--limit", type=count, default=50, metavar="N", help="messages per page (50)")
-    add(
-        "--after",
-        metavar="PLACE",
-        help="show the page at PLACE, as printed below the previous page",
-    )
+    add("--limit", type=count, default=50, metavar="N", help="rows per page (default: 50)")
+    add("--after", metavar="PLACE", help="continue at PLACE, as printed below the previous page")
 
 
 def _page(options: Options) -> Page:
@@ -111,7 +102,7 @@ def _list(options: Options, output: Output) -> None:
         {"messages": summaries, "next": page.next},
         columns(names),
         [row(message, names) for message in rows],
-        empty=f"There are no such messages{searched}.",
+        empty=f"There are no such {output.worded('calls', 'messages')}{searched}.",
     )
     if page.may_omit_tasks:
         output.note(
@@ -124,7 +115,7 @@ def _list(options: Options, output: Output) -> None:
 
 def _add_errors_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    parser.add_argument("--limit", type=count, default=20, metavar="N", help="at most N (20)")
+    parser.add_argument("--limit", type=count, default=20, metavar="N", help="rows (default: 20)")
 
 
 def _errors_by_class(options: Options, output: Output) -> None:
@@ -132,12 +123,12 @@ def _errors_by_class(options: Options, output: Output) -> None:
     counts = letters.count_by_error(options["queue"], limit=options["limit"])
     output.answer_table(
         {"errors": [count._asdict() for count in counts]},
-        ("dead letters", text_column("error"), text_column("reason")),
+        (f"{output.dead_letter}s", text_column("error"), text_column("reason")),
         [
             (count.dead_letters, shortened(count.error_class), shortened(count.reason))
             for count in counts
         ],
-        empty="There are no dead letters.",
+        empty=f"There are no {output.dead_letter}s.",
     )
 
 
@@ -152,13 +143,13 @@ PEEK_COLUMNS = (
     "subject",
     "body",
 )
-DEAD_COLUMNS = ("id", "dead for", "attempts", "group", "subject", "last error")
+DEAD_COLUMNS = ("id", "failed for", "attempts", "group", "subject", "last error")
 
 
 def _add_peek_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", metavar="QUEUE", help="name of the queue")
-    parser.add_argument("--dead", action="store_true", help="dead letters, oldest first")
-    parser.add_argument("--limit", type=count, default=10, metavar="N", help="at most N (10)")
+    parser.add_argument("--dead", "--failed", action="store_true", help="failed ones, oldest first")
+    parser.add_argument("--limit", type=count, default=10, metavar="N", help="rows (default: 10)")
 
 
 def _peek(options: Options, output: Output) -> None:
@@ -170,17 +161,17 @@ def _peek(options: Options, output: Output) -> None:
         {"queue": queue, "messages": [document(message) for message in messages]},
         columns(names),
         [row(message, names) for message in messages],
-        empty=f"Queue {queue} has no {'dead letters' if dead else 'messages to claim'}.",
+        empty=f"Queue {queue} has no {f'{output.dead_letter}s' if dead else 'messages to claim'}.",
     )
 
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("list", "List messages by queue, state, group or task, or search for one.",
-        _list, _add_list_arguments, "mqlite list orders --state dead-lettered"),
-    Subcommand("errors", "Count dead letters by the class of their last error.",
+    Subcommand("list", "Find tasks or messages, for example with --state failed.",
+        _list, _add_list_arguments, "mqlite list --state failed"),
+    Subcommand("errors", "Count the failed tasks by their last error.",
         _errors_by_class, _add_errors_arguments, "mqlite errors orders"),
-    Subcommand("peek", "Show the next messages of a queue, or its dead letters.",
+    Subcommand("peek", "Show what runs next in a queue, or what has failed.",
         _peek, _add_peek_arguments, "mqlite peek orders --limit 3"),
 )
 # fmt: on

@@ -110,7 +110,7 @@ def _resume(options: Options, output: Output) -> None:
 
 def _refusal(run: Message, doubts: Sequence[tuple[str, int | None]], outcome: str) -> str:
     if run.state != State.DEAD_LETTERED:
-        return f"it is {run.state}, not a dead letter"
+        return f"it is {run.state}, not failed"
     if doubts:
         return f"its step {doubts[0][0]!r} is in doubt"
     return (
@@ -121,7 +121,7 @@ def _refusal(run: Message, doubts: Sequence[tuple[str, int | None]], outcome: st
 def _caveat(app: CommandHooks, run: Message) -> str:
     if doubts := app.doubts_of(run):
         return f"; its step {doubts[0][0]!r} is in doubt, so continue with `mqlite resume-run`"
-    return "; redrive it to continue" if run.state == State.DEAD_LETTERED else ""
+    return "; retry it to continue" if run.state == State.DEAD_LETTERED else ""
 
 
 def _find_run(options: Options) -> tuple[CommandHooks, Message]:

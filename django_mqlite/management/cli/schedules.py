@@ -9,8 +9,8 @@ from django.core.management.base import CommandError
 from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
-from django_mqlite.types import Explanation, ScheduleStatus
-from django_mqlite.utils.formatting import printable, state_label
+from django_mqlite.types import ScheduleStatus
+from django_mqlite.utils.formatting import printable
 
 from ..terminal.arguments import Options, Subcommand, count
 from ..terminal.output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
@@ -43,7 +43,7 @@ def _add_arguments(parser: ArgumentParser) -> None:
         "--limit",
         type=count,
         metavar="N",
-        help=f"per page ({PAGE}, plus the declared ones)",
+        help=f"per page (default: {PAGE}, plus the declared ones)",
     )
     add("--after", default="", metavar="NAME", help="show the page after this name")
 
@@ -69,7 +69,7 @@ def _list(schedules: ScheduleManager[Schedule], options: Options, output: Output
     output.answer_table(
         {"schedules": [document(status) for status in page], "next": last},
         COLUMNS,
-        [_row(status) for status in page],
+        [_row(status, output) for status in page],
         empty="There are no such schedules." if search or after else NO_SCHEDULES,
     )
     for error in () if output.as_json else import_errors():
@@ -78,9 +78,10 @@ def _list(schedules: ScheduleManager[Schedule], options: Options, output: Output
         output.note(f"For the next page, add --after {last}")
 
 
-def _row(status: ScheduleStatus) -> list[object]:
+def _row(status: ScheduleStatus, output: Output) -> list[object]:
     outcome = status.last_outcome
-    last = f"#{status.last_message} {_became(outcome)}" if outcome else None
+    state = outcome and (outcome.facts["state"] or outcome.code.replace("_", " "))
+    last = f"#{status.last_message} {output.state(state)}" if state else None
     code = status.explanation.code
     return [
         status.name,
@@ -91,12 +92,6 @@ def _row(status: ScheduleStatus) -> list[object]:
         status.definition,
         status.target,
     ]
-
-
-def _became(outcome: Explanation) -> str:
-    """Return the state of the last message in a word or two."""
-    state = outcome.facts["state"]
-    return state_label(state) if state else outcome.code.replace("_", " ")
 
 
 def document(status: ScheduleStatus) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from django_mqlite.timing import iso, now_ms
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
 from django_mqlite.utils.formatting import (
+    TASK_TYPES,
     debounce_limit,
     format_progress,
     format_time,
@@ -180,6 +181,8 @@ def _fact_label(name: str, message: Message) -> str:
     """Return the label of a column; a completed message has no lease, but keeps its last holder."""
     if name == "locked_by" and message.state == State.COMPLETED:
         return "completed by"
+    if message.content_type in TASK_TYPES:
+        name = name.replace("dead_letter", "failure")
     return "attempts" if name == "delivery_count" else name.replace("_", " ")
 
 
@@ -213,9 +216,9 @@ def _block(heading: str, text: str) -> Iterator[str]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("show", "Show everything about a message, and why it has not run.",
+    Subcommand("show", "Show one task or message, with its arguments and tracebacks.",
         _show, add_id, "mqlite show 17"),
-    Subcommand("why", "Explain why a message or a recurring schedule has not run.",
+    Subcommand("why", "Explain why a task or a schedule has not run.",
         _why, _add_why_arguments, "mqlite why 17"),
 )
 # fmt: on

@@ -23,8 +23,8 @@ from ..terminal.table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (
     "queue", "ready", "blocked", "running", "scheduled", "retrying", "waiting", "completed",
-    "dead-lettered", "oldest due", Column("workers", is_kept=True), "busy", "done/h", "failed/h",
-    "wait", "run", text_column("note"),
+    State.DEAD_LETTERED, "oldest due", Column("workers", is_kept=True), "busy", "done/h",
+    "errors/h", "wait", "run", text_column("note"),
 )  # fmt: skip
 KEY_COLUMNS = (
     "queue", text_column("busiest keys"), text_column("busiest groups"),
@@ -35,7 +35,7 @@ CLEAR_SCREEN = "\x1b[2J\x1b[H"
 
 
 def _add_stats_arguments(parser: ArgumentParser) -> None:
-    text = "refresh every S seconds (2) until Ctrl-C"
+    text = "refresh every S seconds until Ctrl-C (default: 2)"
     parser.add_argument("--watch", type=interval, nargs="?", const=2.0, metavar="S", help=text)
 
 
@@ -52,7 +52,8 @@ def _stats(options: Options, output: Output) -> None:
             output.line(document, "")
         else:
             rows = list(_rows(queues, manager.database))
-            output.answer_table(document, COLUMNS, rows, empty=NO_QUEUES, parts=4)
+            columns = [output.state(name) if isinstance(name, State) else name for name in COLUMNS]
+            output.answer_table(document, columns, rows, empty=NO_QUEUES, parts=4)
             if (moving := list(_trend_rows(known))) and not output.as_json:
                 output.line(None, "")
                 output.answer_table(None, TREND_COLUMNS, moving, empty="")
@@ -185,18 +186,13 @@ def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -
         _marked(busy, WARNING, queue.is_busy),
         queue.completed,
         _marked(queue.failed, WARNING, queue.failed > 0),
-        _median(queue.wait),
-        _median(queue.run),
+        *(times and format_estimate(times.median_ms) for times in (queue.wait, queue.run)),
         _marked(_note(queue), WARNING, stats.paused),
     ]
 
 
 def _marked(value: object, level: str, is_wrong: bool) -> Marked:
     return Marked(value, level if is_wrong else "")
-
-
-def _median(times: DeliveryTimes | None) -> str | None:
-    return None if times is None else format_estimate(times.median_ms)
 
 
 def _note(queue: QueueOverview) -> str | None:
@@ -211,7 +207,7 @@ def _note(queue: QueueOverview) -> str | None:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("stats", "Count each queue's messages by state; show its workers and last hour.",
+    Subcommand("stats", "Show each queue's tasks by state, its workers and its last hour.",
         _stats, _add_stats_arguments, "mqlite stats --watch"),
 )
 # fmt: on

@@ -7,7 +7,6 @@ from contextlib import suppress
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.types import State
-from django_mqlite.utils.formatting import state_label
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import Output, cell, repeat, shortened
@@ -20,30 +19,28 @@ PAGE = 100
 
 def _add_tail_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    parser.add_argument("--dead", action="store_true", help="new dead letters only")
+    parser.add_argument("--dead", "--failed", action="store_true", help="only those that fail")
 
 
 def _tail(options: Options, output: Output) -> None:
     messages = Message.objects.db_manager(options["database"])
     dead = options["dead"]
+    noun = output.dead_letter if dead else output.worded("call", "message")
     new_messages = (NewDeadLetters if dead else Arrivals)(messages, options["queue"])
 
     def show() -> None:
         for message in new_messages.take():
-            output.line(document(message), _tail_line(message))
+            output.line(document(message), _tail_line(message, output.state(message.state)))
         if new_messages.may_have_more:
-            output.note(
-                f"Only the last {PAGE} dead letters are shown; `mqlite list` shows all of them."
-            )
+            output.note(f"Only the last {PAGE} {noun}s are shown; `mqlite list` shows all of them.")
 
     with suppress(KeyboardInterrupt):  # Ctrl-C is the regular end as soon as the note says so
-        output.note(f"Showing new {'dead letters' if dead else 'messages'} until Ctrl-C.")
+        output.note(f"Showing new {noun}s until Ctrl-C.")
         repeat(show, every=POLL_INTERVAL)
 
 
-def _tail_line(message: Message) -> str:
+def _tail_line(message: Message, state: str) -> str:
     at, text = message.finished_at or message.enqueued_at, message.dead_letter_reason
-    state = state_label(message.state)
     facts = (message.queue, state, shortened(message.group_id), recipients_or_subject(message))
     parts = (at, f"#{message.pk}", *facts, text or body_preview(message))
     return "  ".join(map(cell, parts))
@@ -98,7 +95,7 @@ class NewDeadLetters:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("tail", "Show messages as they are enqueued or dead-lettered, until Ctrl-C.",
+    Subcommand("tail", "Show tasks as they are enqueued or fail, until Ctrl-C.",
         _tail, _add_tail_arguments, "mqlite tail --dead"),
 )
 # fmt: on

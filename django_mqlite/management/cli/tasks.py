@@ -21,7 +21,7 @@ from ..terminal.output import ERROR, Marked, Output, ago, shortened
 from ..terminal.table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (
-    "task", Column("runs", is_kept=True), "failed", "run", "run p95", "wait", "wait p95",
+    "task", Column("runs", is_kept=True), "failed attempts", "run", "run p95", "wait", "wait p95",
     "last run", "running", "queued", text_column("jump"), text_column("last error"),
 )  # fmt: skip
 
@@ -29,7 +29,7 @@ COLUMNS: tuple[Column | str, ...] = (
 def _add_arguments(parser: ArgumentParser) -> None:
     text = "list only the tasks whose path contains this text"
     parser.add_argument("name", nargs="?", default="", metavar="TEXT", help=text)
-    text = "count the runs of the last hour or of the last day (day)"
+    text = "count the runs of the last hour or of the last day (default: day)"
     parser.add_argument("--last", choices=list(WINDOWS), default="day", help=text)
 
 
@@ -91,10 +91,8 @@ def _row(task: TaskStats, error: str | None, total: Period, calls: CallCounts) -
     ]
 
 
-def _cells(times: DeliveryTimes | None) -> list[str | None]:
-    if times is None:
-        return [None, None]
-    return [format_estimate(times.median_ms), format_estimate(times.p95_ms)]
+def _cells(times: DeliveryTimes | None) -> list[object]:
+    return [times and format_estimate(times.median_ms), times and format_estimate(times.p95_ms)]
 
 
 def _document(task: TaskStats, error: str | None, window: Window, *, now: int) -> dict[str, Any]:
@@ -135,7 +133,7 @@ def jump_document(jump: Jump) -> dict[str, Any]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("tasks", "List the task functions with their runs, failures and times.",
+    Subcommand("tasks", "Show each task's runs, failed attempts and times.",
         _tasks, _add_arguments, "mqlite tasks --last hour"),
 )
 # fmt: on

@@ -33,6 +33,7 @@ class SubcommandParser(CommandParser):
     def __init__(self, **options: Any) -> None:
         self.argument_names: dict[str, str] = {}
         super().__init__(**options)
+        self.suggest_on_error = False
 
     def add_argument(self, *names: str, **options: Any) -> Action:
         action = super().add_argument(*names, **options)
@@ -47,8 +48,11 @@ class Command(ShellCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.formatter_class = HelpFormatter
-        parser.description = _description()
+        parser.usage, parser.description = "%(prog)s COMMAND [options]", _description()
+        # Python 3.14 suggests the most similar word, even `empty`, `delete` or `revoke`.
+        parser.suggest_on_error = False  # type: ignore[attr-defined]
         subparsers = parser.add_subparsers(
+            prog=parser.prog,
             dest="subcommand",
             required=True,
             metavar="COMMAND",
@@ -94,19 +98,13 @@ def _description() -> str:
     """Return the commands with their help, under the heading of their group."""
     column = max(map(len, SUBCOMMANDS)) + 4
     width = max(_width(), column + 20)
-    paragraphs = [textwrap.fill(Command.help, width)]
+    fill_row = textwrap.TextWrapper(width, subsequent_indent=" " * column).fill
+    paragraphs = [_wrapped(Command.help)]
     for heading, names in GROUPS.items():
-        lines = [
-            textwrap.fill(
-                f"  {name:<{column - 2}}{SUBCOMMANDS[name].help}",
-                width,
-                subsequent_indent=" " * column,
-            )
-            for name in names
-        ]
-        paragraphs.append("\n".join([f"{heading}:", *lines]))
+        rows = (fill_row(f"  {name}".ljust(column) + SUBCOMMANDS[name].help) for name in names)
+        paragraphs.append("\n".join([f"{heading}:", *rows]))
     closing = "`manage.py mqlite COMMAND --help` shows the options of a command and an example."
-    return "\n\n".join([*paragraphs, textwrap.fill(closing, width)])
+    return "\n\n".join([*paragraphs, _wrapped(closing)])
 
 
 def _wrapped(text: str) -> str:

@@ -48,13 +48,13 @@ class Command(ShellCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         add = parser.add_argument
-        add("--host", default="127.0.0.1", help="address to listen on (127.0.0.1)")
+        add("--host", default="127.0.0.1", help="address to listen on (default: 127.0.0.1)")
         add(
             "--port",
             type=partial(count, maximum=65_535),
             default=PORT,
             metavar="N",
-            help=f"port to listen on ({PORT})",
+            help=f"port to listen on (default: {PORT})",
         )
         add(
             "--tokens-file",
@@ -72,7 +72,7 @@ class Command(ShellCommand):
             type=partial(seconds, minimum_ms=1),
             default=60.0,
             metavar="S",
-            help="how long a request may take to arrive, for slow connections (60)",
+            help="how long a request may take to arrive, for slow connections (default: 60)",
         )
         add(
             "--no-reaper",

@@ -15,8 +15,9 @@ class Command(ShellCommand):
     requires_system_checks = ()
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        add_database(parser)
+        parser.usage = "%(prog)s [options]"
         add_worker_arguments(parser)
+        add_database(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         run_worker_command(options, self.check)

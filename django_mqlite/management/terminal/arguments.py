@@ -118,36 +118,32 @@ STATE_NAMES = {
     "ready": State.ACTIVE,
     "running": State.LOCKED,
     "waiting": State.DEFERRED,
+    "successful": State.COMPLETED,
+    "failed": State.DEAD_LETTERED,
     "dead": State.DEAD_LETTERED,
 }
+LISTED_STATES = "ready, running, retrying, scheduled, waiting, blocked, completed, failed"
 
 
-def state(text: str) -> State:
-    """Return a state by its stored name, or by the one that the output shows."""
+def state(text: str, known: str = LISTED_STATES) -> State:
+    """Return a state by its stored name, or by its name in the output, the admin or Django."""
     try:
-        return STATE_NAMES.get(text) or State(text.replace("-", "_"))
+        return STATE_NAMES.get(text.lower()) or State(text.lower().replace("-", "_"))
     except ValueError:
-        known = ", ".join(map(_state_name, State))
         raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
-
-
-def _state_name(state: State) -> str:
-    names = (name for name, named in STATE_NAMES.items() if named == state)
-    return "dead-lettered" if state == State.DEAD_LETTERED else next(names, state.value)
 
 
 def unfinished_state(text: str) -> State:
     """Return the state of unfinished messages with this name."""
-    if text == "waiting":
+    if text.lower() == "waiting":
         raise ArgumentTypeError(
             "Waiting messages have two stored states: use `deferred` for those without a deadline, "
             "or pass the ids from `mqlite list --state waiting`."
         )
-    found = state(text)
-    if found not in UNFINISHED:
+    known = "ready, running, scheduled, deferred"
+    if (found := state(text, known)) not in UNFINISHED:
         raise ArgumentTypeError(
-            f"Invalid state {text!r}: use one of ready, running, scheduled, deferred, "
-            "because other messages have ended."
+            f"Invalid state {text!r}: use one of {known}, because other messages have ended."
         )
     return found
 
@@ -223,18 +219,13 @@ def add_id(parser: ArgumentParser) -> None:
     parser.add_argument("id", metavar="ID", help="sequence number, or message id")
 
 
-def add_selection(parser: ArgumentParser) -> None:
+def add_selection(parser: ArgumentParser, *, needs_queue: bool = True) -> None:
     """Add QUEUE, and the options that select some of its dead letters."""
     add = parser.add_argument
-    add("queue", metavar="QUEUE", help="queue of the dead letters")
+    add("queue", nargs=None if needs_queue else "?", metavar="QUEUE", help="name of the queue")
     add("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
     add("--limit", type=count, metavar="N", help="at most N, oldest first")
-    add(
-        "--older-than",
-        type=duration,
-        metavar="DURATION",
-        help="dead for at least this long, such as 7d",
-    )
+    add("--older-than", type=duration, metavar="DURATION", help="failed at least this long ago")
     add("--reason", metavar="NAME", help="only with this reason")
     add("--error-class", metavar="CLASS", help="only if the last error is of this class")
     add("--task", metavar="NAME", help=TASK)

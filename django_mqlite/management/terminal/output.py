@@ -18,9 +18,10 @@ from django.utils.timezone import localtime
 
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
+from django_mqlite.handlers.vocabulary import worded
 from django_mqlite.operations.confirmed import PendingChange
-from django_mqlite.types import BulkCount
-from django_mqlite.utils.formatting import SECOND, format_duration, printable
+from django_mqlite.types import BulkCount, State
+from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
 from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.progress_bar import progress_bar
 
@@ -52,6 +53,18 @@ class Output:
     stderr: OutputWrapper
     style: Style
     as_json: bool = False
+
+    def worded(self, for_tasks: str, for_messages: str) -> str:
+        """Return the project's word. JSON skips importing its modules, which may print."""
+        return for_messages if self.as_json else worded(for_tasks, for_messages)
+
+    @property
+    def dead_letter(self) -> str:
+        return self.worded("failed task", "dead letter")
+
+    def state(self, state: str) -> str:
+        label = state_label(state)
+        return self.worded("failed", label) if state == State.DEAD_LETTERED else label
 
     def answer(self, document: object, text: str, *, failed: bool = False) -> None:
         """Write the document as JSON, or the text; exit with code 1 if the command failed."""
@@ -134,7 +147,7 @@ class Output:
         if not pending.ids:
             return BulkCount(referenced=pending.referenced)
         self.confirm(question, options)
-        with self.progress(noun, len(pending.ids)) as progress:
+        with self.progress(noun, len(pending.ids[: pending.limit or None])) as progress:
             return pending.apply(progress)
 
     def _write(self, text: str) -> None:

@@ -52,7 +52,7 @@ def behind_discarded(survey: Survey) -> Iterator[Symptom]:
 
 
 def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: Any) -> Symptom:
-    text = _("Queue %(queue)s has messages that wait for #%(id)d, which") + f" {reason}."
+    text = _("Queue %(queue)s has work that waits for #%(id)d, which") + f" {reason}."
     advice = advice or _("Read `manage.py mqlite why %(id)d`; then run it now or activate it.")
     return survey.symptom(text, advice, since, **words)
 

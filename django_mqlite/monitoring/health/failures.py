@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from operator import itemgetter
+from shlex import quote
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -190,7 +191,7 @@ def crashing(survey: Survey) -> Iterator[Symptom]:
     )
     advice = _(
         "`manage.py mqlite workers` lists the processes that died. Correct the cause, and "
-        "redrive #%(id)d if it has failed."
+        "retry #%(id)d if it has failed."
     )
     for failed in _by_task(survey):
         queue, task = failed[0].queue, failed[0].task
@@ -225,8 +226,8 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
         count,
     )
     advice = _(
-        "`manage.py mqlite show %(id)d` has the error. Correct the cause; then redrive any "
-        "dead letters of queue %(queue)s."
+        "`manage.py mqlite show %(id)d` has the error. Correct the cause; then "
+        "`manage.py mqlite retry %(calls)s` retries what has failed."
     )
     if call.reason == "TTLExpired":
         advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
@@ -236,10 +237,11 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
     elif call.content_type == MAIL:
         advice = _(
             "Check the mail server and its settings; `manage.py mqlite show %(id)d` has the "
-            "error. Waiting mail then leaves by itself; redrive any dead letters."
+            "error. Waiting mail then leaves by itself; `manage.py mqlite retry %(queue)s` "
+            "resends failed mail."
         )
-    error = error or "abandon()"
-    return survey.symptom(text, advice, since, count=count, error=error, **_words(call))
+    words = _words(call) | {"calls": f"--task {quote(call.task)}" if call.task else call.queue}
+    return survey.symptom(text, advice, since, count=count, error=error or "abandon()", **words)
 
 
 def _words(call: FailedMessage) -> dict[str, Any]:
@@ -247,6 +249,6 @@ def _words(call: FailedMessage) -> dict[str, Any]:
     if call.content_type == MAIL:
         subject = _("Sending mail from queue %(queue)s") % {"queue": call.queue}
     elif schedule := schedule_of(parse_object(call.tick_properties)):
-        names = {"schedule": schedule, "target": call.task or call.queue}
-        subject = _("Schedule %(schedule)s (%(target)s)") % names
+        subject = _("Schedule %(schedule)s") % {"schedule": schedule}
+        subject += f" ({target})" if (target := call.task or call.queue) != schedule else ""
     return {"queue": call.queue, "task": call.task, "id": call.id, "subject": subject}

@@ -104,7 +104,7 @@ def _listed(declared: Iterable[str], created: Mapping[str, object]) -> Iterator[
 
 
 def cannot_enqueue(survey: Survey) -> Iterator[Symptom]:
-    text = _("Schedule %(subject)s cannot enqueue its message: %(error)s")
+    text = _("Schedule %(subject)s cannot enqueue its work: %(error)s")
     advice = _("Correct the schedule or its task; `manage.py mqlite schedules %(name)s` shows it.")
     errors = {name: r.error for name, _schedule, r in _declared(survey) if r and r.error}
     for name, subject in _listed(errors, survey.schedules.failing):
@@ -204,7 +204,7 @@ def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
 
 def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterator[Symptom]:
     """Yield the queues or schedules whose work only expires; with `is_slow`, for lack of slots."""
-    text = _("Queue %(queue)s has completed nothing for %(time)s: its messages expire.")
+    text = _("Queue %(queue)s has completed nothing for %(time)s: its work expires.")
     if of_ticks:
         text = _(
             "Schedule %(schedule)s has not run for %(time)s: its ticks expire in queue %(queue)s."

@@ -59,12 +59,12 @@ def within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
 
 
 def change_ids(
-    using: str, ids: Sequence[int], change: Change, *, progress: Progress | None = None
+    using: str, ids: Sequence[int], change: Change, progress: Progress | None = None, limit: int = 0
 ) -> BulkCount:
-    """Change the messages with these ids."""
+    """Change the messages with these ids; with a `limit`, stop once that many are changed."""
     done, sizes, end = BulkCount(), _sizes(using), 0
-    while end < len(ids):
-        batch = within_bytes(using, ids[end : end + next(sizes)])
+    while end < len(ids) and (room := limit - done if limit else len(ids)):
+        batch = within_bytes(using, ids[end : end + min(next(sizes), room)])
         end += len(batch)
         with yield_to_other_writers(using):
             done = done.plus(change(batch))

@@ -62,7 +62,7 @@ def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Expl
     if (run := runs.filter(pk=message.id).first()) is None:
         return usual
     if not (doubts := doubts_of(run)):
-        text = _("is no longer in doubt, and a redrive resumes it. Now: %(usual)s")
+        text = _("is no longer in doubt, and a retry resumes it. Now: %(usual)s")
         is_decided = run.dead_letter_reason == "InDoubt" and not has_parent_moved_on(using, run.pk)
         return replace(usual, text=text % {"usual": usual.text}) if is_decided else usual
     children = [doubt.child for doubt in doubts if doubt.child]

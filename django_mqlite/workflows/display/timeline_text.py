@@ -57,7 +57,7 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
                 names = cell(", ".join(map(str, doubts[:MAX_LISTED])))
                 text.append(f"In doubt: {names}. Check the effect, and use `mqlite resume-run`.")
             elif not keys["can_resume"]:
-                text.append("A redrive would end in the same way: enqueue a new run.")
+                text.append("A retry would end in the same way: enqueue a new run.")
                 text += [REOPEN] * any(step["status"] == "failed" for step in steps)
     return keys, text
 

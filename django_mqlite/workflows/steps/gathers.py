@@ -85,7 +85,7 @@ def _join(journal: Journal, step: Row) -> Row:
         raise InDoubt(step.name, in_doubt)
     journal.update(owes_compensation=True)
     error = StepFailed(step.name, [outcome_of(failed[halfway[0]])])
-    error.description += ", a workflow that stopped halfway: resume that one, or redrive this run"
+    error.description += ", a workflow that stopped halfway: resume that one, or retry this run"
     raise error
 
 

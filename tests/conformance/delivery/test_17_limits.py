@@ -413,7 +413,7 @@ def test_explanation_names_the_leases(two_at_once):
 
     assert why.code == "max_in_flight"
     assert why.text == (
-        "waits for the limit of queue jobs: 2 of 2 in flight; 2 other messages come first; "
+        "waits for the limit of queue jobs: 2 of 2 in flight; 2 others come first; "
         "no live worker serves the queue"
     )
     assert (why.facts["in_flight"], why.facts["max_in_flight"]) == (2, 2)

@@ -41,7 +41,7 @@ def test_why_names_the_key_and_its_leases(make_queue):
     assert explanation.code == "max_in_flight_per_key"
     assert explanation.text == (
         f"waits for a slot of key “a”: 2 of 2 in flight (#{first}, #{second}); "
-        "1 other message of the key comes first"
+        "1 other of the key comes first"
     )
     expected = {
         "limit_key": "a", "max_in_flight_per_key": 2, "in_flight": 2, "holders": [first, second],
@@ -95,7 +95,7 @@ def test_lists_and_counts_are_bounded(make_queue):
     explanation = why(ids[-1])
 
     assert (explanation.facts["in_flight"], explanation.facts["holders"]) == (12, ids[:10])
-    assert explanation.text.endswith(f"#{ids[9]}, …); 1000+ other messages of the key come first")
+    assert explanation.text.endswith(f"#{ids[9]}, …); 1000+ others of the key come first")
 
 
 def test_why_names_the_rate_and_the_next_token(make_queue, clock):
@@ -130,7 +130,7 @@ def test_fair_queue_states_no_count_of_all_messages_ahead(make_queue):
         assert (explanation.code, explanation.facts["ahead"]) == ("claimable", None)
         assert explanation.text == (
             "can be claimed in its turn; the keys of queue jobs take turns; "
-            "of the earlier messages, most have the same key"
+            "of the earlier ones, most have the same key"
         )
     assert (why(ids[-1]).code, why(ids[-1]).facts["key_ahead"]) == ("key_turn", 49)
     assert Message.objects.explain(ids[-1]).facts["limit_key"] == "a"

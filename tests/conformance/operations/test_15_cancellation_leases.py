@@ -186,7 +186,7 @@ def test_explanation_names_the_discarded_call(make_pair, kind):
 
     assert (explanation.code, explanation.facts["discarded"]) == ("behind_discarded", old.pk)
     assert explanation.text == (
-        f"waits until the code of the discarded message #{old.pk} has stopped on w1"
+        f"waits until the code of the discarded #{old.pk} has stopped on w1"
     )
 
 

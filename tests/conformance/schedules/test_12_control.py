@@ -352,7 +352,7 @@ def test_explanation_names_the_error_of_a_failing_schedule(declare, clock):
     tick(declare(queue="missing"), clock)
 
     assert code() == "failing"
-    assert text().startswith("its message cannot be enqueued: QueueNotFound: There is no queue")
+    assert text().startswith("its work cannot be enqueued: QueueNotFound: There is no queue")
 
 
 @pytest.mark.rule("12.8")
@@ -563,7 +563,7 @@ def test_schedule_that_cannot_enqueue_is_a_problem(declare, clock, queue):
 
     ((code, text),) = problems()
     assert code == "failing"
-    assert text.startswith("Schedule s cannot enqueue its message: QueueNotFound: ")
+    assert text.startswith("Schedule s cannot enqueue its work: QueueNotFound: ")
 
 
 @pytest.mark.rule("12.8")

@@ -596,4 +596,4 @@ def test_advice_follows_the_doubt():
     redrive(*children_of(run))
     drain()
 
-    assert "no longer in doubt, and a redrive resumes it" in message_of(run).explain().text
+    assert "no longer in doubt, and a retry resumes it" in message_of(run).explain().text

@@ -111,12 +111,12 @@ def test_health_names_the_six_problems(planted):
         "PROBLEM: The disk of the database has only 12,000,000 bytes left.",
         "PROBLEM: Queue emails has work that is due, but no live worker serves it.",
         (
-            f"PROBLEM: Queue orders has messages that wait for #{head}, which is waiting to be "
+            f"PROBLEM: Queue orders has work that waits for #{head}, which is waiting to be "
             "activated."
         ),
-        "dead letters in the last hour: 1",
+        "failed tasks in the last hour: 1",
         f"workers that are gone: {WORKER}",
-        "subscriptions without messages: german",
+        "silent subscriptions: german",
     ):
         assert part in text.splitlines()
     document = json.loads(failed("health", "--json"))
@@ -186,7 +186,7 @@ def test_stuck_group_is_found_and_activated_on_the_command_line(planted):
     assert "was deferred" in mqlite("why", planted["head"].pk)
 
     mqlite("activate", planted["head"].pk)
-    assert "wait for #" not in failed("health")
+    assert "waits for #" not in failed("health")
 
 
 def test_poison_message_is_found_and_discarded_on_the_command_line(planted):

@@ -355,7 +355,7 @@ def test_first_call_ever_that_delays_its_group_or_key_is_named(clock, make_queue
     clock.advance(1)
 
     (problem,) = problems(queues=("shared",))
-    assert problem.text.endswith(f"wait for #{first.pk}, which has been running for 15 min 1 s.")
+    assert problem.text.endswith(f"waits for #{first.pk}, which has been running for 15 min 1 s.")
 
 
 def test_missing_reaper_is_named(clock):
@@ -452,7 +452,7 @@ def test_queue_whose_messages_are_all_deleted_as_expired_is_late(clock, make_que
 
     (problem,) = problems(queues=("brief",))
 
-    assert problem.text == "Queue brief has completed nothing for 1 min 6 s: its messages expire."
+    assert problem.text == "Queue brief has completed nothing for 1 min 6 s: its work expires."
 
 
 @pytest.mark.parametrize(
@@ -480,6 +480,20 @@ def test_single_failed_tick_is_a_problem_of_its_schedule(tick, clock):
 
     assert problems()[0].text.startswith("Schedule ping (jobs) has not succeeded for 1 min 1 s")
     assert "PROBLEM: Schedule ping (jobs)" in mqlite("why", "ping")
+
+
+def test_problem_names_a_schedule_once_and_has_a_command_that_retries(settings, queue, clock):
+    settings.MQLITE = {"SCHEDULES": {"jobs": {"every": 60, "queue": "jobs", "data": None}}}
+    for _ in range(2):
+        Dispatcher.of_project("default").poll()
+        clock.advance(60)
+    claim_one("jobs").reject("NotRetried", error=KeyError())
+    clock.advance(61)
+
+    problem = problems()[0]
+
+    assert problem.text.startswith("Schedule jobs has not succeeded")
+    assert "`manage.py mqlite retry jobs`" in problem.advice
 
 
 def test_other_schedules_of_a_deployment_alert_only_if_they_last(settings, clock):

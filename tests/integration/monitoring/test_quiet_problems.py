@@ -58,7 +58,7 @@ def unused_event(clock):
 
 
 TEXTS = {
-    long_running: "has been running for 1 min 30 s, but usually takes 1.",
+    long_running: "has been running for 1 min 30 s, but usually takes ~2 s",
     unknown_task: "was postponed, because worker w1 lacks elsewhere.tasks.gone",
     unused_event: "has received the event “<pakced>”, but waits for “packed”",
 }

@@ -68,7 +68,7 @@ REJECTED = [
     # messages, states and pages
     (("why", "-1"), "No message has the message id '-1', and no recurring schedule"),
     (("show", "unknown"), "No message has the message id 'unknown'"),
-    (("show", "99"), "there has never been a message #99"),
+    (("show", "99"), "there has never been a #99"),
     (("list", "--state", "asleep"), "Invalid state 'asleep': use one of ready, running,"),
     (("list", "--after", "x"), "after must be the `next` of a page"),
     # new messages and subscriptions
@@ -129,6 +129,7 @@ def tables():
 @pytest.mark.parametrize(
     ("arguments", "error"), REJECTED, ids=lambda value: " ".join(map(str, value))[:60]
 )
+@pytest.mark.usefixtures("message_words")
 def test_invalid_argument_is_named_and_changes_nothing(queue, make_queue, arguments, error):
     make_queue("empty")
     dead_letter("jobs")

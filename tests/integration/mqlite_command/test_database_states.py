@@ -27,13 +27,14 @@ def execute(sql):
         (["list"], "There are no such messages."),
         (["list", "--state", "active"], "There are no such messages."),
         (["list", "--search", "x"], "There are no such messages."),
-        (["why", "1"], "there has never been a message #1"),
+        (["why", "1"], "there has never been a #1"),
         (["health"], "healthy"),
         (["doctor", "--quick"], "integrity: not checked"),
         (["subscribe", "orders", "stock"], "Queue stock subscribed to topic orders: every message"),
     ],
     ids=" ".join,
 )
+@pytest.mark.usefixtures("message_words")
 def test_empty_database_is_no_error(db, arguments, text):
     for table in ("mqlite_messages", "mqlite_queues"):
         execute(f"DELETE FROM {table}")

@@ -68,6 +68,7 @@ def test_options_select_dead_letters(letters, command, done, state, selection, s
     assert after == before | dict.fromkeys(selected, state)
 
 
+@pytest.mark.usefixtures("message_words")
 def test_text_counts_the_dead_letters(letters, reply):
     assert mqlite("redrive", "jobs", "--limit", 2) == "2 dead letters of queue jobs redriven.\n"
     assert mqlite("purge", "jobs", "--all", "--yes") == "1 dead letter of queue jobs purged.\n"
@@ -97,6 +98,7 @@ def test_redrive_moves_messages_into_another_queue_at_a_rate(letters):
     assert (first.state, second.state) == ("active", "scheduled")
 
 
+@pytest.mark.usefixtures("message_words")
 def test_redrive_of_a_whole_queue_asks_with_count_and_destination(letters, reply):
     reply("y\n")
     stdout, stderr = io.StringIO(), io.StringIO()

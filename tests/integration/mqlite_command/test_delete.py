@@ -13,6 +13,7 @@ def complete(queue):
     enqueue_and_claim(queue).complete()
 
 
+@pytest.mark.usefixtures("message_words")
 def test_empty_asks_with_the_counts_and_deletes(queue, make_queue, reply):
     make_queue("others")
     other = Message.objects.enqueue("others", 1)

@@ -60,6 +60,7 @@ def test_health_of_an_idle_queue_has_stable_keys(queue):
 
 
 @pytest.mark.sample
+@pytest.mark.usefixtures("message_words")
 def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
     Message.objects.enqueue("jobs", None)
     clock.advance(61)
@@ -195,6 +196,7 @@ def test_live_workers_are_those_seen_of_late_that_serve_queues(queue, clock, sta
     assert answer("health")["live_workers"] == 0
 
 
+@pytest.mark.usefixtures("message_words")
 def test_retries_and_recent_dead_letters_are_facts_and_no_problems(queue, clock):
     enqueue_and_claim("jobs").reject("Old")
     clock.advance(3_600)
@@ -236,11 +238,11 @@ def test_queue_whose_workers_are_all_busy_is_named(settings, queue, clock, start
     [
         (
             lambda: claim_one("strict").abandon(delay=3_600),
-            "Queue strict has messages that wait for #1, which is retried in 58 min 59 s.",
+            "Queue strict has work that waits for #1, which is retried in 58 min 59 s.",
         ),
         (
             lambda: claim_one("strict").defer(),
-            "Queue strict has messages that wait for #1, which is waiting to be activated.",
+            "Queue strict has work that waits for #1, which is waiting to be activated.",
         ),
         (lambda: claim_one("strict", lock_duration=3_600), None),
     ],

@@ -114,15 +114,15 @@ ACTIONS = [
 REFUSALS = [
     (("cancel", "--yes"), active, "not cancelled: it is ready."),
     (("cancel", "--yes"), retrying, "not cancelled: it is retrying."),
-    (("cancel", "--yes"), dead, "not cancelled: it is dead-lettered."),
+    (("cancel", "--yes"), dead, "not cancelled: it has failed."),
     (("release", "--yes"), active, "not released: it is ready, so it has no lease."),
     (("run-now",), active, "not made due: it is ready."),
-    (("discard", "--yes"), dead, "not discarded: it is dead-lettered."),
+    (("discard", "--yes"), dead, "not discarded: it has failed."),
     (("activate",), active, "not activated: it is ready."),
     (
         ("cancel", "--yes"),
         never_enqueued,
-        "not cancelled: there has never been a message #99; none has been enqueued yet.",
+        "not cancelled: there has never been a #99; none has been enqueued yet.",
     ),
 ]
 

@@ -28,6 +28,7 @@ def test_peek_shows_messages_in_claim_order_and_changes_none(queue):
     assert row_of(late) == before
 
 
+@pytest.mark.usefixtures("message_words")
 def test_peek_without_messages_is_a_sentence(queue):
     assert mqlite("peek", "jobs") == "Queue jobs has no messages to claim.\n"
     assert mqlite("peek", "jobs", "--dead") == "Queue jobs has no dead letters.\n"
@@ -127,6 +128,7 @@ def test_tail_shows_dead_letters_in_the_order_of_their_end(queue, clock, between
 
 
 @pytest.mark.parametrize(("count", "noted"), [(99, False), (100, True)])
+@pytest.mark.usefixtures("message_words")
 def test_tail_notes_that_dead_letters_may_be_missing(queue, between_polls, count, noted):
     dead_letter("jobs")
     stderr = io.StringIO()

@@ -13,6 +13,7 @@ from .calls import SLEEP, Terminal, answer, mqlite
 NO_KEY_OPTIONS = dict.fromkeys(("max_in_flight_per_key", "rate_per_key", "fair"))
 
 
+@pytest.mark.usefixtures("message_words")
 def test_stats_are_an_aligned_table_in_pipes_and_on_terminals(queue, make_queue):
     make_queue("a-long-name").pause()
     Message.objects.enqueue("jobs", 1)
@@ -135,7 +136,5 @@ def test_why_names_the_limit(clock, make_queue):
     Message.objects.claim("jobs", limit=100)
     clock.advance(0.2)
 
-    assert "rate 100/min: next token in 0.4 s; 1 other message comes first" in mqlite(
-        "why", last.pk
-    )
+    assert "rate 100/min: next token in 0.4 s; 1 other comes first" in mqlite("why", last.pk)
     assert answer("why", last.pk)["facts"]["next_token_at"] == "2026-01-01T00:00:00.600000+00:00"

@@ -75,6 +75,7 @@ def test_stats_have_every_queue_and_count_at_each_width(shop, on_terminal):
         assert "8,211" in text
 
 
+@pytest.mark.usefixtures("message_words")
 def test_stats_at_80_columns_are_two_aligned_tables(shop, on_terminal):
     first, second = "\n".join(on_terminal("stats", 80)).split("\n\n")
 
@@ -85,11 +86,12 @@ def test_stats_at_80_columns_are_two_aligned_tables(shop, on_terminal):
     ]
     assert second.splitlines()[:3] == [
         "                   dead-  oldest",
-        "queue           lettered  due     workers  busy  done/h  failed/h  note",
+        "queue           lettered  due     workers  busy  done/h  errors/h  note",
         "emails                 3  -             0  -      8,211        14  -",
     ]
 
 
+@pytest.mark.usefixtures("message_words")
 def test_stats_with_every_column_are_tables_at_80_columns(shop, clock, on_terminal):
     counter = DeliveryCounter()
     counter.add("emails", "completed", waited_ms=200_000, ran_ms=1_234, now=clock.now_ms())
@@ -100,17 +102,18 @@ def test_stats_with_every_column_are_tables_at_80_columns(shop, clock, on_termin
     lines = on_terminal("stats", 80)
 
     headings = [word for line in lines if line.startswith("queue ") for word in line.split()]
-    assert {"ready", "lettered", "failed/h", "wait", "run", "note"} <= set(headings)
+    assert {"ready", "lettered", "errors/h", "wait", "run", "note"} <= set(headings)
     assert max(map(cell_len, lines)) <= 80
 
 
+@pytest.mark.usefixtures("message_words")
 def test_stats_at_40_columns_are_records_without_zeros(shop, on_terminal):
     lines = on_terminal("stats", 40)
 
     start = lines.index("emails  dead-lettered: 3  workers: 0")
     assert lines[start : start + 3] == [
         "emails  dead-lettered: 3  workers: 0",
-        "  done/h: 8,211  failed/h: 14",
+        "  done/h: 8,211  errors/h: 14",
         "empty  workers: 0",
     ]
 

@@ -61,6 +61,7 @@ def test_export_selects_by_task(mails):
 
 
 @pytest.mark.parametrize("done", ["discarded", "purged"])
+@pytest.mark.usefixtures("message_words")
 def test_confirmed_task_is_named_and_changed(mails, reply, done):
     if done == "purged":
         Message.objects.discard_queue("default")

@@ -33,12 +33,14 @@ def failure(clock):
 def test_table_has_the_task_with_a_jump_first(failure):
     headings, first, second = (" ".join(line.split()) for line in mqlite("tasks").splitlines())
 
-    assert headings == "task runs failed run run p95 wait wait p95 last run queued jump last error"
+    assert headings == (
+        "task runs failed attempts run run p95 wait wait p95 last run queued jump last error"
+    )
     assert first == (
-        f"{PLANTED} 247 6 % 21 ms 790 ms 5 ms 5 ms 0 s ago 1 {SLOWER}; "
+        f"{PLANTED} 247 6 % ~20 ms ~800 ms ~5 ms ~5 ms 0 s ago 1 {SLOWER}; "
         "failure rate rose from 0 % to 31 % TimeoutError: no answer"
     )
-    assert second == "shop.tasks.mail 300 0 % 2 ms 2 ms 5 ms 5 ms 0 s ago - - -"
+    assert second == "shop.tasks.mail 300 0 % ~2 ms ~2 ms ~5 ms ~5 ms 0 s ago - - -"
 
 
 def test_json_has_figures_trend_and_runs(failure):

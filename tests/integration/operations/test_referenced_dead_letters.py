@@ -109,6 +109,7 @@ def test_reference_that_the_database_resolves_keeps_no_dead_letter(letters, refe
 
 @pytest.mark.rule("7.3")
 @pytest.mark.parametrize("arguments", [["--all"], ["--id", "all"]], ids=["all", "by id"])
+@pytest.mark.usefixtures("message_words")
 def test_purge_command_names_the_kept_dead_letters(letters, refer_to, capsys, arguments):
     refer_to(letters[2])
     if arguments[0] == "--id":

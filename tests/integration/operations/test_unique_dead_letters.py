@@ -24,6 +24,7 @@ def letters(clock, queue):
     return letters
 
 
+@pytest.mark.usefixtures("message_words")
 def test_redrive_command_names_what_its_unique_key_keeps(letters, capsys):
     call_command("mqlite", "redrive", "jobs", "--yes")
 

@@ -21,7 +21,7 @@ def test_id_that_no_message_can_have_is_not_found(queue, id):
     assert Message.objects.release(id, seen="") is False
     assert Message.objects.explain(id).code == "never_enqueued"
     assert Message.objects.explain(id).facts["id"] == id
-    assert f"never been a message #{id};" in Message.objects.explain(id).text
+    assert f"never been a #{id};" in Message.objects.explain(id).text
     assert DeadLetter.objects.redrive([id]) == 0
     assert DeadLetter.objects.redrive([id], into=queue.name) == 0
     assert DeadLetter.objects.purge([id]) == 0

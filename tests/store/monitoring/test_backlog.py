@@ -231,7 +231,7 @@ def test_why_states_what_most_earlier_calls_have_in_common():
     shown = why(connection, message.pk)
 
     assert shown.text.endswith(
-        "; 12 other messages come first; of the earlier messages, most are calls of shop.resize, "
+        "; 12 others come first; of the earlier ones, most are calls of shop.resize, "
         "and most have the same key"
     )
     assert (shown.facts["ahead_task"], shown.facts["ahead_same_key"]) == ("shop.resize", True)

@@ -204,7 +204,7 @@ CASES = [
     (
         completed_and_gone,
         "completed_and_gone",
-        "was completed at 00:00:00 (1 min ago), and queue jobs does not keep completed messages",
+        "was completed at 00:00:00 (1 min ago), and queue jobs does not keep completed work",
         {"queue": "jobs"},
     ),
     (
@@ -220,13 +220,13 @@ CASES = [
     (
         beyond_its_time_to_live,
         "expired",
-        "…so it becomes a dead letter; no reaper is running…",
+        "…so it fails; no reaper is running…",
         {},
     ),
     (
         lambda clock: beyond_its_time_to_live(clock, delay=1),
         "expired",
-        "…so it becomes a dead letter; no reaper is running…",
+        "…so it fails; no reaper is running…",
         {},
     ),
     (deferred_beyond_its_time_to_live, "expired", "…so it is deleted…", {}),
@@ -280,7 +280,7 @@ def test_unknown_id_was_never_enqueued(queue, id):
     why = Message.objects.explain(id)
 
     assert why.code == "never_enqueued"
-    assert why.text == f"there has never been a message #{id}; the last one is #{newest.pk}"
+    assert why.text == f"there has never been a #{id}; the last one is #{newest.pk}"
 
 
 # Workers and reapers
@@ -329,7 +329,7 @@ def test_claimable_message_has_its_place_and_workers(queue):
 
     assert why.code == "claimable"
     assert (why.facts["ahead"], why.facts["workers"], why.facts["slots"]) == (2, 2, 8)
-    assert why.text == "can be claimed after 2 other messages; workers have 8 slots for its queue"
+    assert why.text == "can be claimed after 2 others; workers have 8 slots for its queue"
     queue.pause()
     why = message.explain()
     assert (why.code, why.text) == ("paused", "its queue jobs is paused")
@@ -364,7 +364,7 @@ def test_place_in_a_long_queue_is_counted_to_a_limit(queue):
     start_worker("one", "jobs")
     Message.objects.enqueue_many("jobs", range(10_001))
 
-    assert "after more than 10,000 other messages" in enqueue().explain().text
+    assert "after more than 10,000 others" in enqueue().explain().text
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from ....message import CELERY
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
-from ....utils.formatting import short_error
+from ....utils.formatting import TASK_TYPES, short_error
 from ...statistics.backlog import Majority
 from .limit_keys import Reason
 
@@ -70,6 +70,13 @@ def worker_hint(reaper_runs: bool) -> str:
 def reaper_text(reaper_runs: bool) -> dict[str, Any]:
     text = _("no reaper is running: start `%(command)s` or `manage.py runreaper`")
     return {"reaper": _("a reaper is running") if reaper_runs else text % commands_for("")}
+
+
+def last_error(message: MessageStatus) -> str:
+    text = message.error_message
+    if message.error_class == "LeaseExpired" and message.content_type in TASK_TYPES:
+        text = _("its worker has died or stopped responding")
+    return short_error(message.error_class, text) or _("no recorded error")
 
 
 def explanation_of(

@@ -20,14 +20,14 @@ def explain_deleted(connection: BaseDatabaseWrapper, id: int, *, now: int) -> Ex
     store, newest_id = explain_store(connection), for_connection(connection).lookup.newest_id()
     if not 0 < id <= newest_id:
         code = "never_enqueued"
-        text = _("there has never been a message #%(number)s; the last one is #%(newest_id)d")
+        text = _("there has never been a #%(number)s; the last one is #%(newest_id)d")
         if not newest_id:
-            text = _("there has never been a message #%(number)s; none has been enqueued yet")
+            text = _("there has never been a #%(number)s; none has been enqueued yet")
         facts |= {"newest_id": newest_id}
         words = {"number": _printable(id)}
     elif (settlement := store.last_settlement(id)) and settlement.verb == "complete":
         code = "completed_and_gone"
-        text = _("was completed at %(at)s, and queue %(queue)s does not keep completed messages")
+        text = _("was completed at %(at)s, and queue %(queue)s does not keep completed work")
         finished_at = settlement.expires_at - RECEIPT_LIFE_MS
         facts |= {"queue": settlement.queue, "finished_at": iso(finished_at)}
         words = {"at": format_time(finished_at, now=now)}

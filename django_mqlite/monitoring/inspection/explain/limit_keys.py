@@ -49,16 +49,14 @@ def key_reason(
     elif 0 < limits.max_in_flight <= len(leases) + len(ahead):
         reason = _without_slot(leases, ahead, limits.max_in_flight, now)
     elif ahead:
-        reason = Reason(
-            "key_turn", _("waits for its turn among the messages of key %(key)s"), {}, {}
-        )
+        reason = Reason("key_turn", _("waits for its turn within key %(key)s"), {}, {})
     else:
         return None
     text = reason.text
     if ahead:
         text += ngettext(
-            "; %(before)s other message of the key comes first",
-            "; %(before)s other messages of the key come first",
+            "; %(before)s other of the key comes first",
+            "; %(before)s others of the key come first",
             len(ahead),
         )
     shown = f"“{printable(key)}”" if quote_key else f"({_('hidden')})"

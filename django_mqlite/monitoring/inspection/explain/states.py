@@ -4,12 +4,11 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....message import CELERY, TASK
 from ....store.base.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation, State
-from ....utils.formatting import format_duration, format_time, short_error
-from .context import ExplainContext, explanation_of, reaper_text, worker_hint
+from ....utils.formatting import TASK_TYPES, format_duration, format_time
+from .context import ExplainContext, explanation_of, last_error, reaper_text, worker_hint
 from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
 
 
@@ -33,7 +32,7 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
 
 
 def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
-    now, is_task = context.now, message.content_type in (TASK, CELERY)
+    now, is_task = context.now, message.content_type in TASK_TYPES
     words: dict[str, Any] = {
         "holder": message.locked_by or _("an unnamed worker"),
         "until": format_time(message.locked_until, now=now),
@@ -69,10 +68,13 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
 
 def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
     words: dict[str, Any] = {"at": format_time(message.finished_at, now=now)}
+    text = _("became a dead letter at %(at)s: %(reason)s, %(description)s")
+    if is_task := message.content_type in TASK_TYPES:
+        text = _("failed at %(at)s: %(reason)s, %(description)s")
     if message.dead_letter_reason == "MaxDeliveryCountExceeded" and message.error_class:
         # The description is the text of the last error, without its class.
-        words["description"] = short_error(message.error_class, message.error_message)
-    text = _("became a dead letter at %(at)s: %(reason)s, %(description)s")
+        words["description"] = last_error(message)
+        text = _("failed at %(at)s in its last attempt: %(description)s") if is_task else text
     facts = {"reason": message.dead_letter_reason or "?", "finished_at": iso(message.finished_at)}
     facts["description"] = message.dead_letter_description or _("without a description")
     return explanation_of(message, "dead_lettered", text, words, **facts)

@@ -6,22 +6,29 @@ from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
+from ....message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT
 from ....message.task_properties import CELERY_OWN
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation
 from ....utils.formatting import (
+    TASK_TYPES,
     format_duration,
     format_in_flight,
     format_rate,
     format_time,
-    short_error,
     state_label,
 )
 from ...statistics.slots import slots_for
-from .context import ExplainContext, commands_for, explanation_of, reaper_text, worker_hint
+from .context import (
+    ExplainContext,
+    commands_for,
+    explanation_of,
+    last_error,
+    reaper_text,
+    worker_hint,
+)
 from .limit_keys import Reason
 
 
@@ -52,7 +59,7 @@ def _with_majority(explanation: Explanation, context: ExplainContext) -> Explana
     facts = {"ahead_task": task, "ahead_same_key": key is not None}
     text = explanation.text
     if clause := context.majority.text():
-        text += _("; of the earlier messages, %(majority)s") % {"majority": clause}
+        text += _("; of the earlier ones, %(majority)s") % {"majority": clause}
     return replace(explanation, text=text, facts={**explanation.facts, **facts})
 
 
@@ -63,20 +70,14 @@ def _format_ahead(context: ExplainContext) -> str:
 
 
 def _ahead_text(context: ExplainContext) -> str:
-    if not context.ahead:
+    if not (ahead := context.ahead):
         return ""
-    text = ngettext(
-        "; %(before)s other message comes first",
-        "; %(before)s other messages come first",
-        context.ahead,
-    )
+    text = ngettext("; %(before)s other comes first", "; %(before)s others come first", ahead)
     return text % {"before": _format_ahead(context)}
 
 
 def _behind_discarded(message: MessageStatus, call: CancellationLease) -> Explanation:
-    text = _(
-        "waits until the code of the discarded message #%(discarded)d has stopped on %(worker)s"
-    )
+    text = _("waits until the code of the discarded #%(discarded)d has stopped on %(worker)s")
     return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
 
 
@@ -108,7 +109,7 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
     if message.blocked:
         return _behind_head(message, context)
     text = _("has been due since %(due)s and waits for the reaper; %(reaper)s")
-    if message.content_type in (TASK, CELERY):
+    if message.content_type in TASK_TYPES:
         text = _("has been due since %(due)s and waits for a worker")
         text += worker_hint(context.reaper_runs)
     words = {"due": format_time(message.visible_at, now=context.now)}
@@ -167,9 +168,8 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.key:
         return _at_limit(message, context, context.key)
     text = ngettext(
-        "can be claimed after %(before)s other messages; workers have %(slots)d slot for its queue",
-        "can be claimed after %(before)s other messages; workers have %(slots)d slots for its "
-        "queue",
+        "can be claimed after %(before)s others; workers have %(slots)d slot for its queue",
+        "can be claimed after %(before)s others; workers have %(slots)d slots for its queue",
         slots,
     )
     if context.ahead is None:
@@ -188,9 +188,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
         )
         if is_celery and message.reply_to not in CELERY_OWN:
             text += _("; a task that has started runs again only with acks_late")
-        words["error"] = short_error(message.error_class, message.error_message) or _(
-            "no recorded error"
-        )
+        words["error"] = last_error(message)
     elif message.uncounted_retries > 0:
         code = "snoozed"
         text = _(
@@ -203,7 +201,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
                 "or by a worker that does not have the task"
             )
     elif message.has_failed:
-        code, text = "redrive_paced", _("was redriven at a limited rate and is due at %(due)s")
+        code, text = "redrive_paced", _("was requeued at a limited rate and is due at %(due)s")
     elif message.debounce_until:
         return _debounced(message, now)
     elif is_celery and message.reply_to == CELERY_RETRY:
@@ -227,7 +225,7 @@ def _debounced(message: MessageStatus, now: int) -> Explanation:
 def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanation:
     text = _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
     if message.dead_letter_on_expire:
-        text = _("its time to live ended at %(at)s, so it becomes a dead letter; %(reaper)s")
+        text = _("its time to live ended at %(at)s, so it fails; %(reaper)s")
     words = {"at": format_time(message.expires_at, now=context.now)}
     words |= reaper_text(context.reaper_runs)
     facts = {"expires_at": iso(message.expires_at), "reaper_runs": context.reaper_runs}
