@@ -209,7 +209,7 @@ class RedriveRefused(MqliteError, ValueError):
         self.redriven = redriven
         before = f" Other dead letters redriven before this: {redriven:,}." if redriven else ""
         super().__init__(
-            f"Dead letter #{id} is a workflow run or a batch, whose steps are stored under its id: "
+            f"#{id} is a workflow run or a batch, whose steps are stored under its id: "
             f"redrive it in its own queue and with its own body.{before}"
         )
 

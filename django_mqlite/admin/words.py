@@ -10,8 +10,8 @@ from django.utils.translation import ngettext
 
 from ..apps import MqliteConfig
 from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
-from ..message import CELERY, TASK
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
+from ..utils.formatting import TASK_TYPES
 
 TITLES: Mapping[type[Model], object] = {
     Queue: _("Overview"),
@@ -34,7 +34,7 @@ def app_name(name: object) -> object:
 
 def has_task_words(message: Message | None = None) -> bool:
     """Return whether to say "failed" and "retry". A task has these words in any project."""
-    return bool(message and message.content_type in (TASK, CELERY)) or not has_plain_messages()
+    return bool(message and message.content_type in TASK_TYPES) or not has_plain_messages()
 
 
 class Plural:

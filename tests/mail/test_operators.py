@@ -325,7 +325,7 @@ def test_action_on_all_matches_of_an_address_is_refused(admin_client, letter):
     refusal = admin_client.post(url, action | {"select_across": 1}, follow=True)
 
     assert "Nothing was changed. After a search for an address" in refusal.text
-    assert "Purge all matching" not in refusal.text
+    assert 'form="mqlite-all"' not in refusal.text
 
 
 def test_selected_match_of_an_address_can_be_redriven(admin_client, letter):

@@ -149,20 +149,17 @@ def fits(shown: str, output: str) -> bool:
 
 
 def redrive_in_the_admin(walk: Walk) -> None:
-    """Log in, tick every dead letter, choose the action, confirm."""
+    """Log in, click the button beside the error, and confirm."""
     browser = Browser()
     browser.visit(f"http://127.0.0.1:{walk.port}/admin/django_mqlite/deadletter/")
     login = browser.form("username", "password")
     browser.send(login, ("username", "admin"), ("password", "secret"))
-    letters = browser.form("action", "_selected_action")
-    ticked = [box for box in letters.boxes if box[0] == "_selected_action"]
-    (choice,) = {
-        (name, value)
-        for name, value, text in letters.options
-        if text == "Redrive selected dead letters"
-    }
-    assert ticked
-    browser.send(letters, *ticked, choice, ("index", "0"))
+    (button,) = re.findall(
+        r'formaction="(.*?)" name="(\w+)" value="(\w+)"[^>]*>Retry', browser.page
+    )
+    (form,) = (form for form in browser.forms() if ("select_across", "1") in form.fields)
+    form.action = button[0]
+    browser.send(form, button[1:])
     browser.send(browser.form("action", "_selected_action"))
 
 
@@ -239,11 +236,14 @@ class Browser:
         with self._opener.open(request, timeout=30) as response:
             self.url, self.page = response.url, response.read().decode()
 
-    def form(self, *names: str) -> Form:
-        """Return the one form of the page that has all of these fields."""
+    def forms(self) -> list[Form]:
         parser = _Forms()
         parser.feed(self.page)
-        (form,) = [form for form in parser.forms if form.names() >= set(names)]
+        return parser.forms
+
+    def form(self, *names: str) -> Form:
+        """Return the one form of the page that has all of these fields."""
+        (form,) = [form for form in self.forms() if form.names() >= set(names)]
         return form
 
     def send(self, form: Form, *more: tuple[str, str]) -> None:

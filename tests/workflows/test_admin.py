@@ -406,8 +406,8 @@ def test_refused_redrive_is_a_message(boss):
     confirm(boss, "redrive", run, into="elsewhere")
     edited = boss.post(action_of(run, "edit"), {"format": "json", "body": "1"})
 
-    assert "0 tasks will run again. 1 were left. Dead letter #" in text_of(edited)
-    assert re.search(r'errorlist nonfield"><li>Dead letter #\d+ is a workflow run', text_of(edited))
+    assert "0 tasks will run again. 1 were left. #" in text_of(edited)
+    assert re.search(r'errorlist nonfield"><li>#\d+ is a workflow run', text_of(edited))
 
 
 def test_links_stay_on_a_custom_site(boss, settings):

@@ -22,7 +22,7 @@ from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
 from ...timing import moment
 from ...types import UNFINISHED, State
-from ...utils.formatting import is_retrying
+from ...utils.formatting import TASK_TYPES, is_retrying
 from ..formatting import clock_time, preformatted, printable, time_with_age, with_links
 from ..marks import state_mark
 from .actions import ACTIONS
@@ -235,7 +235,7 @@ def _summary(message: Message) -> dict[str, Any]:
         "state": state_mark(message),
         "phrase": phrase,
         "enqueued": clock_time(message.enqueued_at),
-        "is_plain": not is_call(message) and message.content_type != MAIL,
+        "is_plain": message.content_type not in TASK_TYPES,
     }
     if message.state == State.DEAD_LETTERED:
         context["phrase"] = format_html("{}, {}", phrase, reason_of(message))

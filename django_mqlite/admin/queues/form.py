@@ -12,6 +12,16 @@ from ...timing import milliseconds
 from ...utils.validation import MAX_INTEGER
 from ..base import validated
 
+LABELS: Mapping[str, Any] = {
+    "max_delivery_count": _("Maximum attempts"),
+    "dead_letter_on_expire": _("Keep expired work as failed"),
+    "retain_completed_ms": _("Keep completed work for"),
+    "dlq_max_age_ms": _("Failed work: maximum age"),
+    "dlq_max_count": _("Failed work: maximum count"),
+    "dlq_max_bytes": _("Failed work: maximum bytes"),
+}
+"""The labels that replace the model's, because they also have to suit tasks."""
+
 
 class LimitField(forms.IntegerField):
     """A limit on dead letters: empty uses the setting (0 in the row), -1 means unlimited."""
@@ -89,7 +99,10 @@ class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
         return super().clean()
 
     class Meta:
-        labels: Mapping[str, Any] = {"max_delivery_count": _("Maximum attempts")}
+        labels = LABELS
+        help_texts: Mapping[str, Any] = {
+            "retain_completed_ms": _("0 keeps only the results of tasks.")
+        }
         field_classes: Mapping[str, type[forms.Field]] = {
             "dlq_max_age_ms": AgeLimitField,
             "dlq_max_count": LimitField,

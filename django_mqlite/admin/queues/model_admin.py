@@ -34,7 +34,7 @@ from ..overview.worker_table import worker_rows, worker_summary
 from ..tasks.model_admin import TaskAdmin
 from ..words import FAILED
 from .figures import figures_of, key_rows
-from .form import QueueForm
+from .form import LABELS, QueueForm
 
 DELIVERY = (
     "ordering_mode", "lock_duration_ms", "max_delivery_count", "backoff_base_ms", "backoff_max_ms",
@@ -49,7 +49,7 @@ def _readable(column: str, *, zero: "LazyText | None" = None) -> Callable[..., s
     """Return an admin display of an option; `zero` is the meaning of 0."""
     field: Any = Queue._meta.get_field(column)
 
-    @admin.display(description=field.verbose_name)
+    @admin.display(description=LABELS.get(column, field.verbose_name))
     def display(model_admin: BaseAdmin, queue: Queue) -> str:
         value = getattr(queue, column)
         if value == 0 and column.startswith("dlq_"):
@@ -77,11 +77,14 @@ class QueueAdmin(BaseAdmin):
     ordering = ("name",)
 
     lock_duration_ms_shown = _readable("lock_duration_ms")
+    max_delivery_count_shown = _readable("max_delivery_count")
     backoff_base_ms_shown = _readable("backoff_base_ms")
     backoff_max_ms_shown = _readable("backoff_max_ms")
     default_ttl_ms_shown = _readable("default_ttl_ms", zero=_("unlimited"))
     dedup_window_ms_shown = _readable("dedup_window_ms", zero=_("off"))
-    retain_completed_ms_shown = _readable("retain_completed_ms", zero=_("deleted immediately"))
+    retain_completed_ms_shown = _readable(
+        "retain_completed_ms", zero=_("only the results of tasks")
+    )
     max_in_flight_shown = _readable("max_in_flight", zero=_("unlimited"))
     max_in_flight_per_key_shown = _readable("max_in_flight_per_key", zero=_("unlimited"))
     dlq_max_age_ms_shown = _readable("dlq_max_age_ms")
@@ -264,9 +267,9 @@ class QueueAdmin(BaseAdmin):
             return list(columns)
         return [f"{name}_shown" if hasattr(self, f"{name}_shown") else name for name in columns]
 
-    @admin.display(description=_("Maximum attempts"))
-    def max_delivery_count_shown(self, queue: Queue) -> int:
-        return queue.max_delivery_count
+    @admin.display(description=LABELS["dead_letter_on_expire"], boolean=True)
+    def dead_letter_on_expire_shown(self, queue: Queue) -> bool:
+        return queue.dead_letter_on_expire
 
     @admin.display(description=_("rate"))
     def rate_shown(self, queue: Queue) -> str:

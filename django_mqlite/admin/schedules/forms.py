@@ -220,7 +220,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         if form.is_valid() and self._saved(form, lambda: self._delete(request, row)):
             return self._to_list(request, gettext("Schedule %(name)s deleted.") % {"name": row})
         title = gettext("Delete schedule %(name)s") % {"name": row}
-        note = gettext("Messages that the schedule has enqueued are not deleted.")
+        note = gettext("Work that the schedule has enqueued is not deleted.")
         return self._form_page(request, form, title, note, gettext("Delete"))
 
     def _delete(self, request: HttpRequest, row: Schedule) -> None:

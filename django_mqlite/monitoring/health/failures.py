@@ -219,9 +219,9 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
     """Return the symptom of `count` messages that fail, of which `call` is an example."""
     error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
     text = ngettext(
-        "%(subject)s has not succeeded for %(time)s: it has failed at least %(count)d time, "
+        "%(subject)s has not succeeded for %(time)s: at least %(count)d failed attempt, "
         "#%(id)d with %(error)s.",
-        "%(subject)s has not succeeded for %(time)s: it has failed at least %(count)d times, "
+        "%(subject)s has not succeeded for %(time)s: at least %(count)d failed attempts, "
         "#%(id)d with %(error)s.",
         count,
     )

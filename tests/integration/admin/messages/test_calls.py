@@ -82,7 +82,7 @@ def test_log_names_the_task_and_its_result(caplog, django_capture_on_commit_call
     with django_capture_on_commit_callbacks(execute=True):
         drain("default", raise_errors=False)
 
-    for outcome in ("will be retried after attempt 1", "has failed and is a dead letter"):
+    for outcome in ("will be retried after attempt 1", "has failed:"):
         assert f"of default ({approve.module_path}, id={result.id}) {outcome}" in caplog.text
     assert "hunter22" not in caplog.text
 

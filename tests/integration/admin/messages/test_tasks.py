@@ -71,14 +71,14 @@ def test_unreadable_task_is_shown_as_a_message(viewer, queue, body):
 
     text = page(viewer)
 
-    assert "field-task_call" not in text
+    assert "mail(…)" in texts(text)
     assert "shop.tasks.mail" in text
 
 
 def test_plain_message_has_no_task_fields(viewer, queue):
-    Message.objects.enqueue("jobs", 1)
+    Message.objects.enqueue("jobs", 1, subject="shop.tasks.mail")
 
-    assert "field-task_" not in page(viewer)
+    assert "shop.tasks.mail Ready for 0 s Queue jobs" in texts(page(viewer))
 
 
 def test_list_filters_and_finds_tasks(viewer, tasks):
