@@ -6,7 +6,6 @@ from typing import Any
 from django.db.models import Model
 from django.utils import translation
 from django.utils.translation import gettext_lazy as _
-from django.utils.translation import ngettext
 
 from ..apps import MqliteConfig
 from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
@@ -48,7 +47,7 @@ class Plural:
 
     def __mod__(self, values: Mapping[str, Any]) -> str:
         count = values["count"]
-        noun = worded(ngettext("call", "calls", count), ngettext("message", "messages", count))
+        noun = worded(_("call"), _("message")) if count == 1 else worded(_("calls"), _("messages"))
         return translation.ngettext(*self.forms, count) % {"noun": noun, **values}
 
 

@@ -14,18 +14,10 @@ PAGES = {
     "confirmation": lambda client, letter: act(client, DEAD_LETTERS, "purge", letter),
 }
 TEXTS = [
-    ("de", "overview", ["Übersicht der Warteschlangen", "jobs anhalten", "kein Worker"]),
-    ("es", "overview", ["Resumen de las colas", "Pausar jobs", "sin worker"]),
-    (
-        "de",
-        "dead letter",
-        ["Warum #{id} in diesem Zustand", "#{id}: ist seit", "Wieder einreihen"],
-    ),
-    (
-        "es",
-        "dead letter",
-        ["Por qué #{id} está", "#{id}: pasó a ser un mensaje fallido", "Reencolar"],
-    ),
+    ("de", "overview", ["Übersicht", "1 Nachricht in der letzten Stunde", "Kein Worker"]),
+    ("es", "overview", ["Resumen", "1 mensaje ha fallado en la última hora", "Sin worker"]),
+    ("de", "dead letter", ["Gespeicherte Felder", "mit dem Grund Broken", "Wieder einreihen"]),
+    ("es", "dead letter", ["Campos almacenados", "con el motivo Broken", "Reencolar"]),
     ("de", "confirmation", ["1 unzustellbare Nachricht löschen?"]),
     ("es", "confirmation", ["1 mensaje fallido? Se eliminará definitivamente"]),
 ]
@@ -38,7 +30,7 @@ def test_page_is_translated(operator, queue, language, page, texts):
     with translation.override(language):
         page = text_of(PAGES[page](operator, letter))
 
-    assert [text for text in texts if text.format(id=letter.pk) not in page] == []
+    assert [text for text in texts if text not in page] == []
 
 
 @pytest.mark.parametrize("language", ["de", "es", "fr"])

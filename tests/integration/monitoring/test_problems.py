@@ -96,7 +96,7 @@ def test_task_without_a_success_is_a_problem_until_one_call_succeeds(clock, is_f
 
     assert (problem.code, problem.queue, problem.task) == ("task_fails", "jobs", TASK)
     assert problem.text == (
-        f"Task {TASK} has not succeeded for 1 min 1 s: it has failed at least 3 times, "
+        f"Task {TASK} has not succeeded for 1 min 1 s: at least 3 failed attempts, "
         f"#{problem.message} with ConnectionError."
     )
     assert "secret" not in str(problem)
