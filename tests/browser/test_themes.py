@@ -23,7 +23,7 @@ def test_buttons_of_a_message_work(page, site, url):
 
     for message, button, why, done in (
         (letter, "Redrive", "with the reason UnknownOrder", "was redriven."),
-        (scheduled, "Run now", "is not due before", "is due now."),
+        (scheduled, "Run now", "Is not due before", "is due now."),
     ):
         page.goto(f"{url}{MESSAGES}{message.pk}/change/")
         assert why in page.get_by_role("region", name="State").inner_text()
@@ -78,6 +78,7 @@ def test_action_runs_on_a_selection(page, site, url):
     page.goto(url + DEAD_LETTERS)
 
     page.locator("input.action-select").first.check()
+    page.get_by_text("1 of 2 selected").wait_for()
     page.locator("select[name=action]").select_option("purge")
     page.get_by_role("button", name="Go", exact=True).click()
     page.get_by_role("button", name="Purge", exact=True).click()

@@ -173,24 +173,17 @@ def from_django_6_1_on(walk: Walk) -> None:
 
 @dataclass(kw_only=True)
 class Form:
-    """A form of a page: its fields as a browser would send them, and its choices."""
+    """A form of a page: its fields as a browser would send them."""
 
     action: str
     fields: list[tuple[str, str]] = field(default_factory=list)
-    boxes: list[tuple[str, str]] = field(default_factory=list)
-    options: list[tuple[str, str, str]] = field(default_factory=list)
-    """Name of the select, value, and the text that a person reads."""
-
-    def names(self) -> set[str]:
-        chosen = {name for name, _, _ in self.options}
-        return {name for name, _ in (*self.fields, *self.boxes)} | chosen
 
 
 class _Forms(HTMLParser):
     def __init__(self) -> None:
         super().__init__()
         self.forms: list[Form] = []
-        self._open = self._select = self._option = None
+        self._open = None
 
     def handle_starttag(self, tag, attrs):
         attributes = dict(attrs)
@@ -202,25 +195,12 @@ class _Forms(HTMLParser):
         elif tag == "input" and attributes.get("name"):
             pair = (attributes["name"], attributes.get("value") or "")
             kind = attributes.get("type", "text")
-            if kind == "checkbox":
-                self._open.boxes.append(pair)
-            elif kind not in ("submit", "button", "reset"):
+            if kind not in ("checkbox", "submit", "button", "reset"):
                 self._open.fields.append(pair)
-        elif tag == "select":
-            self._select = attributes.get("name")
-        elif tag == "option":
-            self._option = attributes.get("value") or ""
-
-    def handle_data(self, data):
-        if self._open is not None and self._option is not None and data.strip():
-            self._open.options.append((self._select, self._option, data.strip()))
-            self._option = None
 
     def handle_endtag(self, tag):
         if tag == "form":
             self._open = None
-        elif tag == "option":
-            self._option = None
 
 
 class Browser:
@@ -243,7 +223,7 @@ class Browser:
 
     def form(self, *names: str) -> Form:
         """Return the one form of the page that has all of these fields."""
-        (form,) = [form for form in self.forms() if form.names() >= set(names)]
+        (form,) = [form for form in self.forms() if dict(form.fields).keys() >= set(names)]
         return form
 
     def send(self, form: Form, *more: tuple[str, str]) -> None:

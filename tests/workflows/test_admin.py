@@ -404,7 +404,7 @@ def test_refused_redrive_is_a_message(boss):
     run = started(timed_out())
 
     confirm(boss, "redrive", run, into="elsewhere")
-    edited = boss.post(action_of(run, "edit"), {"format": "json", "body": "1"})
+    edited = boss.post(action_of(run, "edit"), {"body": '{"args": [], "kwargs": {}}'})
 
     assert "0 tasks will run again. 1 were left. #" in text_of(edited)
     assert re.search(r'errorlist nonfield"><li>#\d+ is a workflow run', text_of(edited))

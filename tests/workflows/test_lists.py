@@ -132,8 +132,8 @@ def test_counts_of_a_queue_link_to_as_many_messages(runs, viewer):
     pattern = r'href="([^"]*queue=default&amp;state=[^"]*)"[^>]*>(\d+)<'
     links = re.findall(pattern, text_of(viewer.get(f"{QUEUES}default/change/")))
 
-    assert [count for _, count in links] == ["1", "2", "6", "1"]
-    assert [len(listed(viewer.get(html.unescape(url)))) for url, _ in links] == [1, 2, 6, 1]
+    assert [count for _, count in links] == ["1", "2", "6", "3"]
+    assert [len(listed(viewer.get(html.unescape(url)))) for url, _ in links] == [1, 2, 6, 3]
 
 
 def test_command_pages_through_waiting_runs_behind_many_messages(runs, monkeypatch):

@@ -28,6 +28,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...exceptions import MqliteError
+from ...message.mail import MAIL, is_mail_queue
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH
 from ...queue.support.references import format_ids
@@ -169,9 +170,10 @@ def act_on_many(
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    form = action.form(
-        request.POST if is_confirmed(request) else None, queues=model_admin.queue_names(request)
-    )
+    names = model_admin.queue_names(request)
+    if action.name == REDRIVE.name and not _dead(matching).filter(content_type=MAIL).exists():
+        names = [name for name in names if not is_mail_queue(name)]  # nothing else can run there
+    form = action.form(request.POST if is_confirmed(request) else None, queues=names)
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
     queues = _queues_by_id(matching, action)
@@ -201,9 +203,13 @@ def act_on_many(
     )
 
 
+def _dead(matching: QuerySet[Message]) -> QuerySet[Message]:
+    return matching.filter(state=State.DEAD_LETTERED)
+
+
 def _discarded(matching: QuerySet[Message], action: Action) -> list[str]:
     """Return a warning if a retry includes work that someone has stopped on purpose."""
-    discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason="Discarded")
+    discarded = _dead(matching).filter(dead_letter_reason="Discarded")
     text = gettext("This includes work that was discarded on purpose.")
     return [text] if action.name == REDRIVE.name and discarded.exists() else []
 

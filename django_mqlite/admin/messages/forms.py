@@ -15,7 +15,8 @@ from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
-from ...message import CELERY, is_json, is_text
+from ...message import CELERY, TASK, is_json, is_text
+from ...message.typed_json import plain_value
 from ...models import DeadLetter, Message, Subscription
 from ...transactions import write_transaction
 from ...types import State
@@ -82,6 +83,12 @@ class BodyForm(forms.Form):
         return cleaned
 
 
+class CallForm(BodyForm):
+    """The arguments of a task, which are always JSON."""
+
+    format = None  # type: ignore[assignment]
+
+
 def initial_body(message: Message) -> dict[str, str] | None:
     """Return the initial values of a form to edit the body, or None if it is not text."""
     try:
@@ -100,11 +107,12 @@ def initial_body(message: Message) -> dict[str, str] | None:
 
 def _edited(letter: Message, data: Any) -> Any:
     """Return the new data. Of a Celery task, only the arguments change: the rest names tasks."""
+    call = plain_value(data) if letter.content_type == TASK else data
+    types = {key: type(value) for key, value in call.items()} if isinstance(call, dict) else None
+    if letter.content_type in (TASK, CELERY) and types != {"args": list, "kwargs": dict}:
+        raise ValueError(gettext('Enter an object with the array "args" and the object "kwargs".'))
     if letter.content_type != CELERY:
         return data
-    types = {key: type(value) for key, value in data.items()} if isinstance(data, dict) else None
-    if types != {"args": list, "kwargs": dict}:
-        raise ValueError(gettext('Enter an object with the array "args" and the object "kwargs".'))
     headers = dict(letter.data.get("headers", ())) | dict.fromkeys(CELERY_REPRS)
     return {**letter.data, **data, "headers": headers}
 
@@ -138,7 +146,8 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
         return HttpResponseRedirect(model_admin.url("changelist"))
     if not may_edit(model_admin, request, letter):
         raise PermissionDenied
-    form = BodyForm(request.POST or None, initial=initial_body(letter))
+    form_class = CallForm if letter.content_type in (TASK, CELERY) else BodyForm
+    form = form_class(request.POST or None, initial=initial_body(letter))
     if request.method == "POST" and form.is_valid():
         try:
             data = _edited(letter, form.cleaned_data["data"])

@@ -86,7 +86,13 @@ def _bulk_action(action: Action) -> Any:
             model_admin.message_user(request, text, messages.WARNING)
             return None
         matching = model_admin.viewable(request, queryset)
-        return act_on_many(model_admin, request, matching, action.worded())
+        if page := act_on_many(model_admin, request, matching, action.worded()):
+            page.context_data["looked_for"] = model_admin.looked_for(request)  # type: ignore[index]
+        elif model_admin.fixed_state and selects_all(request) and "error_class" in request.GET:
+            # The list of that error is empty now, so show the other errors.
+            kept = [item for item in request.GET.items() if item[0] == "queue"]
+            return redirect(f"{request.path}?{urlencode(kept)}")
+        return page
 
     run.__name__ = action.name
     label = worded_lazy(FOR_TASKS.get(action, action).label_for_selected, action.label_for_selected)

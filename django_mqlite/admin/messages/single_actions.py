@@ -76,7 +76,8 @@ def _run_on_message(
         with write_transaction(Message.objects.database):
             count = action.operation([message], options)
             if count:
-                log(request, [message], action.log_flag, action.log_text(options))
+                logged = Message(pk=message.pk, queue=message.queue)  # also for a dead letter
+                log(request, [logged], action.log_flag, action.log_text(options))
     except (OperationalError, MqliteError) as error:
         model_admin.message_user(request, nothing_changed(error), messages.ERROR)
     else:

@@ -134,8 +134,10 @@ def test_button_retries_exactly_the_calls_of_its_row(
     url = DEAD_LETTERS + html.unescape(re.findall('formaction="(.*?)"', text_of(page))[row])
 
     question = operator.post(url, {"action": "redrive", "select_across": 1, "_selected_action": 0})
-    operator.post(url, hidden_in(text_of(question)))
+    done = operator.post(url, hidden_in(text_of(question)))
 
+    assert "Error class: " in words_of(question)
+    assert done.url == f"{DEAD_LETTERS}?queue=jobs"
     assert groups(page) == ["2 × KeyError", "1 × Broken"]
     assert "Retry all 3… Delete all 3…" in words_of(page)
     assert [n for n, call in enumerate(calls) if state_of(call) == "active"] == retried
@@ -143,10 +145,38 @@ def test_button_retries_exactly_the_calls_of_its_row(
 
 def test_discarded_call_is_named_in_its_row_and_before_a_retry(operator):
     call = fail(KeyError())
-    call.discard()
+    Message.objects.discard(call.pk)
 
     assert "Discarded · KeyError" in words_of(operator.get(DEAD_LETTERS))
     assert "discarded on purpose" in words_of(act(operator, DEAD_LETTERS, "redrive", call))
+
+
+@pytest.mark.parametrize("body", ['{"order": 8}', '{"args": 1, "kwargs": {}}', "[]", "order=8"])
+def test_edit_that_is_no_call_keeps_the_failed_task(admin_client, body):
+    call = fail(*[KeyError()] * 10)
+
+    refused = admin_client.post(action_of(call, "edit"), {"format": "text", "body": body})
+    assert "errorlist" in text_of(refused)
+    assert state_of(call) == "dead_lettered"
+
+    admin_client.post(action_of(call, "edit"), {"body": '{"args": [8], "kwargs": {}}'})
+    assert claim_one("jobs").data["args"] == [8]
+
+
+def test_retry_from_the_failed_task_is_in_its_history(admin_client):
+    call = fail(*[KeyError()] * 10)
+
+    admin_client.post(action_of(call, "redrive", "deadletter"))
+
+    assert "Redriven." in words_of(admin_client.get(action_of(call, "history")))
+
+
+def test_task_cannot_be_retried_into_the_mail_queue(operator, make_queue):
+    make_queue("mqlite-mail")
+
+    question = act(operator, DEAD_LETTERS, "redrive", fail(*[KeyError()] * 10))
+
+    assert re.findall('<option value="(.*?)"', text_of(question)) == ["", "jobs"]
 
 
 def test_error_without_a_class_is_listed_with_its_text(viewer):

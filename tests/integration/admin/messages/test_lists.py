@@ -167,9 +167,9 @@ def test_list_needs_no_query_per_row(
     # The overview also looks for problems, and reads the counts of tasks.
     for_problems = 13 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
 
-    for_groups = 2 * (url == DEAD_LETTERS and not query)
+    for_errors = url == DEAD_LETTERS  # their groups, or the search for a class
 
-    with django_assert_max_num_queries(10 + for_problems + for_groups):
+    with django_assert_max_num_queries(10 + for_problems + for_errors):
         operator.get(f"{url}?{query}")
 
 

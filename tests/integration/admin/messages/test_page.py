@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 from django.urls import reverse
+from django.utils.text import capfirst
 
 from django_mqlite.models import Message
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, page_of, text_of, texts
@@ -147,7 +148,7 @@ def test_message_page_explains_the_state(viewer, queue, make):
 
     page = " ".join(text_of(viewer.get(page_of(message))).split())
 
-    assert f"#{message.pk}: {message.explain().text}" in page
+    assert capfirst(message.explain().text) in page
 
 
 @pytest.mark.parametrize("model", ["message", "deadletter"])
