@@ -176,7 +176,8 @@ def framework_prints_traceback() -> bool:
     Django discards that record unless DEBUG is on, or only mails it to ADMINS.
     """
     loaded = (name for name in ("django.tasks", "django_tasks") if f"{name}.signals" in sys.modules)
-    outputs = {output for name in loaded for output in _outputs_of_errors(name)}
+    unfiltered = (name for name in loaded if {*logging.getLogger(name).filters} <= {*_TASK_FILTERS})
+    outputs = {output for name in unfiltered for output in _outputs_of_errors(name)}
     return outputs.issuperset(_outputs_of_errors("django_mqlite"))
 
 

@@ -97,7 +97,7 @@ def add_worker_arguments(parser: ArgumentParser) -> None:
         metavar="A,B",
         help="queues to skip",
     )
-    add("--max-messages", type=count, metavar="N", help="exit after N attempts of tasks")
+    add("--max-messages", type=count, metavar="N", help="exit after N task attempts")
     add(
         "--max-memory",
         dest="max_memory_mb",

@@ -8,6 +8,7 @@ import logging
 import threading
 import time
 from collections.abc import Iterable
+from copy import copy
 from dataclasses import asdict, dataclass, replace
 from typing import NamedTuple
 
@@ -247,7 +248,8 @@ def _mail_admins(problem: Problem, event: str) -> None:
     subject = f"problem {problem.code} {event}" + (name and f": {name}")
     record = logging.LogRecord(logger.name, logging.ERROR, __file__, 0, subject, None, None)
     record.stack_info = f"\n{printable(problem.text)}\n{printable(problem.advice)}"  # in the body
-    for handler in mail_handlers("django"):
+    for handler in map(copy, mail_handlers("django")):
+        vars(handler)["include_html"] = False  # the HTML part would have only the subject
         if handler.filter(record):
             try:
                 handler.emit(record)  # handle() would hold a lock that the process needs to exit

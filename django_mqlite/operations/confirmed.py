@@ -13,7 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Max, QuerySet
 
 from ..queue.support.base import M, Operations, get_model, require_queue
-from ..queue.support.batches import BATCH, Change, Progress, change_ids
+from ..queue.support.batches import BATCH, Change, Progress, change_ids, optional_limit
 from ..queue.support.references import referenced
 from ..store import for_connection
 from ..types import UNFINISHED, BulkCount, State
@@ -79,12 +79,16 @@ def prepare_empty(messages: DeletionOperations[M], queue: str) -> PendingChange:
 
 
 def prepare_redrive(
-    letters: DeadLetterOperations[Any], matching: QuerySet[Any], *, limit: int, **destination: Any
+    letters: DeadLetterOperations[Any],
+    matching: QuerySet[Any],
+    *,
+    limit: int | None,
+    **destination: Any,
 ) -> PendingChange:
     """Select these dead letters; `destination` is `into`, `rate` and `force` of redrive()."""
     redrive = letters._redrive_action(**destination)  # noqa: SLF001
     ids, change = _select_dead_letters(matching, redrive)
-    return PendingChange(letters.database, ids, change, limit=limit)
+    return PendingChange(letters.database, ids, change, limit=optional_limit(limit) or 0)
 
 
 def prepare_purge(

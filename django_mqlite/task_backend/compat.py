@@ -137,6 +137,12 @@ def _is_observed_in(module: Any, name: str) -> bool:
     return not is_own or is_logged(module.logger, level)
 
 
+def logs_finished_tasks() -> bool:
+    """Return False if the project has disconnected the receiver that logs task_finished."""
+    own = id(getattr(signals, LOGGING_RECEIVERS["task_finished"][0], None))
+    return any(receiver[0][0] == own for receiver in signals.task_finished.receivers[:])
+
+
 def send_signal(name: str, sender: type, result: object) -> None:
     """Send a signal of the framework. The exceptions of receivers are logged."""
     for signal in _signals_named(name):

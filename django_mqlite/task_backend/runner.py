@@ -40,6 +40,7 @@ from .compat import (
     UnknownTask,
     asend_signal,
     is_observed,
+    logs_finished_tasks,
     normalize_json,
     send_signal,
 )
@@ -93,7 +94,8 @@ def send_succeeded(messages: "Sequence[Message]") -> None:
 def logs_failure(facts: Mapping[str, Any]) -> bool:
     """Return whether task_finished will put an error for this dead letter into the same log."""
     with suppress(Exception):  # the framework logs only a task that has a result
-        if facts["subject"].rpartition(".")[0] in sys.modules and framework_prints_traceback():
+        is_imported = facts["subject"].rpartition(".")[0] in sys.modules
+        if is_imported and logs_finished_tasks() and framework_prints_traceback():
             result_of(get_model("DeadLetter").objects.using(facts["using"]).get(pk=facts["id"]))
             return True
     return False

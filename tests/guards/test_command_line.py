@@ -40,7 +40,7 @@ def test_tables_in_the_docs_have_each_subcommand_once():
 def test_row_of_a_subcommand_has_exactly_its_options(name):
     parser = ArgumentParser()
     SUBCOMMANDS[name].add_arguments(parser)
-    (selection,) = re.findall(r"^Select dead letters with .*", PAGE, re.MULTILINE)
+    (selection,) = re.findall(r"^Select failed tasks with .*", PAGE, re.MULTILINE)
     row = dict(rows_of_commands())[name].replace("a selection", selection)
 
     assert set(OPTION.findall(row)) == set(OPTION.findall(parser.format_usage())) - {"--yes"}

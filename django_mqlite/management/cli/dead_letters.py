@@ -4,12 +4,14 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.operations.confirmed import PendingChange, prepare_purge, prepare_redrive
 from django_mqlite.operations.dead_letters import narrowed
 from django_mqlite.queue.support.references import format_ids
+from django_mqlite.queue.support.task_names import searched_tasks
 from django_mqlite.types import BulkCount
 
 from ..terminal.arguments import (
@@ -46,14 +48,14 @@ def _redrive(options: Options, output: Output) -> None:
         raise CommandError(text, returncode=2)
     options = with_task_path(options)
     letters = DeadLetter.objects.db_manager(options["database"])
-    if queue and queue.isdecimal() and not Queue.objects.using(letters.database).filter(name=queue):
-        raise CommandError(f"There is no queue {queue!r}. To select #{queue}, pass --id {queue}.")
+    if queue and not Queue.objects.using(letters.database).filter(name=queue):
+        _refuse_id_or_task(queue, letters.connection)
     destination = {"into": into, "rate": options["rate"], "force": options.get("force") or None}
     if options["ids"]:
         redriven = letters.redrive(checked_ids(options, output), **destination)
     else:
         matching = selected(options, queue)
-        pending = prepare_redrive(letters, matching, limit=options["limit"] or 0, **destination)
+        pending = prepare_redrive(letters, matching, limit=options["limit"], **destination)
         consent = {"yes": any(options[name] for name in ("yes", *SELECTIONS))}
         require_terminal(consent)
         count, where = len(pending.ids), f" into queue {into}" if into else ""
@@ -61,6 +63,14 @@ def _redrive(options: Options, output: Output) -> None:
         question = f"{output.worded('Retry', 'Redrive')} {which} of queue {queue}{where}?"
         redriven = output.apply_confirmed(pending, question, f"{noun}s", consent)
     _answer_bulk(options, "redriven", redriven, output)
+
+
+def _refuse_id_or_task(queue: str, connection: BaseDatabaseWrapper) -> None:
+    """Raise CommandError if the name of an unknown queue is an id or a task."""
+    if (id := queue.removeprefix("#")).isdecimal():
+        raise CommandError(f"There is no queue {queue!r}. To select #{id}, pass --id {id}.")
+    if searched_tasks(connection, queue).paths:
+        raise CommandError(f"There is no queue {queue!r}. To select a task, pass --task {queue}.")
 
 
 def _add_purge_arguments(parser: ArgumentParser) -> None:
@@ -129,10 +139,13 @@ def _answer_bulk(options: Options, key: str, count: BulkCount, output: Output) -
     where = f" of queue {queue}" if queue else ""
     text = f"{plural(count, output.dead_letter)}{where} {done}.{kept_lines(count)}"
     output.answer({"queue": queue, key: count, "kept": list(count.kept)}, text)
-    if queue and not (count or count.kept):
+    is_sought = key == "redriven" or options["task"] or options["error_class"]
+    if queue and is_sought and not (count or count.kept):
         others = selected(options, None).exclude(queue=queue).order_by("queue")
         for name, number in others.values_list("queue").annotate(Count("pk")):
             output.note(f"Queue {name} has {plural(number, f'matching {output.dead_letter}')}.")
+    elif options["error_class"] and not (count or count.kept):
+        output.note("`manage.py mqlite errors` lists the classes of errors.")
 
 
 def kept_lines(count: BulkCount) -> str:

@@ -29,14 +29,14 @@ def _empty(options: Options, output: Output) -> None:
     pending = prepare_empty(Message.objects.db_manager(options["database"]), queue)
     parts = [f"{counts[state]:,} {output.state(state)}" for state in DELETED if counts[state]]
     question = (
-        f"Delete {plural(len(pending.ids), 'message')} of queue {queue} ({', '.join(parts)})? "
+        f"Delete {plural(len(pending.ids), output.noun)} of queue {queue} ({', '.join(parts)})? "
         "This is permanent."
     )
-    deleted = output.apply_confirmed(pending, question, "messages", options)
+    deleted = output.apply_confirmed(pending, question, f"{output.noun}s", options)
     locked = _counts_of_queue(queue, options)[State.LOCKED]
-    text = f"{plural(deleted, 'message')} of queue {queue} deleted."
+    text = f"{plural(deleted, output.noun)} of queue {queue} deleted."
     if locked:
-        text += f"\nKept because they are being handled: {plural(locked, 'message')}"
+        text += f"\nKept because they are being handled: {plural(locked, output.noun)}"
     output.answer(
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
         text + kept_lines(deleted),
@@ -80,9 +80,9 @@ def _prune(options: Options, output: Output) -> None:
         until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
         pending = prepare_prune(messages, queue, until=until, limit=options["limit"])
         require_terminal(options)
-        counted = plural(len(pending.ids), "completed message")
+        counted = plural(len(pending.ids), f"completed {output.noun}")
         question = f"Delete {counted} of {where}? This is permanent."
-        pruned = output.apply_confirmed(pending, question, "messages", options)
+        pruned = output.apply_confirmed(pending, question, f"{output.noun}s", options)
     output.answer(
         {
             "queue": queue,
@@ -91,7 +91,7 @@ def _prune(options: Options, output: Output) -> None:
             "dry_run": options["dry_run"],
             "kept": list(pruned.kept),
         },
-        f"{plural(pruned, 'completed message')} of {where} {done}.{kept_lines(pruned)}",
+        f"{plural(pruned, f'completed {output.noun}')} of {where} {done}.{kept_lines(pruned)}",
     )
 
 

@@ -32,6 +32,7 @@ def _export(options: Options, output: Output) -> None:
     for document in export_dead_letters(matching, limit=options["limit"]):
         json_lines.line(document, "")
         count += 1
+    # Choosing the project's words imports its modules, which may print into the export.
     output.note(f"{plural(count, 'dead letter')} of queue {queue} exported.")
 
 
@@ -51,7 +52,7 @@ def _import(options: Options, output: Output) -> None:
             with naming_line(number, "Nothing was imported."):
                 importing.check(parse_json_line(line))
         _store(importing, text, output)
-    summary = f"{plural(importing.stored, 'dead letter')} imported."
+    summary = f"{plural(importing.stored, output.dead_letter)} imported."
     if importing.skipped:
         summary += f"\nSkipped because their queue already has them: {importing.skipped:,}"
     output.answer({"imported": importing.stored, "skipped": importing.skipped}, summary)
@@ -63,13 +64,13 @@ def _store(importing: Import, text: TextIO, output: Output) -> None:
     try:
         with (
             as_command_error(TypeError, ValueError),
-            output.progress("dead letters", total) as show,
+            output.progress(f"{output.dead_letter}s", total) as show,
         ):
             importing.store(documents, show)
     except CommandError as error:
         raise CommandError(
-            f"{error} {importing.stored:,} of {total:,} dead letters were imported. Run the "
-            "command again to import the others."
+            f"{error} {importing.stored:,} of {total:,} {output.dead_letter}s were imported. "
+            "Run the command again to import the others."
         ) from error
 
 
@@ -77,7 +78,7 @@ def _store(importing: Import, text: TextIO, output: Output) -> None:
 SUBCOMMANDS = (
     Subcommand("export", "Print the failed tasks (dead letters) of a queue as JSON Lines.",
         _export, add_selection, "mqlite export orders --error-class KeyError"),
-    Subcommand("import", "Store the contents of an export again.",
+    Subcommand("import", "Import failed tasks from an export.",
         _import, _add_import_arguments, "mqlite import dead.jsonl --into orders"),
 )
 # fmt: on

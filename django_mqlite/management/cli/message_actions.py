@@ -75,7 +75,7 @@ class Action:
         ids = sequence_numbers(messages, options["ids"])
         act = self.operation(messages, {**options, "ids": ids})
         if self.confirm:
-            output.confirm(self.confirm.format(count=plural(len(ids), "message")), options)
+            output.confirm(self.confirm.format(count=plural(len(ids), output.noun)), options)
         waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
         results = {id: act(id) for id in ids}
         refused = {id: messages.explain(id) for id, acted in results.items() if not acted}
@@ -120,13 +120,13 @@ class InQueue:
             if options.get(option) is not None
         }
         pending = self.prepare(messages, name, **selection)
-        selected = plural(len(pending.ids), "message") + of_task(options)
+        selected = plural(len(pending.ids), output.noun) + of_task(options)
         template = action.confirm or action.name.capitalize() + " {count}?"
         question = template.format(count=f"{selected} of queue {name}")
         if options.get("state") == State.SCHEDULED:
             question += " This includes retrying messages, and runs that wait until a deadline."
-        changed = output.apply_confirmed(pending, question, "messages", options)
-        text = f"{plural(changed, 'message')} of queue {name} {action.done}."
+        changed = output.apply_confirmed(pending, question, f"{output.noun}s", options)
+        text = f"{plural(changed, output.noun)} of queue {name} {action.done}."
         output.answer({"queue": name, action.done: changed}, text)
 
 

@@ -136,7 +136,7 @@ COLUMNS: dict[str, Value] = {
     "priority": lambda message: message.priority,
     "blocked": lambda message: message.blocked,
     "age": lambda message: age(message.enqueued_at),
-    "failed for": lambda message: age(message.finished_at),
+    "failed ago": lambda message: age(message.finished_at),
     "due": lambda message: age(message.visible_at) if message.state == State.SCHEDULED else None,
     "debounced": lambda message: is_debounced(message) or None,
     "attempts": lambda message: message.delivery_count,

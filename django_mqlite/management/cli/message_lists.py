@@ -102,7 +102,7 @@ def _list(options: Options, output: Output) -> None:
         {"messages": summaries, "next": page.next},
         columns(names),
         [row(message, names) for message in rows],
-        empty=f"There are no such {output.worded('calls', 'messages')}{searched}.",
+        empty=f"There are no such {output.noun}s{searched}.",
     )
     if page.may_omit_tasks:
         output.note(
@@ -128,7 +128,7 @@ def _errors_by_class(options: Options, output: Output) -> None:
             (count.dead_letters, shortened(count.error_class), shortened(count.reason))
             for count in counts
         ],
-        empty=f"There are no {output.dead_letter}s.",
+        empty=f"There are no {output.dead_letter}s{' in this queue' * bool(options['queue'])}.",
     )
 
 
@@ -143,7 +143,7 @@ PEEK_COLUMNS = (
     "subject",
     "body",
 )
-DEAD_COLUMNS = ("id", "failed for", "attempts", "group", "subject", "last error")
+DEAD_COLUMNS = ("id", "failed ago", "attempts", "group", "subject", "last error")
 
 
 def _add_peek_arguments(parser: ArgumentParser) -> None:

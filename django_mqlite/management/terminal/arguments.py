@@ -140,6 +140,11 @@ def unfinished_state(text: str) -> State:
             "Waiting messages have two stored states: use `deferred` for those without a deadline, "
             "or pass the ids from `mqlite list --state waiting`."
         )
+    if text.lower() == "retrying":
+        raise ArgumentTypeError(
+            "Pass the ids from `mqlite list --state retrying`, or use `scheduled`, which also "
+            "selects work that is not due yet."
+        )
     known = "ready, running, scheduled, deferred"
     if (found := state(text, known)) not in UNFINISHED:
         raise ArgumentTypeError(

@@ -59,6 +59,10 @@ class Output:
         return for_messages if self.as_json else worded(for_tasks, for_messages)
 
     @property
+    def noun(self) -> str:
+        return self.worded("call", "message")
+
+    @property
     def dead_letter(self) -> str:
         return self.worded("failed task", "dead letter")
 

@@ -59,7 +59,12 @@ def within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
 
 
 def change_ids(
-    using: str, ids: Sequence[int], change: Change, progress: Progress | None = None, limit: int = 0
+    using: str,
+    ids: Sequence[int],
+    change: Change,
+    *,
+    progress: Progress | None = None,
+    limit: int = 0,
 ) -> BulkCount:
     """Change the messages with these ids; with a `limit`, stop once that many are changed."""
     done, sizes, end = BulkCount(), _sizes(using), 0

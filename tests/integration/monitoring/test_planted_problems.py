@@ -137,7 +137,7 @@ def test_starving_queue_is_found_in_the_admin(operator, planted):
 def test_stuck_group_is_found_and_activated_in_the_admin(operator, planted):
     operator.click(f"#{planted['head'].pk}")
 
-    assert "was deferred, and waits until it is activated" in operator.page
+    assert "Was deferred, and waits until it is activated" in operator.page
     operator.press("activate")
     assert state_of(planted["head"]) == "active"
     assert "stuck" not in Operator(operator.client).page

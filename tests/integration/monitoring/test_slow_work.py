@@ -13,6 +13,7 @@ from django_mqlite.conf import get_settings
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.monitoring.health import find_problems, health
+from django_mqlite.monitoring.health.project import mail_handlers
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.signals import problem_began
@@ -524,7 +525,8 @@ def test_schedule_that_fails_three_ticks_in_five_is_mailed_hourly(tick, clock, m
 
 
 @pytest.mark.usefixtures("admins")
-def test_alert_mail_has_a_short_subject_and_the_details_in_its_body(clock, mailoutbox):
+def test_alert_mail_has_a_short_subject_and_the_details_in_its_body(clock, mailoutbox, monkeypatch):
+    monkeypatch.setattr(mail_handlers("django")[0], "include_html", True)
     enqueue("jobs", None)
     clock.advance(61)
     register("default", record(alerts=True, queues=()))
@@ -534,6 +536,7 @@ def test_alert_mail_has_a_short_subject_and_the_details_in_its_body(clock, mailo
     (mail,) = mailoutbox
     assert mail.subject == "[Django] ERROR: problem unserved has begun: jobs"
     assert "Queue jobs has work that is due, but no live worker serves it.\nStart" in mail.body
+    assert mail.alternatives == []
 
 
 @pytest.mark.rule("29.2")

@@ -25,6 +25,7 @@ def test_new_message_does_not_replace_a_confirmed_one(queue, reply, command, sta
 
 
 @pytest.mark.parametrize("command", [("discard", "--state=deferred"), ("activate",)])
+@pytest.mark.usefixtures("message_words")
 def test_messages_that_change_state_during_the_question_are_spared(queue, reply, command):
     late, confirmed = enqueue_and_claim("jobs"), deferred("jobs")
     reply("y\n", meanwhile=lambda: (late.defer(), Message.objects.activate(confirmed.pk)))

@@ -40,6 +40,7 @@ def test_empty_asks_with_the_counts_and_deletes(queue, make_queue, reply):
     assert [state_of(held), state_of(other)] == ["locked", "active"]
 
 
+@pytest.mark.usefixtures("message_words")
 def test_empty_deletes_no_more_than_was_confirmed(queue, reply):
     Message.objects.enqueue("jobs", 1)
     reply("y\n", meanwhile=lambda: Message.objects.enqueue("jobs", 2))
@@ -47,6 +48,7 @@ def test_empty_deletes_no_more_than_was_confirmed(queue, reply):
     assert mqlite("empty", "jobs") == "1 message of queue jobs deleted.\n"
 
 
+@pytest.mark.usefixtures("message_words")
 def test_prune_counts_asks_and_deletes(make_queue, reply, clock):
     for name in ("jobs", "others"):
         make_queue(name, retain_completed=3_600)

@@ -193,6 +193,7 @@ def test_release_leaves_a_lease_that_began_after_the_question(queue, reply):
 
 
 @pytest.mark.parametrize("options", [(), ("--state", "deferred"), ("--limit", 1)])
+@pytest.mark.usefixtures("message_words")
 def test_messages_of_a_queue_are_discarded(queue, make_queue, reply, options):
     make_queue("others")
     messages = [set_aside(), active()]
@@ -221,8 +222,8 @@ def test_retrying_messages_are_discarded_by_error_class(queue, reply):
     assert answer("discard", *selection, "--limit", 1, "--yes") == {
         "queue": "jobs", "discarded": 1,
     }  # fmt: skip
-    assert mqlite("discard", *selection, "--yes") == "1 message of queue jobs discarded.\n"
-    assert mqlite("discard", *selection, "--yes") == "0 messages of queue jobs discarded.\n"
+    assert mqlite("discard", *selection, "--yes") == "1 call of queue jobs discarded.\n"
+    assert mqlite("discard", *selection, "--yes") == "0 calls of queue jobs discarded.\n"
     with pytest.raises(CommandError, match="--error-class selects messages of a queue"):
         mqlite("discard", 1, "--error-class", "ValueError")
 

@@ -4,7 +4,7 @@ import io
 import re
 
 import pytest
-from django.core.management import CommandError, load_command_class
+from django.core.management import CommandError, call_command, load_command_class
 
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
@@ -59,6 +59,14 @@ def test_rate_of_a_retry_holds_across_queues(failed):
     assert [(call.visible_at - first.visible_at).seconds for call in later] == [1, 2]
 
 
+@pytest.mark.parametrize("limit", [-1, 0])
+def test_invalid_limit_from_code_retries_nothing(failed, limit):
+    with pytest.raises(CommandError, match="limit"):
+        call_command("mqlite", "retry", "media", "--task", "transcode", limit=limit)
+
+    assert still_failed() == [1, 2, 3, 4]
+
+
 def test_limit_of_a_retry_does_not_count_kept_tasks(failed):
     start("media", "transcode", unique_key="1")
 
@@ -74,6 +82,9 @@ def test_limit_of_a_retry_does_not_count_kept_tasks(failed):
         (("retry", "--task", ""), "Nothing is selected"),
         (("retry", "", "--task", "transcode"), "(?i)queue"),
         (("retry", 3), "pass --id 3"),
+        (("retry", "#3"), "pass --id 3"),
+        (("retry", "transcode"), "pass --task transcode"),
+        (("discard", "--queue", "media", "--state", "retrying"), "list --state retrying"),
         (("retry", "--id", 1, 9), "Not among the failed tasks: #9"),
         (("purge", "--task", "transcode"), "required: QUEUE"),
         (("purge", "", "--id", 1), "(?i)queue"),

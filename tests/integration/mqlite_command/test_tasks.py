@@ -15,7 +15,7 @@ from .calls import answer, failed, mqlite
 
 pytestmark = pytest.mark.usefixtures("queue", "healthy_machine")
 
-SLOWER = "median run time rose from 21 ms to 790 ms"
+SLOWER = "median run time rose from ~20 ms to ~800 ms"
 
 
 @pytest.fixture

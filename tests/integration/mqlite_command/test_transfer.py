@@ -172,7 +172,7 @@ def test_import_reads_stdin_as_powershell_writes_it_into_another_queue(queue, ma
     dead_letter("jobs", "Grüße")
     pipe(mqlite("export", "jobs").replace("\n", "\r\n").encode("utf-16"))
 
-    assert mqlite("import", "-", "--into", "other") == "1 dead letter imported.\n"
+    assert mqlite("import", "-", "--into", "other") == "1 failed task imported.\n"
     assert DeadLetter.objects.get(queue="other").data == "Grüße"
 
 

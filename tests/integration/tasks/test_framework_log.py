@@ -49,7 +49,9 @@ def test_id_of_a_task_is_escaped(tasks_queue, run_all, caplog):
     assert_escaped("\n".join(caplog.messages), "Task id=")
 
 
-@pytest.mark.parametrize("framework", ["same handler", "other handler", "silenced"])
+@pytest.mark.parametrize(
+    "framework", ["same handler", "other handler", "silenced", "filtered", "disconnected"]
+)
 def test_log_has_the_traceback_of_a_dead_letter_once(
     tasks_queue, perform, caplog, monkeypatch, framework
 ):
@@ -60,6 +62,10 @@ def test_log_has_the_traceback_of_a_dead_letter_once(
         if framework == "other handler":
             monkeypatch.setattr(logger, "propagate", False)
             monkeypatch.setattr(logger, "handlers", [logging.NullHandler()])
+    if framework == "filtered":
+        monkeypatch.setattr(signals.logger, "filters", [lambda record: False])
+    if framework == "disconnected":
+        monkeypatch.setattr(signals.task_finished, "receivers", [])
 
     perform(lambda: {}["total"], max_attempts=1)
 

@@ -53,7 +53,7 @@ def test_jump_has_its_time_and_both_figures():
     periods = [period(n, [800 if n > 6 else 20] * 20, 6 * (n > 6)) for n in range(10)]
 
     assert [(jump.since_ms, str(jump)) for jump in jumps(periods)] == [
-        (7 * 60_000, "median run time rose from 21 ms to 790 ms"),
+        (7 * 60_000, "median run time rose from ~20 ms to ~800 ms"),
         (7 * 60_000, "failure rate rose from 0 % to 30 %"),
     ]
 
