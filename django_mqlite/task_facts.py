@@ -1,6 +1,6 @@
 """The facts of a task's message: path, arguments, attempts, errors and result.
 
-Used by the tasks backend, which returns them as the framework's TaskResult, and by the admin.
+Used by the tasks backend, which returns them as the framework's TaskResult.
 """
 
 import json

@@ -4,15 +4,17 @@ from collections.abc import Sequence
 from typing import Any
 
 from django.contrib import messages
+from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 
+from ...models import Message
 from ...queue.support.references import format_ids
-from ...types import BulkCount
+from ...types import BulkCount, State
 from ..base import BaseAdmin
 from ..formatting import LazyText
-from .actions import Action
+from .actions import REDRIVE, Action
 
 
 def confirmation(
@@ -38,6 +40,13 @@ def confirmation(
         back=back,
         **context,
     )
+
+
+def note_of_discarded(matching: QuerySet[Message], action: Action) -> list[str]:
+    """Return a warning if a retry includes work that someone has stopped on purpose."""
+    discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason="Discarded")
+    text = gettext("This includes work that was discarded on purpose.")
+    return [text] if action.name == REDRIVE.name and discarded.exists() else []
 
 
 def is_confirmed(request: HttpRequest) -> bool:

@@ -9,12 +9,13 @@ from typing import Any
 
 from django import forms
 from django.contrib.admin.models import CHANGE, DELETION
-from django.db.models import Q
+from django.db.models import Q, QuerySet
 from django.http import HttpRequest, QueryDict
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
 from ...handlers.vocabulary import worded_lazy
+from ...message.mail import MAIL, is_mail_queue
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH
 from ...queue.support.references import referenced
@@ -398,3 +399,9 @@ def is_permitted(
         and model_admin.may(request, action.permission)
         and has_permission(request, message)
     )
+
+
+def target_queues(admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message]) -> list[str]:
+    """Return the queues that a redrive offers. Only mail can run in a mail queue."""
+    has_mail = rows.filter(state=State.DEAD_LETTERED, content_type=MAIL).exists()
+    return [name for name in admin.queue_names(request) if has_mail or not is_mail_queue(name)]

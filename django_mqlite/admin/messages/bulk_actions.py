@@ -28,7 +28,6 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...exceptions import MqliteError
-from ...message.mail import MAIL, is_mail_queue
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH
 from ...queue.support.references import format_ids
@@ -37,8 +36,8 @@ from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from ..words import ngettext_lazy
-from .action_feedback import confirmation, is_confirmed, report, warn_of_kept
-from .actions import REDRIVE, Action, Options, is_permitted
+from .action_feedback import confirmation, is_confirmed, note_of_discarded, report, warn_of_kept
+from .actions import REDRIVE, Action, Options, is_permitted, target_queues
 from .page import MAX_VIEWABLE
 
 MAX_SECONDS = 2.0
@@ -170,9 +169,7 @@ def act_on_many(
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    names = model_admin.queue_names(request)
-    if action.name == REDRIVE.name and not _dead(matching).filter(content_type=MAIL).exists():
-        names = [name for name in names if not is_mail_queue(name)]  # nothing else can run there
+    names = target_queues(model_admin, request, matching) if action.name == REDRIVE.name else []
     form = action.form(request.POST if is_confirmed(request) else None, queues=names)
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
@@ -196,22 +193,11 @@ def act_on_many(
         question=action.question % {"count": progress.left},
         button=action.confirm,
         details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
-        notes=[*_skipped(action, progress), *_discarded(matching, action)],
+        notes=[*_skipped(action, progress), *note_of_discarded(matching, action)],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
-
-
-def _dead(matching: QuerySet[Message]) -> QuerySet[Message]:
-    return matching.filter(state=State.DEAD_LETTERED)
-
-
-def _discarded(matching: QuerySet[Message], action: Action) -> list[str]:
-    """Return a warning if a retry includes work that someone has stopped on purpose."""
-    discarded = _dead(matching).filter(dead_letter_reason="Discarded")
-    text = gettext("This includes work that was discarded on purpose.")
-    return [text] if action.name == REDRIVE.name and discarded.exists() else []
 
 
 def _start(

@@ -90,8 +90,8 @@ def _bulk_action(action: Action) -> Any:
             page.context_data["looked_for"] = model_admin.looked_for(request)  # type: ignore[index]
         elif model_admin.fixed_state and selects_all(request) and "error_class" in request.GET:
             # The list of that error is empty now, so show the other errors.
-            kept = [item for item in request.GET.items() if item[0] == "queue"]
-            return redirect(f"{request.path}?{urlencode(kept)}")
+            kept = {"queue": request.GET.getlist("queue")}
+            return redirect(f"{request.path}?{urlencode(kept, doseq=True)}")
         return page
 
     run.__name__ = action.name
