@@ -14,7 +14,6 @@ from ...store.base.statement import Connection, Statement, Template
 from ...store.base.subject import Subject
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from ...types import BlockingHead, QueueStats
-from ...utils.validation import MAX_INTEGER
 from .key_usage import key_usage_store
 
 RECENT_MS = 3_600_000
@@ -28,11 +27,11 @@ class QueueCounts(Subject, Protocol):
     OLDEST_ENQUEUED_AT: Statement
 
     def queue_stats(
-        self, name: str | None = None, *, now: int, finished: int = MAX_INTEGER
+        self, name: str | None = None, *, now: int, finished: int = 0
     ) -> list[QueueStats]:
         """Return the number of messages per state of every queue, sorted by name, or of one.
 
-        The counts of completed messages and of dead letters stop at `finished`.
+        The counts of completed messages and of dead letters stop at `finished`, unless it is 0.
         """
         values = {"now": now, "recent": now - RECENT_MS, "finished": finished}
         if name is None:
@@ -117,17 +116,23 @@ READY = f"""
                 (SELECT min($greatest(visible_at, enqueued_at)) {CLAIMABLE}))) AS text)
        FROM (SELECT count(*) AS ready, min(visible_at) AS since {CLAIMABLE}) AS due)"""
 
+# An exact count has its own branch, because the order and the limit would slow it down.
+DEAD_LETTERS, COMPLETED = (
+    f"""CASE WHEN %(finished)s = 0
+        THEN (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = '{state}')
+        ELSE (SELECT count(*)
+                FROM (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = '{state}'
+                       ORDER BY finished_at LIMIT %(finished)s) AS kept) END"""
+    for state in ("dead_lettered", "completed")
+)
+
 SHARED_COLUMNS = f"""
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
-           (SELECT count(*)
-              FROM (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = 'dead_lettered'
-                     ORDER BY finished_at LIMIT %(finished)s) AS kept),
+           {DEAD_LETTERS},
            (SELECT count(*) FROM mqlite_messages
              WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
-           (SELECT count(*)
-              FROM (SELECT 1 FROM mqlite_messages WHERE queue = name AND state = 'completed'
-                     ORDER BY finished_at LIMIT %(finished)s) AS kept),
+           {COMPLETED},
            (SELECT visible_at FROM mqlite_messages
              WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND $unblocked
              ORDER BY visible_at LIMIT 1),
