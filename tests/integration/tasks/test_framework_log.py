@@ -1,6 +1,7 @@
 """The log of a failed task, to which the worker and the tasks framework both write."""
 
 import logging
+import sys
 
 import pytest
 
@@ -83,7 +84,11 @@ def test_log_has_the_traceback_of_a_dead_letter_once(
         (f"{calls.__name__}.removed", {"args": [], "kwargs": {}}, "django_mqlite"),
     ],
 )
-def test_failure_outside_an_attempt_logs_one_error(tasks_queue, caplog, path, body, logger):
+def test_failure_outside_an_attempt_logs_one_error(
+    tasks_queue, caplog, monkeypatch, path, body, logger
+):
+    if signals.__name__ != "django_tasks.signals":  # other tests also import the backport
+        monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
     message = Message.objects.enqueue("default", body, content_type=TASK, subject=path)
 
     Message.objects.discard(message.pk)
