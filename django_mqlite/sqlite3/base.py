@@ -84,14 +84,9 @@ class DatabaseWrapper(base.DatabaseWrapper):
         return self._cursor(name="chunked")  # type: ignore[attr-defined]
 
     @property
-    def is_unobserved(self) -> bool:
-        """True if Django's cursor would only pass a statement on."""
-        return is_unobserved(self)
-
-    @property
     def direct_execute(self) -> Callable[[str, dict[str, Any]], tuple[list[Any], int]] | None:
         """The function with which the store bypasses Django's cursor; None if that is observed."""
-        return self.execute_directly if self.is_unobserved else None
+        return self.execute_directly if is_unobserved(self) else None
 
     def execute_directly(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement without Django's cursor; return its rows and its row count."""
@@ -100,24 +95,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 _with_named_placeholders(sql), params
             )
         return result
-
-    @property
-    def can_begin_directly(self) -> bool:
-        """True if no transaction is open, and the next would be IMMEDIATE and unobserved."""
-        return (
-            self.autocommit
-            and self.is_unobserved
-            and self.transaction_mode == "IMMEDIATE"
-            and not self.connection.in_transaction
-        )
-
-    def _start_transaction_under_autocommit(self) -> None:
-        if self.transaction_mode == "IMMEDIATE" and self.is_unobserved:
-            self.validate_thread_sharing()
-            with self.wrap_database_errors:
-                self.connection.begin()
-        else:
-            super()._start_transaction_under_autocommit()  # type: ignore[misc]
 
     def _set_autocommit(self, autocommit: bool) -> None:
         """Without autocommit, let the driver begin transactions in `transaction_mode`."""

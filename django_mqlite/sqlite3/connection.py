@@ -100,10 +100,6 @@ class Connection(Database.Connection):  # type: ignore[misc]
             self.leave_if_ended()
             raise
 
-    def begin(self) -> None:
-        """Begin a transaction that holds the write lock."""
-        self.run_as_writer(partial(super().cursor().execute, "BEGIN IMMEDIATE"))
-
     def commit(self) -> None:
         """Commit; without WAL this may have to wait for readers."""
         try:

@@ -3,12 +3,9 @@
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
-from types import TracebackType
 
-from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .. import timing
 from ..store.base.connection_state import state_of
 
 
@@ -82,55 +79,3 @@ def check_before_next_query(connection: BaseDatabaseWrapper, *, check: bool = Tr
     if connection.vendor == "postgresql" and not connection.in_atomic_block:
         connection.health_check_enabled = check or connection.settings_dict["CONN_HEALTH_CHECKS"]
         connection.health_check_done = not check
-
-
-class DirectAtomic(transaction.Atomic):
-    """A faster outermost atomic block for an unobserved connection of the package's engine.
-
-    It begins and commits on the driver, and leaves the connection in the same states as Django's
-    block. Anything but a successful commit is left to Django. With synchronous=NORMAL, it makes
-    a claim and its settle of up to eight messages at least 10 % faster.
-    """
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        super().__init__(connection.alias, savepoint=True, durable=False)
-        self._connection = connection
-
-    def __enter__(self) -> tuple[BaseDatabaseWrapper, int]:  # type: ignore[override]
-        connection = self._connection
-        try:
-            with connection.wrap_database_errors:
-                connection.connection.begin()
-            now = timing.now_ms()
-        except BaseException:
-            with connection.wrap_database_errors:
-                connection.connection.rollback()
-                raise
-        connection.autocommit = False
-        connection.in_atomic_block = connection.commit_on_exit = True
-        # Not append(): Python may run a signal handler after a call, and its exception would leave
-        # the transaction open without a block that ends it.
-        connection.atomic_blocks += [self]
-        return connection, now
-
-    def __exit__(
-        self,
-        error_class: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        connection = self._connection
-        if error_class or connection.needs_rollback or connection.savepoint_ids:
-            super().__exit__(error_class, error, traceback)
-            return
-        try:
-            with connection.wrap_database_errors:
-                connection.connection.commit()
-        except BaseException as failure:
-            super().__exit__(type(failure), failure, failure.__traceback__)
-            raise
-        connection.in_atomic_block = connection.errors_occurred = False
-        connection.autocommit = True
-        connection.atomic_blocks.pop()
-        if connection.run_on_commit:
-            connection.run_and_clear_commit_hooks()

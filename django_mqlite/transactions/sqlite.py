@@ -15,7 +15,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from .. import timing
 from ..store import for_connection
 from ..store.database.transactions import begin
-from .django_internals import DirectAtomic
 
 if TYPE_CHECKING:
     from django.db.backends.sqlite3.base import DatabaseWrapper
@@ -26,17 +25,9 @@ if TYPE_CHECKING:
         transaction_mode: str | None
 
 
-def write_transaction(
-    connection: "Connection",
-) -> AbstractContextManager[tuple[BaseDatabaseWrapper, int]]:
-    """Acquire the write lock, then yield the connection and the time."""
-    if getattr(connection, "can_begin_directly", False):
-        return DirectAtomic(connection)
-    return _atomic(connection)
-
-
 @contextmanager
-def _atomic(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+def write_transaction(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+    """Acquire the write lock, then yield the connection and the time."""
     is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
     if is_outermost:
@@ -50,49 +41,9 @@ def _atomic(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int
         connection.transaction_mode = mode
 
 
-def write_lock(
-    connection: "Connection",
-) -> AbstractContextManager[tuple[BaseDatabaseWrapper, int]]:
-    """Hold the write lock for one statement, without Django's atomic()."""
-    if getattr(connection, "can_begin_directly", False):
-        return _DirectTransaction(connection)
-    if connection.in_atomic_block and _holds_write_lock(connection):
-        return nullcontext((connection, timing.now_ms()))
-    return _write_lock(connection)
-
-
-class _DirectTransaction:
-    """A transaction on the driver for one statement, which needs no hooks and no savepoints.
-
-    BEGIN and COMMIT are explicit: with an unfinished write on the connection, a statement in
-    autocommit mode would report a message that is not committed.
-    """
-
-    def __init__(self, connection: "Connection") -> None:
-        self._connection = connection
-
-    def __enter__(self) -> tuple[BaseDatabaseWrapper, int]:
-        try:
-            with self._connection.wrap_database_errors:
-                self._connection.connection.begin()
-            return self._connection, timing.now_ms()
-        except BaseException:
-            self._connection.rollback()
-            raise
-
-    def __exit__(self, error_class: object, *_: object) -> None:
-        connection = self._connection
-        try:
-            if error_class is None:
-                with connection.wrap_database_errors:
-                    connection.connection.commit()
-        finally:
-            if connection.connection.in_transaction:
-                connection.rollback()
-
-
 @contextmanager
-def _write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+def write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+    """Hold the write lock for one statement, without Django's atomic()."""
     if not connection.get_autocommit():
         if not _holds_write_lock(connection):
             for_connection(connection).storage.acquire_write_lock()

@@ -2,12 +2,12 @@
 
 import gc
 import weakref
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import wraps
 from unittest.mock import patch
 
 import pytest
-from django.db import IntegrityError, OperationalError, transaction
+from django.db import OperationalError, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 from django.test.utils import CaptureQueriesContext
@@ -23,7 +23,7 @@ ECHO = Statement("SELECT %(value)s || '%%'")
 def connection(django_db_blocker):
     with django_db_blocker.unblock(), database("direct", ":memory:") as connection:
         connection.ensure_connection()
-        assert connection.is_unobserved
+        assert connection.direct_execute
         yield connection
 
 
@@ -79,63 +79,6 @@ def test_broken_transaction_refuses_statements(connection):
 
         with pytest.raises(transaction.TransactionManagementError):
             ECHO.all(connection, value="a")
-
-
-def fail(*arguments):
-    raise KeyError
-
-
-def fail_in_a_savepoint(connection):
-    with suppress(KeyError), transaction.atomic("direct"):
-        connection.cursor().execute("INSERT INTO items VALUES (2, NULL)")
-        fail()
-
-
-ENDINGS = {
-    "commit": lambda connection: None,
-    "error": fail,
-    "error in a savepoint": fail_in_a_savepoint,
-    "marked for rollback": lambda connection: connection.set_rollback(True),
-    "failed commit": lambda connection: connection.cursor().execute("UPDATE items SET other = 9"),
-    "failed hook": lambda connection: connection.on_commit(fail),
-    "closed": lambda connection: connection.close(),
-    "durable block": lambda connection: transaction.atomic("direct", durable=True).__enter__(),
-}
-ITEMS = "CREATE TABLE items (id PRIMARY KEY, other REFERENCES items DEFERRABLE INITIALLY DEFERRED)"
-
-
-def state_of(connection):
-    """Return the flags and the lengths of the lists, including any that a later Django adds."""
-    state = {k: len(v) if isinstance(v, list) else v for k, v in vars(connection).items()}
-    del state["run_commit_hooks_on_set_autocommit_on"]  # Django leaves it set after a failed hook
-    return {name: value for name, value in state.items() if isinstance(value, int)}
-
-
-def history_of(path, block, ending):
-    history = []
-    with database("direct", str(path)) as connection:
-        connection.cursor().execute(ITEMS)
-        assert connection.can_begin_directly
-        try:
-            with block(connection):
-                connection.cursor().execute("INSERT INTO items VALUES (1, NULL)")
-                connection.on_commit(lambda: history.append(state_of(connection)))
-                history.append(state_of(connection))
-                ending(connection)
-        except (KeyError, RuntimeError, IntegrityError) as error:
-            history.append(type(error))
-        history.append(state_of(connection))
-        rows = connection.cursor().execute("SELECT id FROM items").fetchall()
-        return history, rows, connection.connection.in_transaction
-
-
-@pytest.mark.parametrize("ending", ENDINGS.values(), ids=ENDINGS)
-def test_direct_atomic_behaves_like_atomic(django_db_blocker, tmp_path, ending):
-    with django_db_blocker.unblock():
-        direct = history_of(tmp_path / "a", write_transaction, ending)
-        usual = history_of(tmp_path / "b", lambda connection: transaction.atomic("direct"), ending)
-
-    assert direct == usual
 
 
 def test_direct_statements_leave_no_references_behind(connection):

@@ -437,7 +437,7 @@ def test_commit_does_not_wait_for_its_own_half_read_write(engine, monkeypatch):
     monkeypatch.setattr(
         "django_mqlite.sqlite3.connection.retry_interval", lambda _: pytest.fail("it has waited")
     )
-    engine.connection.begin()
+    engine.connection.execute("BEGIN IMMEDIATE")
     cursor = Database.Cursor(engine.connection)  # the engine's own cursors finish their writes
     cursor.execute("INSERT INTO t VALUES (1), (2), (3) RETURNING a")
 

@@ -1,7 +1,4 @@
-"""The undocumented parts of Django, asyncio and psycopg that transactions and models use.
-
-tests/engine/test_direct_statements.py compares DirectAtomic with atomic(), attribute by attribute.
-"""
+"""The undocumented parts of Django, asyncio and psycopg that transactions and models use."""
 
 import asyncio
 import inspect
@@ -65,7 +62,6 @@ def test_model_state_of_a_built_instance_is_that_of_a_loaded_one(queue):
 @pytest.mark.parametrize(
     ("method", "parameters"),
     [
-        (base.DatabaseWrapper._start_transaction_under_autocommit, ["self"]),
         (base.DatabaseWrapper._set_autocommit, ["self", "autocommit"]),
         (base.SQLiteCursorWrapper.convert_query, ["self", "query", "param_names"]),
         (creation.DatabaseCreation._clone_test_db, ["self", "suffix", "verbosity", "keepdb"]),
