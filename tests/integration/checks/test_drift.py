@@ -2,7 +2,7 @@
 
 import pytest
 from django.core.checks import run_checks
-from django.core.management import call_command
+from django.core.management import call_command, execute_from_command_line
 from django.db import connection
 
 from django_mqlite import handlers
@@ -84,6 +84,26 @@ def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
     assert "`manage.py migrate` applies the settings" in hint
     migrate()
     assert found() == []
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize(
+    ("command", "warnings"),
+    [
+        ("migrate", 0),
+        ("migrate --plan", 2),
+        ("migrate --check", 2),
+        ("check --database=default", 2),
+    ],
+)
+def test_migrate_does_not_advise_itself(declare, queue, monkeypatch, capsys, command, warnings):
+    declare(emails={}, jobs={"max_attempts": 3})
+    monkeypatch.setattr("sys.argv", ["manage.py", *command.split()])
+
+    execute_from_command_line()
+
+    assert capsys.readouterr().err.count("mqlite.W016") == warnings
+    assert Queue.objects.filter(name="emails").exists() == (not warnings)
 
 
 def test_declared_queue_that_is_missing_is_reported(declare, queue):
