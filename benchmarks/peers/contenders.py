@@ -30,6 +30,13 @@ ENVIRONMENT = Environment(
     min_python=(3, 12),
 )
 
+FREE_THREADED = Environment(
+    name="free-threaded",
+    packages=("Django~=6.1.0", "psutil", "cronsim"),
+    min_python=(3, 14),
+    suffix="t",
+)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contender:
@@ -40,10 +47,11 @@ class Contender:
     class_name: str
     measurement: str
     backlog: int
+    environment: Environment = ENVIRONMENT
 
     def command(self) -> list[str | Path]:
         arguments = (self.measurement, self.class_name, str(self.backlog))
-        return [ENVIRONMENT.python, "-m", "measure", *arguments]
+        return [self.environment.python, "-m", "measure", *arguments]
 
     def version(self) -> str:
         """Return the package's version; for Django, also that of Python."""

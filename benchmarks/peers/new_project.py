@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any
 
 from benchmarks.measure import Row
-from benchmarks.peers.contenders import Contender
+from benchmarks.peers.contenders import ENVIRONMENT, FREE_THREADED, Contender
 from benchmarks.peers.rounds import ROUNDS, cell, selected_keys
 
 Measure = Callable[[Contender], dict[str, Any]]
@@ -28,6 +28,13 @@ RATE, RATIO = "tasks/s", "django-mqlite, times as fast"
 CONTENDERS = {
     "tasks": ("django-mqlite", "django-mqlite", "with_django.Tasks"),
     "prefetch": ("django-mqlite, --prefetch 64", "django-mqlite", "with_django.Prefetch"),
+    "one-thread": ("django-mqlite, --threads 1", "django-mqlite", "with_django.OneThread"),
+    "one-thread-prefetch": (
+        "django-mqlite, --threads 1 --prefetch 64",
+        "django-mqlite",
+        "with_django.OneThreadPrefetch",
+    ),
+    "free-threaded": ("django-mqlite, free-threaded Python", "django-mqlite", "with_django.Tasks"),
     "loop": ("a plain loop", "django", "with_django.Loop"),
     "huey": ("Huey", "huey", "with_django.Huey"),
     "celery": ("Celery on Redis", "celery", "with_django.Celery"),
@@ -64,6 +71,7 @@ def contender(key: str, part: str, backlog: int) -> Contender:
         class_name=class_name,
         measurement=part,
         backlog=backlog,
+        environment=FREE_THREADED if key == "free-threaded" else ENVIRONMENT,
     )
 
 

@@ -29,6 +29,8 @@ class Environment:
     packages: tuple[str, ...]
     min_python: tuple[int, int]
     """The minimum version of Python."""
+    suffix: str = ""
+    """The end of the interpreter's name: "t" for a free-threaded build."""
 
     @property
     def home(self) -> Path:
@@ -55,9 +57,11 @@ def prepare(environment: Environment) -> str:
         and environment.installed.read_text(encoding="utf-8") == requirements
     ):
         return ""
-    python = next(pythons(environment.min_python), None)
+    python = next(pythons(environment.min_python, environment.suffix), None)
     if python is None:
-        return "needs Python {}.{}, which is not installed".format(*environment.min_python)
+        return "needs Python {}.{}{}, which is not installed".format(
+            *environment.min_python, environment.suffix
+        )
     for command in (
         [python, "-m", "venv", "--clear", environment.home],
         [environment.python, "-m", "pip", "install", "--quiet", *environment.packages],
@@ -70,14 +74,14 @@ def prepare(environment: Environment) -> str:
     return ""
 
 
-def pythons(min_python: tuple[int, int]) -> Iterator[str]:
+def pythons(min_python: tuple[int, int], suffix: str) -> Iterator[str]:
     """Yield interpreters of at least this version: the current one, in PATH, from pyenv."""
-    if sys.version_info >= min_python:
+    if sys.version_info >= min_python and not suffix:
         yield sys.executable
         return
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
     for minor in range(min_python[1], min_python[1] + 4):
-        name = f"python{min_python[0]}.{minor}"
+        name = f"python{min_python[0]}.{minor}{suffix}"
         for path in (shutil.which(name), *pyenv.glob(f"versions/*/bin/{name}")):
             if path and works(path):
                 yield str(path)

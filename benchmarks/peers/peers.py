@@ -1,13 +1,14 @@
 """How do real and no-op tasks on SQLite compare with Huey and the Django queues?
 
-`new_project.py` describes the parts.
+`new_project.py` describes the parts. The row for free-threaded Python needs `python3.14t` in PATH.
 """
 
+import sys
 from typing import Any
 
 from benchmarks.measure import Row
 from benchmarks.peers import contenders, new_project
-from benchmarks.peers.contenders import ENVIRONMENT, read_figures, run_script
+from benchmarks.peers.contenders import ENVIRONMENT, FREE_THREADED, read_figures, run_script
 from benchmarks.peers.packages import prepare
 from benchmarks.peers.rounds import selected_keys
 
@@ -17,6 +18,8 @@ BACKLOGS = {
         "loop": 2_000,
         "tasks": 1_500,
         "huey": 1_200,
+        "one-thread-prefetch": 2_000,
+        "free-threaded": 1_500,
         "django-tasks-db": 400,
         "django-ox": 300,
         "dj-queue": 300,
@@ -32,6 +35,9 @@ def run() -> list[Row]:
     keys = selected_keys(new_project.CONTENDERS)
     if reason := prepare(ENVIRONMENT):
         raise SystemExit(f"The environment of the peers {reason}.")
+    if "free-threaded" in keys and (reason := prepare(FREE_THREADED)):
+        print(f"Leaving out the free-threaded worker: its environment {reason}.", file=sys.stderr)
+        keys.remove("free-threaded")
     return new_project.rows(BACKLOGS, keys, measure_on_sqlite)
 
 

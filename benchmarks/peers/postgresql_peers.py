@@ -14,6 +14,8 @@ BACKLOGS = {
         "loop": 1_500,
         "tasks": 800,
         "celery": 400,
+        "one-thread": 600,
+        "one-thread-prefetch": 1_200,
         "django-tasks-db": 250,
         "procrastinate": 400,
         "django-ox": 400,

@@ -18,7 +18,6 @@ from collections import Counter
 from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 
-import psycopg
 from starts import read_starts
 
 TIMEOUT = 20.0
@@ -36,6 +35,8 @@ def wait_until(condition):
 @contextmanager
 def running_worker(contender, processes=1):
     if "PGDATABASE" in os.environ:
+        import psycopg
+
         with psycopg.connect(autocommit=True) as connection:
             connection.execute("VACUUM ANALYZE")
             connection.execute("CHECKPOINT")

@@ -9,11 +9,13 @@ import os
 import struct
 import time
 from pathlib import Path
+from threading import Lock
 from typing import NamedTuple
 
 BODY = "x" * 256
 DIRECTORY = Path(os.environ["PEER_DIRECTORY"])
 LAYOUT = struct.Struct("ddd")
+COUNTING = Lock()
 
 
 class Starts(NamedTuple):
@@ -32,11 +34,10 @@ def map_file():
 
 
 def record_start():
-    now = time.monotonic()
-    # CPython switches threads only at calls and loops, so the rest needs no lock.
-    shared[1] = shared[1] or now
-    shared[2] = now
-    shared[0] += 1
+    with COUNTING:
+        shared[2] = time.monotonic()
+        shared[1] = shared[1] or shared[2]
+        shared[0] += 1
 
 
 def read_starts():

@@ -108,6 +108,14 @@ class Prefetch(Tasks):
     command = f"{Tasks.command} --prefetch=64"
 
 
+class OneThread(Tasks):
+    command = Tasks.command.format(1)
+
+
+class OneThreadPrefetch(Tasks):
+    command = Prefetch.command.format(1)
+
+
 class Procrastinate(Project):
     app = "procrastinate.contrib.django"
     command = "procrastinate worker --concurrency={}"
