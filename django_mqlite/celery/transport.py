@@ -1,12 +1,11 @@
 """Celery's broker `mqlite://`: a Kombu transport that publishes in the caller's transaction."""
 
-import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial, wraps
+from inspect import currentframe
 from threading import local
-from traceback import walk_stack
 from typing import Any, NoReturn
 
 from amqp.protocol import queue_declare_ok_t
@@ -113,7 +112,8 @@ def skip_declarations() -> None:
 
 def _sending_app() -> Any:
     """Return the app whose send_task() is running. Apps share their connections and producers."""
-    for frame, _ in walk_stack(sys._getframe()):  # noqa: SLF001
+    frame = currentframe()
+    while frame := frame and frame.f_back:  # walk_stack() would calculate each line number
         if frame.f_code.co_name == "send_task" and isinstance(frame.f_locals.get("self"), Celery):
             return frame.f_locals["self"]
     return celery_app()
