@@ -18,7 +18,7 @@ from .envelope import request_of
 from .project import celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
-from .store import RETRIES
+from .store import ANY_DUE, RETRIES
 
 
 class CeleryExtension(Extension):
@@ -28,6 +28,7 @@ class CeleryExtension(Extension):
     queue_setting = "Celery's routes"
     has_dotted_names = False
     has_async_tasks = False
+    sweep_probe = ANY_DUE
     worker_modules = tuple(
         f"django_mqlite.celery.{name}"
         for name in ("results.sweep", "running.handler", "running.worker_signals")

@@ -168,6 +168,8 @@ DUE = Statement("""
      WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT %(limit)s
 """)
 
+ANY_DUE = "SELECT 1 FROM mqlite_celery WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT 1"
+
 # Without coalesce(), PostgreSQL may read the whole partial index of expires_at.
 IS_DUE = f"{ROW} AND member = '' AND coalesce(expires_at <= %(now)s, false)"
 

@@ -55,6 +55,10 @@ class Extension:
     has_async_tasks = True
     """False if none of its handlers is a coroutine, so a worker need not build one to find out."""
 
+    sweep_probe = "SELECT 1"
+    """A query for one value that finds no row unless sweep() has work at `%(now)s`. On PostgreSQL,
+    it is part of the reaper's own query, so that an idle worker need not call sweep()."""
+
     housekeeping: Mapping[str, Callable[..., int]] = {}
     """Sweeps that only free space, and so run rarely, by the name of what they count."""
 

@@ -21,6 +21,9 @@ FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
                      WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
 """The key of the run-time schedule that is due first. It shares the query for the next sweep."""
 
+Probes = tuple[str, ...]
+"""The `sweep_probe` of each optional app."""
+
 
 def due_key(at: int, name: str) -> str:
     return f"runtime-due:{at:015d}:{name}"
@@ -76,14 +79,20 @@ class Sweeps(MetaRows, Protocol):
         """Make at most `limit` due scheduled messages active; return their number."""
         return self.ACTIVATE_DUE.run(self.connection, now=now, limit=limit, since=since)
 
-    def next_events(self, *, now: int, since: int = 0, until: int = MAX_INTEGER) -> NextEvents:
+    def next_events(
+        self, *, now: int, since: int = 0, until: int = MAX_INTEGER, probes: Probes | None = None
+    ) -> NextEvents:
         """Return when a sweep has work next, and when a schedule created at run time is due.
 
         PostgreSQL, whose indexes may be full of dead rows, reads only the times from `since` to
-        `until`. SQLite ignores both.
+        `until`. With `probes`, it fills all fields of the result. SQLite ignores these arguments.
         """
-        ((sweep_at, key, *took),) = self.NEXT_EVENT.all(self.connection, since=since, until=until)
-        return NextEvents(sweep_at, None if key is None else time_of(key, now=now), *took)
+        search = self.NEXT_EVENT if probes is None else self.search_with(probes)
+        ((sweep_at, key, *others),) = search.all(self.connection, now=now, since=since, until=until)
+        return NextEvents(sweep_at, None if key is None else time_of(key, now=now), *others)
+
+    def search_with(self, probes: Probes) -> Statement:
+        return self.NEXT_EVENT
 
     RUN_NOW: Statement = Statement(f"""
         UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s, {FREE_DEBOUNCED_KEY}
@@ -251,6 +260,26 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
                      ORDER BY expires_at LIMIT 1)
         ) AS events
     """)
+
+    # The one statement of an idle worker. Blocked messages count, because their group may need a
+    # repair. Served by mqlite_messages_active; with EXISTS(), the planner may read the whole table.
+    NEXT_EVENT_AND_WORK = f"""
+        SELECT *,
+               coalesce((SELECT true FROM mqlite_queues
+                          WHERE NOT paused
+                            AND (SELECT true FROM mqlite_messages
+                                  WHERE queue = name AND state = 'active'
+                                  ORDER BY blocked, priority DESC, id LIMIT 1)
+                          LIMIT 1), false) $probes,
+               (SELECT md5(string_agg(key, '' ORDER BY key)) FROM mqlite_meta
+                 WHERE key > 'worker:' AND key < 'worker;')
+          FROM ({NEXT_EVENT.sql}) AS next_event
+    """
+
+    def search_with(self, probes: Probes) -> Statement:
+        """Add the constants of the installed apps: a statement cannot name a missing table."""
+        conditions = "".join(f" OR ({probe}) IS NOT NULL" for probe in probes)
+        return Statement(self.NEXT_EVENT_AND_WORK.replace("$probes", conditions))
 
     def has_leftovers(self, *, due_at: int) -> bool:
         has_expired = any(self.find_ttl_expired(now=due_at, limit=1))

@@ -16,6 +16,7 @@ from ..transactions import one_statement, write_lock, write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..transactions.outages import limited_waits
 from .store import steps_of
+from .store.common import Steps
 
 PROMPT_BATCH = 250
 """Maximum rows that are swept right after a commit. The reaper sweeps the rest."""
@@ -94,3 +95,4 @@ class StepsExtension(Extension):
     """Without the framework, their import raises an error that names the missing package."""
 
     sweep = staticmethod(sweep)
+    sweep_probe = Steps.ANY_UNSEEN.sql

@@ -7,6 +7,7 @@ from django.db import transaction
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
+from tests.support.operations import poll_until_idle
 
 pytestmark = pytest.mark.sample
 
@@ -77,6 +78,16 @@ def test_discarded_member_fails_its_chord(add, total):
     drain()
 
     assert isinstance(result.result, ChordError)
+
+
+def test_reaper_reports_a_discarded_task_although_no_message_waits(add):
+    result = (add.s(1, 1) | add.s(1)).delay()
+    Message.objects.discard(Message.objects.get().pk)
+    assert result.state == "PENDING"
+
+    poll_until_idle("default")
+
+    assert result.state == "REVOKED"
 
 
 def test_revoked_link_never_runs(add):

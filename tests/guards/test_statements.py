@@ -173,7 +173,8 @@ def test_statements_are_not_formatted_at_run_time():
         and not all(is_literal(argument) for argument in node.args)
     ]
 
-    # The exception runs when a class is created, and fills in the constants of a database.
+    # The exceptions fill in constants: those of a database, and those of the installed apps.
     assert formatted == [
-        "subject.py: Statement(string.Template(template.sql).substitute(cls.WORDS))"
+        "subject.py: Statement(string.Template(template.sql).substitute(cls.WORDS))",
+        "sweeps.py: Statement(self.NEXT_EVENT_AND_WORK.replace('$probes', conditions))",
     ]

@@ -18,7 +18,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from django_mqlite.workflows import Call, batch, cancel, send, workflow
 from django_mqlite.workflows.sweep import sweep
-from tests.support.operations import dead_letter
+from tests.support.operations import dead_letter, poll_until_idle
 from tests.support.runs import mqlite
 
 from .shown import broken, child, fan_out, message_of, order, started
@@ -86,6 +86,8 @@ def test_why_reports_a_run_that_the_sweep_has_yet_to_wake(act, code):
 
     assert run.explain().code == code
     assert "no reaper is running" in run.explain().text
+    poll_until_idle("default")
+    assert message_of(result).state == "active"
 
 
 def test_why_adds_what_delays_a_cancellation():

@@ -9,7 +9,9 @@ the full search.
 import time
 
 from ... import timing
+from ...store.base.rows import NextEvents
 from ...store.stores import Store
+from ...store.sweeps import Probes
 
 SLOW_MS = 10
 """The duration of a full search on the server at which the reaper narrows its searches."""
@@ -26,20 +28,24 @@ MARGIN_MS = 250
 class SweepWindow:
     """The state of one reaper's searches. They cover all times as long as they are fast."""
 
-    def __init__(self) -> None:
+    def __init__(self, probes: Probes | None = None) -> None:
+        self.events = NextEvents(None, None)
+        """The result of the last search."""
         self.since = 0
         """The time before which nothing was due at the last search; 0 while searches are fast."""
         self._narrow_until = 0.0
+        self._probes = probes
 
     def next_events(self, store: Store) -> tuple[int | None, int | None]:
         """Return the time at which to sweep or search again, and that of the next tick."""
         now = timing.now_ms()
         if time.monotonic() < self._narrow_until:
             until = now + MARGIN_MS
-            events = store.sweeps.next_events(now=now, since=self.since, until=until)
+            self.events = events = store.sweeps.next_events(now=now, since=self.since, until=until)
             sweep_at: int | None = until if events.sweep_at is None else events.sweep_at
         else:
-            events = store.sweeps.next_events(now=now)
+            probes = None if self.since else self._probes  # they would read dead rows too
+            self.events = events = store.sweeps.next_events(now=now, probes=probes)
             sweep_at = events.sweep_at
             if events.took_ms < SLOW_MS:
                 self.since = 0

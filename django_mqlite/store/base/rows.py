@@ -160,6 +160,10 @@ class NextEvents(NamedTuple):
     sweep_at: int | None
     tick_at: int | None
     took_ms: int = 0
+    may_have_work: bool = True
+    """False if no message is waiting, and no sweep of an optional app has work."""
+    workers: str | None = None
+    """A digest of the names of the registered workers, if the search has read them."""
 
 
 class MessageStatus(NamedTuple):

@@ -91,7 +91,7 @@ class QueueChoice:
     ) -> Plan:
         """Return the claim that goes with these settlements, with as few queries as possible.
 
-        `knows_commits` is true if this poll has already called notice_commit().
+        `knows_commits` is true if this poll has already called sweep().
         """
         has_backlog, self._has_backlog = self._has_backlog, False
         full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
@@ -117,7 +117,7 @@ class QueueChoice:
 
         # Query the queues, unless nothing has changed since the last query.
         if not knows_commits:
-            self.notice_commit()
+            self._notice_commit()
         if not (free and (expected or self._is_due)):
             return Plan()
         return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)
@@ -132,7 +132,7 @@ class QueueChoice:
             if plan.queues and self._key_period < math.inf:
                 self._sweeps.run_soon(within=self._key_period / 2)
             return
-        self._sweeps.run_soon(has_backlog=claimed == plan.limit > 1)
+        self._sweeps.run_soon(has_backlog=claimed == plan.limit and (claimed > 1 or has_settles))
         # Only a query shows whether a dormant queue has a task, or a burst is over.
         if not claimed and (self.dormant.waiting or self._options.burst):
             self._guess_until = 0.0
@@ -148,6 +148,16 @@ class QueueChoice:
         first, *others = self.dormant.served
         takes_turns = others and (self._options.round_robin or self._options.queue_threads)
         self._has_backlog = last_queue == first and not takes_turns
+
+    def sweep(self) -> None:
+        """Run the sweep, and plan a query of the queues unless it has found them empty."""
+        if self._has_round_trip:  # the sweep itself looks for messages
+            self._guess_until = time.monotonic() + GUESS_FOR
+        else:  # first, because a commit that is noticed after the sweep would schedule another
+            self._notice_commit()
+        self._sweeps.run()
+        if self._sweeps.may_have_messages:
+            self.expect_messages()
 
     def expect_messages(self) -> None:
         """Query the queues in the next plan, because a message may have become claimable."""
@@ -191,7 +201,7 @@ class QueueChoice:
             return True
         return time.monotonic() >= self._limits_open_at
 
-    def notice_commit(self) -> None:
+    def _notice_commit(self) -> None:
         """Query whether another connection has committed since the last call."""
         self._guess_until = time.monotonic() + GUESS_FOR
         version, known = self._messages.data_version(), self._version

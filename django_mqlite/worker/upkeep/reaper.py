@@ -26,8 +26,10 @@ from ...queue.upkeep.sweeps import (
     release_expired_leases,
     repair_groups,
 )
+from ...queue.workers import registered_workers
 from ...store.base.rows import OrderingGroup
 from ...transactions import service_connection, yield_to_other_writers
+from ...types import WorkerRecord
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..database_errors import DatabaseErrors
@@ -35,8 +37,9 @@ from ..options import WorkerOptions
 from ..preload import preload
 from ..shutdown import Shutdown
 from .database_check import DatabaseCheck
+from .idleness import Idleness
 from .late_leases import LateLeases
-from .registry import WorkerEntry, release_dead_workers
+from .registry import WorkerEntry, may_be_dead, release_dead_workers
 from .watchdogs import watched
 
 BATCH = 250
@@ -143,17 +146,22 @@ class Reaper:
     def __init__(self, using: str, dispatcher: TickDispatcher | None = None) -> None:
         self.is_dispatching = False
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
+        self.may_have_messages = True
+        """False if the last poll has shown that no message is claimable."""
+        self.idleness = Idleness()
         self.late_leases = LateLeases(using)
         self.query_cost = engine_of(connections[using]).query_cost
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
-        self._window = SweepWindow()
+        self._window = SweepWindow(tuple(app.sweep_probe for app in optional_apps().values()))
         self._urgent = deque(core_sweeps(self.late_leases.keep).values())
         self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
         self._round_started = 0
         self._check_workers_at = 0.0
+        self._workers: list[WorkerRecord] = []
+        self._workers_digest: str | None = None
         self._found_dead_at: dict[str, float] = {}
         self._repair_at = 0.0
         self._repaired_to = OrderingGroup()
@@ -161,23 +169,27 @@ class Reaper:
     def poll(self) -> float:
         """Dispatch and sweep one batch of what is due; return the seconds to wait.
 
-        Only reads while idle.
+        While idle, it only reads: on PostgreSQL, with one statement.
         """
         until_tick = self._dispatcher.poll() if self._dispatcher else None
-        if time.monotonic() >= self._check_workers_at:
-            self._check_workers()
-        if time.monotonic() >= self._repair_at:
-            self._repair_groups()
         until_sweep, until_created = next_events_in(self._using, self._window)
+        if time.monotonic() >= self._check_workers_at and self._check_workers():
+            until_sweep, until_created = next_events_in(self._using, self._window)
+        events = self._window.events
+        self.idleness.record_search(events, until_sweep, until_tick, until_created)
+        self.may_have_messages = events.may_have_work or 0 in (until_sweep, until_created)
         waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
-        batch = batch_size(self._using)
-        if sum(app.sweep(self._using, limit=batch) for app in optional_apps().values()) >= batch:
-            waits.append(BATCH_PAUSE)
+        if self.may_have_messages:
+            self._repair_groups()
+            batch, apps = batch_size(self._using), optional_apps().values()
+            if sum(app.sweep(self._using, limit=batch) for app in apps) >= batch:
+                waits.append(BATCH_PAUSE)
         self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)
 
     def _repair_groups(self) -> None:
-        started = time.monotonic()
+        if (started := time.monotonic()) < self._repair_at:
+            return
         self._repair_at = started + MAX_POLL_INTERVAL * self.query_cost  # also after an error
         self._repaired_to = repair_groups(self._using, self._repaired_to)
         if self._window.since:
@@ -206,7 +218,8 @@ class Reaper:
                 wait = IN_USE_PAUSE
         else:
             self.late_leases.is_waiting = False
-        if time.monotonic() >= self._housekeeping_at:
+        may_keep_house = self._round_started or not self.idleness.postpones_checks
+        if may_keep_house and time.monotonic() >= self._housekeeping_at:
             self._housekeeping_at = self._keep_house()
         until_batch = self._housekeeping_at - time.monotonic() if self._round_started else math.inf
         until_event = math.inf if wait is None else wait or BATCH_PAUSE
@@ -242,17 +255,23 @@ class Reaper:
                 swept += sweep(self._using, limit=batch - swept, **options)
         return swept
 
-    def _check_workers(self) -> None:
-        """Release the leases of dead workers, unless their supervisor still has time for that."""
-        now = time.monotonic()
+    def _check_workers(self) -> int:
+        """Release the leases of dead workers, unless their supervisor still has time for that.
+
+        Returns the number of messages. The register is read only if it may have a dead worker.
+        """
+        now, digest = time.monotonic(), self._window.events.workers
+        if digest is None or digest != self._workers_digest or any(map(may_be_dead, self._workers)):
+            self._workers, self._workers_digest = registered_workers(self._using), digest
+        self._check_workers_at = now + WORKER_CHECK_INTERVAL * self.query_cost
         known, self._found_dead_at = self._found_dead_at, {}
 
         def is_due(worker: str) -> bool:
             found_at = self._found_dead_at[worker] = known.get(worker, now)
             return now - found_at >= SUPERVISOR_GRACE
 
-        release_dead_workers(self._using, is_due)
-        self._check_workers_at = now + WORKER_CHECK_INTERVAL * self.query_cost
+        has_dead = any(map(may_be_dead, self._workers))
+        return release_dead_workers(self._using, is_due) if has_dead else 0
 
     def run(self, shutdown: Shutdown) -> None:
         """Reap in a separate process until shutdown is requested.

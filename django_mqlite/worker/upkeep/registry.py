@@ -51,13 +51,16 @@ class WorkerEntry:
         self._options = replace(self._options, queues=queues)
         self._next_write = 0.0
 
-    def refresh(self, *, in_flight: int, stacks: Callable[[], Stacks] = dict) -> None:
+    def refresh(
+        self, *, in_flight: int, stacks: Callable[[], Stacks] = dict, with_checks: bool = True
+    ) -> None:
         """Write a heartbeat after each WRITE_INTERVAL, or earlier if the observer requests one."""
         is_requested = self.observer.needs_heartbeat(is_busy=in_flight > 0)
         if is_requested or time.monotonic() >= self._next_write:
             self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks())
-        self.observer.poll()
+        if with_checks:
+            self.observer.poll()
 
     def _write(self, in_flight: int, stacks: Stacks, *, is_last: bool = False) -> None:
         options, process = self._options, self._process
@@ -87,6 +90,12 @@ class WorkerEntry:
             self._write(0, {}, is_last=True)
         unregister(self._options.using, self._options.name)
         self.observer.worker_stopped()
+
+
+def may_be_dead(record: WorkerRecord) -> bool:
+    """Return whether the worker's process has ended, or this copy of its record is too old."""
+    is_dead = identity_of(record).is_dead(seen_at=record.seen_at)
+    return is_dead or not is_live(record, now=timing.now_ms())
 
 
 def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda worker: True) -> int:

@@ -55,11 +55,21 @@ class SweepTimer:
         """True while the reaper gives other workers time to renew their expired leases."""
         return self.reaper is not None and self.reaper.late_leases.is_waiting
 
+    @property
+    def may_have_messages(self) -> bool:
+        return self.reaper is None or self.reaper.may_have_messages
+
+    @property
+    def postpones_checks(self) -> bool:
+        return self.reaper is not None and self.reaper.idleness.postpones_checks
+
     def run_soon(self, *, has_backlog: bool = False, within: float = math.inf) -> None:
         """Bring the next sweep forward, because a commit may have added an earlier event."""
         usual = REAP_BESIDE_BACKLOG if has_backlog else REAP_AFTER_COMMIT
         seconds = min(within, usual * self._query_cost)
         self.due_at = min(self.due_at, max(time.monotonic() + seconds, self._not_before))
+        if self.reaper is not None:
+            self.reaper.idleness.record_activity()
 
     def record_poll(self, *, has_written: bool) -> None:
         """Pass the result of the main loop's poll on to a reaper that queries rarely, as on libSQL.
@@ -75,6 +85,7 @@ class SweepTimer:
     def run(self) -> None:
         """Sweep one batch. An error that concerns only some rows is logged, not raised."""
         assert self.reaper is not None  # noqa: S101 - the caller checked is_due
+        self.reaper.may_have_messages = True  # in case the poll fails
         try:
             seconds = self.reaper.poll()
         except (Error, MessageReferenced) as error:

@@ -491,7 +491,7 @@ class FakeEntry:
     def delivery_ended(self, message, ended_ms, outcome):
         self.states.append((message.pk, message.state))
 
-    def refresh(self, *, in_flight, stacks):
+    def refresh(self, *, in_flight, stacks, with_checks):
         pass
 
     def set_queues(self, queues):
@@ -544,9 +544,9 @@ def test_claims_delay_a_sweep_that_is_due_for_a_short_time(
     make_consumer, pool, queue, monkeypatch, late_by, order
 ):
     events = []
-    consumer = make_consumer()
+    consumer = make_consumer(reaper=True)
     monkeypatch.setattr(pool, "start", lambda message: events.append("started"))
-    consumer._sweeps.reaper = SimpleNamespace(poll=lambda: events.append("reaped") or 60)
+    monkeypatch.setattr(Reaper, "poll", lambda self: events.append("reaped") or 60)
     consumer._waits.was_woken = True
     enqueue(queue, 1)
     consumer._sweeps.due_at = consumer_module.time.monotonic() - late_by

@@ -3,7 +3,6 @@
 
 import re
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 import pytest
 from django.db import connection
@@ -16,6 +15,7 @@ from django_mqlite.queue.delivery.claim_modes import WATCH_INTERVAL
 from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
+from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     SLOW_POLL,
@@ -380,9 +380,10 @@ def test_burst_does_not_end_while_a_transaction_locks_a_message(make_consumer, q
 def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, has_reaper):
     events, entry = [], FakeEntry()
     consumer = idle(entry=entry)
-    entry.refresh = lambda in_flight, stacks: events.append("registered")
+    entry.refresh = lambda **_: events.append("registered")
     if has_reaper:
-        consumer._sweeps.reaper = SimpleNamespace(poll=lambda: events.append("swept") or 60)
+        consumer._sweeps.reaper = Reaper("default")
+        consumer._sweeps.reaper.poll = lambda: events.append("swept") or 60
     enqueue("jobs", 6)
 
     for _ in range(3):
@@ -391,6 +392,19 @@ def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, ha
         clock.advance(REAP_BESIDE_BACKLOG + 2 * REAP_DELAY_LIMIT)
 
     assert events == (["swept", "registered"] if has_reaper else ["registered"]) * 3
+
+
+def test_backlog_postpones_the_sweep_of_a_single_thread(idle, pool):
+    pool.threads = 1
+    consumer = idle(reaper=True)
+    enqueue("jobs", 2)
+    wake(consumer)
+    consumer._sweeps.run()
+
+    pool.end(pool.running[0])
+    wake(consumer)
+
+    assert consumer._sweeps.due_at - queue_choice.time.monotonic() == REAP_BESIDE_BACKLOG
 
 
 # Queues with limits
