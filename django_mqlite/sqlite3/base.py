@@ -15,6 +15,7 @@ from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
 from .options import PRAGMAS, TRANSACTION_MODE, with_defaults
+from .schema import OTHER_BROKEN_TABLES, DatabaseSchemaEditor
 from .threads import close_with_thread
 
 SQLITE_READONLY = 8
@@ -25,6 +26,16 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     Database = Database
     creation_class = DatabaseCreation
+    SchemaEditorClass = DatabaseSchemaEditor
+
+    has_intact_messages = False
+    """True during a migration that cannot have broken a foreign key of the messages or steps."""
+
+    def check_constraints(self, table_names: Any = None) -> None:
+        if table_names is None and self.has_intact_messages:
+            with self.cursor() as cursor:
+                table_names = [name for (name,) in cursor.execute(OTHER_BROKEN_TABLES).fetchall()]
+        super().check_constraints(table_names)
 
     def get_connection_params(self) -> dict[str, Any]:
         options = with_defaults(
