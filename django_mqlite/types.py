@@ -533,7 +533,7 @@ def patterns_of(rights: Any, right: Right) -> tuple[str, ...]:
 class Page:
     """A page of a list: ids in list order, and the position of the next page, None on the last.
 
-    `searched` is the number of messages after which a search in contents stopped, or None if it
+    `searched` is the number of messages after which a search stopped, or None if it
     has filled the page or reached the end of the list. `may_omit_tasks` is True if there are too
     many different subjects to find tasks by their short name, except those of the task modules.
     """

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
@@ -19,6 +20,7 @@ from ..store import for_connection
 from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import OrderingMode, QueueConfig
+from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_name, checked_text
 from .support.base import M, Operations, require_queue
@@ -109,6 +111,8 @@ class QueueOperations(Operations[M]):
         self.check_deletable(name, everything=everything)
         name = checked_text(name, "name")
         delete_messages(self.database, name, kind="queue", keep_work=not everything)
+        if delete_without_scan(self.database, name, kind="queue"):
+            return True
         with write_transaction(self.database) as (connection, _):
             lock_queue(connection, name)
             _check_without_work(connection, name, everything)
@@ -217,6 +221,25 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
         return deleted, deleted
 
     repeat_step(using, step)
+
+
+def delete_without_scan(using: str, name: str, *, kind: str) -> bool:
+    """Delete an unused queue of a SQLite file; return False if it needs the ordinary deletion.
+
+    Foreign keys are turned off meanwhile, because the cascade would read all messages under the
+    write lock. Inside the caller's transaction, SQLite keeps them on.
+    """
+    connection = connections[using]
+    store = for_connection(connection)
+    if engine_of(connection).uses_http or not store.queues.can_delete_unused():
+        return False
+    try:
+        if not (connection.get_autocommit() and connection.disable_constraint_checking()):
+            return False
+        with write_transaction(using):
+            return store.queues.delete_unused(name, kind=kind)
+    finally:
+        connection.enable_constraint_checking()
 
 
 def lock_queue(connection: BaseDatabaseWrapper, name: str) -> None:

@@ -121,8 +121,8 @@ class Queues(Subject, Protocol):
         """Return whether the queue has unfinished messages or dead letters."""
         return bool(self.HAS_WORK.value(self.connection, queue=queue))
 
-    # The foreign key makes SQLite search all messages for this queue. There is no index for that,
-    # because no other statement would use it.
+    # The foreign key makes the database search all messages for this queue. There is no index for
+    # that, because every enqueue would pay for it. On SQLite, delete_unused() avoids the search.
     DELETE_QUEUE: Statement = Statement(
         "DELETE FROM mqlite_queues WHERE name = %(name)s AND kind = %(kind)s"
     )
@@ -130,6 +130,14 @@ class Queues(Subject, Protocol):
     def delete_queue(self, name: str, *, kind: str) -> bool:
         """Delete the queue and its messages; return False if there is none of this kind."""
         return self.DELETE_QUEUE.run(self.connection, name=name, kind=kind) > 0
+
+    def can_delete_unused(self) -> bool:
+        """Return whether foreign keys are on, and delete_unused() can do their work."""
+        return False
+
+    def delete_unused(self, queue: str, *, kind: str) -> bool:
+        """Delete a queue that has no messages and no topic, without relying on foreign keys."""
+        return False
 
     QUEUE_EXISTS: Statement = Statement("SELECT 1 FROM mqlite_queues WHERE name = %(queue)s")
 
@@ -173,6 +181,35 @@ class SQLiteQueues(SQLite, Queues):
 
     def empty_queue(self, queue: str, *, limit: int) -> int:
         return self.EMPTY_QUEUE.run(self.connection, queue=queue, limit=limit)
+
+    HAS_ONLY_OWN_KEYS = Statement("""
+        SELECT foreign_keys AND NOT EXISTS (
+                   SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS f
+                    WHERE t.type = 'table'
+                      AND lower(f."table") IN ('mqlite_queues', 'mqlite_dedup',
+                                               'mqlite_receive_attempts')
+                      AND t.name NOT IN ('mqlite_messages', 'mqlite_subscriptions', 'mqlite_dedup',
+                                         'mqlite_receive_attempts'))
+          FROM pragma_foreign_keys
+    """)
+
+    def can_delete_unused(self) -> bool:
+        return bool(self.HAS_ONLY_OWN_KEYS.value(self.connection))
+
+    DELETE_UNUSED = Statement(f"""
+        DELETE FROM mqlite_queues
+         WHERE name = %(queue)s AND kind = %(kind)s AND NOT EXISTS ({IDS_IN_ANY_STATE})
+           AND NOT EXISTS (SELECT 1 FROM mqlite_subscriptions WHERE subscription = %(queue)s)
+    """)
+    DELETE_DEDUP = Statement("DELETE FROM mqlite_dedup WHERE queue = %(queue)s")
+    DELETE_ATTEMPTS = Statement("DELETE FROM mqlite_receive_attempts WHERE queue = %(queue)s")
+
+    def delete_unused(self, queue: str, *, kind: str) -> bool:
+        if not self.DELETE_UNUSED.run(self.connection, queue=queue, kind=kind):
+            return False
+        self.DELETE_DEDUP.run(self.connection, queue=queue)
+        self.DELETE_ATTEMPTS.run(self.connection, queue=queue)
+        return True
 
 
 class PostgreSQLQueues(PostgreSQL, Queues):

@@ -6,7 +6,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import queue_config
 from ..exceptions import NameConflict
-from ..queue.queues import delete_messages, lock_queue
+from ..queue.queues import delete_messages, delete_without_scan, lock_queue
 from ..queue.support.base import M, Operations
 from ..queue.support.decorator import async_twin, operation
 from ..store import for_connection
@@ -79,6 +79,8 @@ class TopicOperations(Operations[M]):
         with write_transaction(self.database) as (connection, _):
             existed = topics_store(connection).unsubscribe(subscription)
         delete_messages(self.database, subscription, kind="subscription")
+        if delete_without_scan(self.database, subscription, kind="subscription"):
+            return True
         with write_transaction(self.database) as (connection, _):
             store = for_connection(connection)
             lock_queue(connection, subscription)

@@ -143,7 +143,8 @@ EXPECTED = {
     },
     "key_usage.DUE_BY_KEY": {BY_ID, "INDEX mqlite_messages_key (queue=?)"},
     "key_usage.UNTRACKED_DUE_SINCE": {HEADS},
-    "find.IDS_BY_STATE": EACH_STATE,
+    "find.IDS_BY_STATE": EACH_STATE
+    | {"INDEX mqlite_messages_completed (queue=? AND finished_at>?)"},
     "find.DEAD_LETTER_IDS": {"INDEX mqlite_messages_died (finished_at>?)"},
     "find.RETRYING_IDS": {"INDEX mqlite_messages_scheduled (queue=?)"},
     "find.BLOCKED_IDS": {"INDEX mqlite_messages_active (queue=? AND blocked=?)"},
@@ -160,6 +161,13 @@ EXPECTED = {
         "INDEX mqlite_messages_subject (subject=?)",
     },
     "find.TASK_IDS": {"INDEX mqlite_messages_subject (subject=? AND rowid>? AND rowid<?)"},
+    "find.SUBJECT_IDS_AMONG": {BY_ID},
+    "find.SUBJECT_COUNT": {"INDEX mqlite_messages_subject (subject>? AND subject<?)"},
+    "find.IS_DENSE": {"INDEX mqlite_messages_subject (subject>? AND subject<?)"},
+    "find.NEARBY_SIZES": {"INTEGER PRIMARY KEY (rowid>?)"},
+    "find.HAS_DISTANT": {"INTEGER PRIMARY KEY (rowid>?)"},
+    "queues.HAS_ONLY_OWN_KEYS": set(),
+    "queues.DELETE_UNUSED": EACH_STATE,
     "find.TASK_IDS_AMONG": {BY_ID},
     "lookup.WITH_MESSAGE_IDS": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "explain.MESSAGE_STATUS": {BY_ID},
@@ -369,6 +377,7 @@ def test_every_statement_on_messages_has_an_expected_plan():
             for name in STATEMENTS
             if name.startswith("find.")
             and name not in ("find.IDENTIFIER_IDS", "find.BROWSE_SIZES", "lookup.NEWEST_TASK")
+            and name not in ("find.NEARBY_SIZES", "find.SUBJECT_IDS_AMONG")  # a bounded list
         ),
         "queue_counts.QUEUE_STATS",
         "dead_letters.NEXT_BATCH",

@@ -20,7 +20,7 @@ from django.contrib.contenttypes.models import ContentType
 from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import OperationalError
-from django.db.models import F, Max, QuerySet
+from django.db.models import Max, QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
@@ -28,7 +28,9 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...exceptions import MqliteError
-from ...models import DeadLetter, Message
+from ...models import DeadLetter, Message, Queue
+from ...monitoring.inspection.find import without_index
+from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
 from ...queue.support.batches import BATCH
 from ...queue.support.references import format_ids
 from ...timing import epoch_ms
@@ -115,7 +117,8 @@ class BulkProgress:
         elif State.LOCKED in action.states:
             # A lease that began later is not one that the user has confirmed to end.
             batch = batch.exclude(state=State.LOCKED, locked_at__gt=self.due)
-        rows = {row.pk: row for row in _by_primary_key(batch, ids).only("queue", "lock_token")}
+        batch = without_index(batch).filter(pk__in=ids)
+        rows = {row.pk: row for row in batch.only("queue", "lock_token")}
         return [rows[id] for id in ids if id in rows]
 
     def after(self, action: Action, count: BulkCount, rate: float | None) -> Self:
@@ -128,18 +131,6 @@ class BulkProgress:
             done=self.done + count,
             due=self.due + int(count * 1000 / rate) if rate else self.due,
         )
-
-
-def _by_primary_key(matching: QuerySet[Message], ids: Sequence[int]) -> QuerySet[Message]:
-    """Return the matching messages with these ids, without reading any others.
-
-    A planner may prefer the index of a queue and a state, and scan it for every batch. No index can
-    serve the filters once they are joined by OR to a condition that is never true.
-    """
-    nothing: QuerySet[Message] = QuerySet(matching.model).filter(pk__lt=F("pk"))
-    if matching.query.distinct:  # Django combines only query sets that agree on this
-        nothing = nothing.distinct(*matching.query.distinct_fields)
-    return (matching | nothing).filter(pk__in=ids).order_by()
 
 
 def _encoded(ids: Sequence[int]) -> str:
@@ -169,12 +160,14 @@ def act_on_many(
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    names = target_queues(model_admin, request, matching) if action.name == REDRIVE.name else []
+    by_state = _for_state_indexes(request, matching, action)
+    names = target_queues(model_admin, request, by_state) if action.name == REDRIVE.name else []
     form = action.form(request.POST if is_confirmed(request) else None, queues=names)
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
-    queues = _queues_by_id(matching, action)
-    progress = _start(request, matching, action, list(queues))
+    queues = _queues_by_id(by_state, action)
+    counted = matching if _may_count_unfit(model_admin, request) else matching.none()
+    progress = _start(request, counted, action, list(queues))
     if not queues:
         model_admin.message_user(request, action.refused, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
@@ -193,11 +186,30 @@ def act_on_many(
         question=action.question % {"count": progress.left},
         button=action.confirm,
         details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
-        notes=[*_skipped(action, progress), *note_of_discarded(matching, action)],
+        notes=[*_skipped(action, progress), *note_of_discarded(by_state, action)],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
+
+
+def _for_state_indexes(
+    request: HttpRequest, matching: QuerySet[Message], action: Action
+) -> QuerySet[Message]:
+    """Make a later filter by state use its index, because the other indexes have all results."""
+    if not selects_all(request) or State.COMPLETED in action.states:
+        return matching
+    queue = request.GET.get("queue")
+    names = [queue] if queue else Queue.objects.values("name")
+    return without_index(matching).filter(queue__in=names)
+
+
+def _may_count_unfit(model_admin: BaseAdmin, request: HttpRequest) -> bool:
+    """Return False if counting the skipped messages could read a long history of results."""
+    if not selects_all(request) or model_admin.checks_each_row or model_admin.model is DeadLetter:
+        return True
+    queues = bounded_stats(Message.objects.database)
+    return sum(stats.counts[State.COMPLETED] for stats in queues) <= MAX_FINISHED
 
 
 def _start(

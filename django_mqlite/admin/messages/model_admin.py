@@ -22,12 +22,12 @@ from ...extensions.tasks import extension_for
 from ...handlers.vocabulary import has_plain_messages, worded_lazy
 from ...message.mail import MAIL
 from ...models import Message
-from ...monitoring.inspection.find import PARTS, RETRYING
+from ...monitoring.inspection.find import NO_INDEX, PARTS, RETRYING, text_condition
 from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, page_of, waiting_parts
 from ...monitoring.inspection.runs import RUN_REASONS, has_runs
-from ...queue.support.task_names import IS_TASK, is_whole_name
-from ...types import Page
-from ...utils.validation import MAX_INTEGER, clamped
+from ...queue.support.task_names import is_whole_name
+from ...types import Page, State
+from ...utils.validation import clamped
 from ..base import selects_all
 from ..formatting import LazyText, printable
 from .actions import ACTIONS, ACTIVATE, DISCARD, FOR_TASKS, MESSAGE_ACTIONS, Action, is_permitted
@@ -57,8 +57,6 @@ from .search_by_recipient import is_visible_match, searched_address
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
 from .tabs import STATE_LABELS, state_tabs
-
-LAST_CHARACTER = "\U0010ffff"
 
 
 class SequenceNumberConverter(IntConverter):
@@ -308,16 +306,13 @@ class BaseMessageAdmin(MessageColumns):
         term = search_term.strip()
         if not term:
             return queryset, False
-        matches = Q(message_id=term) | Q(correlation_id=term)
-        matches |= Q(subject__in=searched_tasks_of(request).paths) & IS_TASK
-        matches |= Q(subject__gte=term, subject__lt=term + LAST_CHARACTER)
+        matches = text_condition(term, searched_tasks_of(request).paths)
         if self.searches_recipients(request):
             if selects_all(request):  # a project's own action must not get every mail
                 return queryset.none(), False
             matches |= Q(content_type=MAIL)  # find() or the user's selection narrows it down
-        digits = term.removeprefix("#")
-        if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):
-            matches |= Q(pk=int(digits)) if int(digits) <= MAX_INTEGER else Q()
+        if (self.fixed_state or request.GET.get("state")) not in (None, State.COMPLETED):
+            matches |= NO_INDEX  # that of the subjects also has all results
         return queryset.filter(matches), False
 
 

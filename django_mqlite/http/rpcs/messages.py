@@ -98,8 +98,9 @@ class GetMessageResponse(Response):
 def get_message(request: MessageRequest, context: Context) -> GetMessageResponse:
     """Return a message of any state with its body, without a lease."""
     queue = queue_of(request)
-    message = next(iter(context.messages.browse(queue, from_id=request.seq_number, limit=1)), None)
-    if message is None or message.pk != request.seq_number:
+    message = context.messages.filter(pk=request.seq_number).first()
+    if message is None or message.queue != queue:
+        context.queues.named(queue)  # raises QueueNotFound
         raise _no_message(request)
     return GetMessageResponse(
         message=_peeked(

@@ -9,7 +9,7 @@ from django.core.management.base import CommandError
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue
-from django_mqlite.types import QueueConfig
+from django_mqlite.types import QueueConfig, State
 from django_mqlite.utils.formatting import format_duration, format_limits
 
 from ..terminal.arguments import Options, Subcommand, add_yes
@@ -111,6 +111,8 @@ def confirm_deletion(subject: str, queue: str, options: Options, output: Output)
     messages = Message.objects.db_manager(options["database"])
     # Not the newest id: a transaction that is still open may hold an older one.
     ids = messages.using(messages.database).filter(queue=queue).values_list("pk", flat=True)
+    first, *others = (ids.filter(state=state).order_by() for state in State)  # each has an index
+    ids = first.union(*others, all=True)
     counted = set(ids.all())
     question = f"Delete {subject} with {plural(len(counted), 'message')}? This is permanent."
     output.confirm(question, options)

@@ -4,18 +4,21 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Any, NamedTuple
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import F, Func
+from django.db.models import F, Func, Q
 from django.utils.translation import gettext
 
+from ...extensions.tasks import extension_for
+from ...message import CELERY
 from ...message.mail import has_address, recipients_of
 from ...queue.support.base import M, Operations, from_rows, require_queue
 from ...queue.support.decorator import async_twin, operation
 from ...queue.support.message_ids import sequence_number
-from ...queue.support.task_names import AnyTask, of_task, searched_tasks, task_path
+from ...queue.support.task_names import IS_TASK, AnyTask, of_task, searched_tasks, task_path
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
 from ...utils.foreign_code import safe_repr
@@ -29,7 +32,7 @@ from ...utils.validation import (
     optional_text,
 )
 from ..store.find import find_store
-from ..store.find.lists import MAIL_SECTION, Criteria, PageCursor
+from ..store.find.lists import LAST_CHARACTER, MAIL_SECTION, Criteria, FrequentSubject, PageCursor
 from ..store.queue_counts import queue_counts_store
 from .explain.message import explain
 from .plain_states import IS_RETRY
@@ -40,6 +43,9 @@ MAX_SEARCHED_BYTES = 32 * 1024 * 1024
 """The bytes of bodies after which the search for one page stops."""
 MIN_SEARCH_BATCH = 100
 """Messages that are searched before their bytes are counted."""
+
+BY_FILTERS = "f"
+"""The prefix of a position in the list of a search's filters."""
 
 RETRYING, BLOCKED = "retrying", "blocked"
 
@@ -57,6 +63,9 @@ PARTS: Mapping[str, StatePart] = {
 }
 """Scheduled messages that wait for a retry, and active ones behind another of their group."""
 
+NO_INDEX = Q(pk__lt=F("pk"))
+"""A condition that is never true. No index can serve another one that is joined to it by OR."""
+
 POSITION = re.compile(r"([0-9]{1,9})-([0-9]{1,18})")
 
 
@@ -65,6 +74,24 @@ def _optional_state(state: Any) -> str | None:
     if state is not None and not (isinstance(state, str) and state in set(State)):
         raise ValueError(f"state must be one of {', '.join(State)}, not {safe_repr(state)}")
     return state
+
+
+def without_index(matching: models.QuerySet[M]) -> models.QuerySet[M]:
+    """Return the same messages, unordered, so that only a later filter can choose the index."""
+    nothing: models.QuerySet[M] = models.QuerySet(matching.model).filter(NO_INDEX)
+    if matching.query.distinct:  # Django combines only query sets that agree on this
+        nothing = nothing.distinct(*matching.query.distinct_fields)
+    return (matching | nothing).order_by()
+
+
+def text_condition(text: str, paths: Sequence[str]) -> Q:
+    """Return the condition for what find() finds with this text, which names these tasks."""
+    matches = Q(message_id=text) | Q(correlation_id=text) | (Q(subject__in=paths) & IS_TASK)
+    matches |= Q(subject__gte=text, subject__lt=text + LAST_CHARACTER)
+    digits = text.removeprefix("#")
+    if digits.isascii() and digits.isdecimal() and len(digits) <= len(str(MAX_INTEGER)):
+        matches |= Q(pk=int(digits)) if int(digits) <= MAX_INTEGER else Q()
+    return matches
 
 
 class LastErrorText(Func):
@@ -178,6 +205,8 @@ class FindOperations(Operations[M]):
         finds the mail to that address, newest first, after its other matches. These three are
         checked for at most 10,000 messages per page, and until 32 MiB of bodies have been read.
         The page's `searched` says that the search stopped there; it continues with `after`.
+        A text or a task with over 20,000 messages may be checked in the same way, in the order of
+        the other criteria.
 
         Raises QueueNotFound, and ValueError for an invalid state, task or position.
         """
@@ -201,17 +230,17 @@ class FindOperations(Operations[M]):
         if path and text:
             among = (self.all() if among is None else among).filter(of_task(path))
         tasks = (path,) if path and not text else named.paths
-        criteria = Criteria(queue, state, group, text or None, first, end, tasks)
+        wants_mail = bool(match_recipients and text and "@" in text)
+        criteria = Criteria(queue, state, group, text or None, first, end, tasks)._replace(
+            since=epoch_ms(since) if since else 0,
+            has_celery=extension_for(CELERY) is not None,
+            is_bounded=after is None and not wants_mail,
+        )
         limit = min(limit, MAX_INTEGER - 1)  # one more is read, for the next page
-        position = _parse_position(after)
-        if containing or among is not None:
-            page = self._search(criteria, containing or "", among, limit=limit, position=position)
-        else:
-            ids, following = find_store(connection).find(criteria, limit=limit, position=position)
-            page = Page(ids=tuple(ids), next=_format_position(following))
-        if match_recipients and text and "@" in text and page.next is None:
+        page = self._page(criteria, containing or "", among, limit=limit, after=after)
+        if wants_mail and page.next is None:
             criteria, left = criteria._replace(recipient=text), limit - len(page.ids)
-            position = max(position, PageCursor(MAIL_SECTION))
+            position = max(_parse_position(after), PageCursor(MAIL_SECTION))
             mail = self._search(criteria, containing or "", among, limit=left, position=position)
             page = replace(mail, ids=tuple(dict.fromkeys(page.ids + mail.ids)))
         return replace(page, may_omit_tasks=True) if named.may_omit_tasks else page
@@ -230,6 +259,36 @@ class FindOperations(Operations[M]):
                     raise TypeError(f"{name} must be an aware datetime, not {safe_repr(at)}")
                 bounds[index] = find_store(self.connection).first_id_since(epoch_ms(at))
         return bounds[0], bounds[1]
+
+    def _page(
+        self,
+        criteria: Criteria,
+        containing: str,
+        among: models.QuerySet[Any] | None,
+        *,
+        limit: int,
+        after: str | None,
+    ) -> Page:
+        """Return a page. For frequent subjects, the first page chooses the list of the filters."""
+        text, tasks = criteria.text, criteria.tasks
+        page_of = partial(self._page, containing=containing, limit=limit)
+        if (text or tasks) and isinstance(after, str) and after.startswith(BY_FILTERS):
+            condition = text_condition(text, tasks) if text else of_task(tasks[0])
+            among = (self.using(self.database) if among is None else among).filter(condition)
+            page = page_of(criteria._replace(text=None, tasks=()), among=among, after=after[1:])
+            return replace(page, next=page.next and BY_FILTERS + page.next)
+        position, store = _parse_position(after), find_store(self.connection)
+        try:
+            if containing or among is not None:
+                return self._search(criteria, containing, among, limit=limit, position=position)
+            ids, following = store.find(criteria, limit=limit, position=position)
+        except FrequentSubject as frequent:
+            page = page_of(criteria, among=among, after=f"{BY_FILTERS}0-0")
+            if page.searched and frequent.is_dense and not containing and among is None:
+                # The matches are older, such as the results of a task that no longer runs.
+                return page_of(criteria._replace(is_bounded=False), among=among, after=None)
+            return page
+        return Page(ids=tuple(ids), next=_format_position(following))
 
     def _search(
         self,
@@ -275,8 +334,7 @@ class FindOperations(Operations[M]):
     ) -> set[int]:
         store, kept = find_store(self.connection), set(ids)
         if among is not None:
-            rows = among.filter(pk__in=ids).order_by()
-            kept &= set(rows.values_list("pk", flat=True))
+            kept &= set(without_index(among).filter(pk__in=ids).values_list("pk", flat=True))
         envelopes = store.envelopes(sorted(kept)) if kept and (text or address) else {}
         mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
         if address:

@@ -8,6 +8,9 @@ from ....store.base.rows import MessageRow
 from ....store.base.statement import Statement
 from .lists import Lists
 
+NEARBY = 10_000
+"""The messages of all queues that browse() reads before it sorts the ids of one queue."""
+
 
 class Find(Lists, Protocol):
     FIRST_ID_SINCE: Statement
@@ -28,6 +31,32 @@ class Find(Lists, Protocol):
         rows = self.ENVELOPES.all(self.connection, ids=self.array(ids))
         return {id: bytes(envelope or b"") for id, envelope in rows}
 
+    # Served by the primary key. It gives the same page as BROWSE_SIZES if the page is full, or if
+    # no message is beyond those that it has read.
+    NEARBY_SIZES: Statement = Statement("""
+        SELECT id, size
+          FROM (SELECT id, queue, state, length(body) AS size FROM mqlite_messages
+                 WHERE id >= CAST(%(from_id)s AS bigint) ORDER BY id LIMIT %(nearby)s) AS nearby
+         WHERE queue = %(queue)s AND state = coalesce(%(state)s, state)
+         ORDER BY id
+         LIMIT %(limit)s
+    """)
+
+    HAS_DISTANT: Statement = Statement("""
+        SELECT 1 FROM mqlite_messages WHERE id >= CAST(%(from_id)s AS bigint)
+         ORDER BY id LIMIT 1 OFFSET %(nearby)s
+    """)
+
+    def _sizes(self, **values: object) -> list[tuple[int, int]]:
+        """Avoid BROWSE_SIZES if possible, because it sorts the ids of all completed messages."""
+        if values["state"] in (None, "completed"):
+            # In this order, so that a deletion between the two statements cannot hide a message.
+            has_distant = self.HAS_DISTANT.one(self.connection, **values)
+            sizes = self.NEARBY_SIZES.all(self.connection, **values)
+            if len(sizes) == values["limit"] or not has_distant:
+                return sizes
+        return self.BROWSE_SIZES.all(self.connection, **values)
+
     def browse(
         self, queue: str, *, from_id: int, state: str | None, limit: int, max_bytes: int
     ) -> list[MessageRow]:
@@ -35,9 +64,7 @@ class Find(Lists, Protocol):
 
         The message that brings the bodies over `max_bytes` is the last one.
         """
-        sizes = self.BROWSE_SIZES.all(
-            self.connection, queue=queue, from_id=from_id, state=state, limit=limit
-        )
+        sizes = self._sizes(queue=queue, from_id=from_id, state=state, limit=limit, nearby=NEARBY)
         ids: list[int] = []
         total = 0
         for id, size in sizes:

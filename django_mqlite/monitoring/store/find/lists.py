@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
+from ....message import CELERY_RETRY
 from ....message.mail import MAIL_SUBJECT
 from ....store.base.statement import Statement
 from ....store.base.subject import Subject
@@ -18,6 +19,7 @@ class Criteria(NamedTuple):
     The ids are from `first` up to but not including `end`. `tasks` are paths: with a text, of
     the tasks that it names, and without one, of the only tasks that match. With a text and a
     `recipient`, all mail follows the matches of the text, and the caller compares its recipients.
+    `since` is the time of the id `first`. With `is_bounded`, a search may raise FrequentSubject.
     """
 
     queue: str | None = None
@@ -28,6 +30,24 @@ class Criteria(NamedTuple):
     end: int = MAX_INTEGER
     tasks: tuple[str, ...] = ()
     recipient: str | None = None
+    since: int = 0
+    has_celery: bool = True
+    is_bounded: bool = False
+
+    @property
+    def has_filter(self) -> bool:
+        has_times = self.first > 0 or self.end < MAX_INTEGER
+        return bool(self.queue or self.state or self.group or has_times)
+
+
+class FrequentSubject(Exception):
+    """A search would read too many messages of its subjects.
+
+    `is_dense` is True if the first of them have enough matches, so that it would end early.
+    """
+
+    def __init__(self, *, is_dense: bool) -> None:
+        self.is_dense = is_dense
 
 
 class PageCursor(NamedTuple):
@@ -48,6 +68,24 @@ class ListSection(NamedTuple):
 
 MAX_CANDIDATES = 20_000
 """The longest list of a queue, a state or a group in which a task's messages are looked up."""
+
+FREQUENT = 20_000
+"""The most messages of its subjects that a search reads before it tries the filters' list."""
+
+DENSE = 100
+"""The matches among those from which the index of the subjects fills a page soon."""
+
+LAST_CHARACTER = "\U0010ffff"
+
+OF_SUBJECTS = """FROM mqlite_messages WHERE subject >= %(lowest)s AND subject < %(highest)s
+                 ORDER BY subject"""
+
+MATCHES_FILTERS = """queue = coalesce(%(queue)s, queue) AND state = coalesce(%(state)s, state)
+           AND (CAST(%(group)s AS text) IS NULL OR group_id = %(group)s)
+           AND m.id + 0 >= %(first)s AND m.id + 0 < %(end)s"""
+
+# Without Celery, the index of the scheduled messages decides, and no row is read.
+IS_LISTED_RETRY = f"(delivery_count > 0 OR %(has_celery)s AND reply_to = '{CELERY_RETRY}')"
 
 NEWEST_FIRST = (4, 5)
 """The sections of finished messages in a list by state."""
@@ -71,8 +109,19 @@ class Lists(Subject, Protocol):
     GROUP_IDS: Statement
     IDENTIFIER_IDS: Statement
     SUBJECT_IDS: Statement
+    SUBJECT_IDS_AMONG: Statement
     TASK_IDS: Statement
     TASK_IDS_AMONG: Statement
+
+    SUBJECT_COUNT: Statement = Statement(
+        f"SELECT count(*) FROM (SELECT 1 {OF_SUBJECTS} LIMIT %(frequent)s + 1) AS counted"
+    )
+
+    IS_DENSE: Statement = Statement(f"""
+        SELECT 1 FROM (SELECT id, queue, state, group_id {OF_SUBJECTS} LIMIT %(frequent)s) AS m
+         WHERE {MATCHES_FILTERS}
+         LIMIT 1 OFFSET %(dense)s
+    """)
 
     def find(
         self, criteria: Criteria, *, limit: int, position: PageCursor
@@ -86,6 +135,8 @@ class Lists(Subject, Protocol):
             section = sections[number]
             offset = position.offset if number == position.section else -1
             left = limit - len(page)
+            if page:  # the match of an id or a task must not get lost in a longer list
+                section.values["is_bounded"] = False
             ids = self._section_ids(section, offset, limit=left + 1)
             page += ids[:left]
             if len(ids) > left:
@@ -106,6 +157,7 @@ class Lists(Subject, Protocol):
             state=criteria.state,
             first=criteria.first,
             end=criteria.end,
+            since=criteria.since,
             section=position.section,
             position=offset,
             limit=limit + 1,
@@ -142,10 +194,8 @@ class Lists(Subject, Protocol):
         number = int(digits) if digits.isascii() and digits.isdecimal() and len(digits) < 19 else 0
         values = criteria._asdict()
         identifiers = ListSection(self.IDENTIFIER_IDS, values | {"number": number})
-        # A task's own path is left to the section of the tasks, so that it is not read twice.
-        lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
         tasks = ListSection(None, values, by_id=True)
-        sections = [identifiers, tasks, ListSection(self.SUBJECT_IDS, values | {"lowest": lowest})]
+        sections = [identifiers, tasks, ListSection(self.SUBJECT_IDS, values)]
         if criteria.recipient:  # all mail has one subject, like the messages of a task
             mail = values | {"text": MAIL_SUBJECT, "tasks": (MAIL_SUBJECT,)}
             sections.append(ListSection(None, mail, by_id=True))
@@ -159,7 +209,36 @@ class Lists(Subject, Protocol):
             return self.task_ids(criteria._replace(end=min(criteria.end, position)), limit)
         tasks = self.array(section.values.get("tasks", ()))
         values = section.values | {"limit": limit, "position": position, "tasks": tasks}
+        if section.statement is self.SUBJECT_IDS:
+            return self._subject_ids(Criteria(**section.values), values)
         return [id for (id,) in section.statement.all(self.connection, **values)]
+
+    def _subject_ids(self, criteria: Criteria, values: dict[str, Any]) -> list[int]:
+        """Return a page of the messages whose subject begins with the text."""
+        text = criteria.text or ""
+        # A task's own path is left to the section of the tasks, so that it is not read twice.
+        lowest = text + LOWEST_CHARACTER if text in criteria.tasks else text
+        subjects = {"lowest": lowest, "highest": text + LAST_CHARACTER}
+        statement, count = self.SUBJECT_IDS, self._count(subjects)
+        if count > FREQUENT:
+            if criteria.has_filter and (ids := self._candidates(criteria)) is not None:
+                statement, values = self.SUBJECT_IDS_AMONG, values | {"ids": self.array(ids)}
+            elif criteria.is_bounded:
+                raise FrequentSubject(is_dense=self._is_dense(subjects, criteria))
+        return [id for (id,) in statement.rows(self.connection, values | subjects)] if count else []
+
+    def _count(self, subjects: dict[str, str]) -> int:
+        return int(self.SUBJECT_COUNT.value(self.connection, **subjects, frequent=FREQUENT))
+
+    def _is_dense(self, subjects: dict[str, str], criteria: Criteria) -> bool:
+        values = criteria._asdict() | subjects | {"tasks": None}
+        return bool(self.IS_DENSE.one(self.connection, **values, frequent=FREQUENT, dense=DENSE))
+
+    def _candidates(self, criteria: Criteria) -> list[int] | None:
+        """Return the ids that match the filters, or None if there are too many."""
+        others = criteria._replace(text=None, tasks=())
+        ids, following = self.find(others, limit=MAX_CANDIDATES, position=PageCursor())
+        return ids if following is None else None
 
     def task_ids(self, criteria: Criteria, limit: int) -> list[int]:
         """Return the ids of the newest messages of the criteria's tasks.
@@ -167,11 +246,16 @@ class Lists(Subject, Protocol):
         A task may have a million results and three dead letters, so a short list of the queue, the
         state or the group is read instead of the task's messages.
         """
-        if criteria.tasks and (criteria.queue or criteria.state or criteria.group):
-            others = criteria._replace(text=None, tasks=())
-            ids, following = self.find(others, limit=MAX_CANDIDATES, position=PageCursor())
-            if following is None:
+        if criteria.tasks and (
+            criteria.queue or criteria.state or criteria.group or criteria.since
+        ):
+            if (ids := self._candidates(criteria)) is not None:
                 return self.task_ids_among(ids, criteria, limit)
+            at_any_time = Criteria(criteria.queue, criteria.state, criteria.group)
+            for path in criteria.tasks if criteria.is_bounded else ():
+                subjects = {"lowest": path, "highest": path + LOWEST_CHARACTER}
+                if self._count(subjects) > FREQUENT and not self._is_dense(subjects, at_any_time):
+                    raise FrequentSubject(is_dense=False)
         return self.task_ids_by_subject(criteria, limit)
 
     def task_ids_among(self, ids: Sequence[int], criteria: Criteria, limit: int) -> list[int]:

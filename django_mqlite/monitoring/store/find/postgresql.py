@@ -9,7 +9,7 @@ from ....store.base.rows import MessageRow
 from ....store.base.rules import IS_RETRY, TASK_TYPES, union_of_states
 from ....store.base.statement import Statement
 from . import common
-from .lists import Criteria, PageCursor
+from .lists import IS_LISTED_RETRY, MATCHES_FILTERS, Criteria, PageCursor
 
 # True if the message in the middle, or the next one after it, was enqueued at the time or later.
 IS_LATER = """coalesce((SELECT enqueued_at >= %(at)s FROM mqlite_messages
@@ -21,6 +21,13 @@ BROWSED_IDS = union_of_states("""
      WHERE queue = %(queue)s AND state = '{state}' AND id >= %(from_id)s
        AND (%(state)s::text IS NULL OR %(state)s = '{state}')""")
 
+PAGE_BY_SUBJECT = f"""
+         WHERE subject >= %(lowest)s AND subject < %(highest)s
+           AND (subject <> ALL(%(tasks)s::text[]) OR coalesce(content_type, '') NOT IN {TASK_TYPES})
+           AND {MATCHES_FILTERS}
+         ORDER BY subject, m.id
+         LIMIT %(limit)s OFFSET %(position)s"""
+
 # A plain message matches only if its subject is the text of the search.
 MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s::text)
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
@@ -28,6 +35,11 @@ MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s::text)
            AND (%(state)s::text IS NULL OR state = %(state)s
                 OR %(state)s = 'retrying' AND state = 'scheduled' AND {IS_RETRY}
                 OR %(state)s = 'blocked' AND state = 'active' AND blocked)"""
+
+# Served by the primary key; the OFFSET keeps other conditions from choosing an index.
+LISTED = """(SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked,
+                    reply_to
+               FROM mqlite_messages WHERE id = ANY(%(ids)s::bigint[]) OFFSET 0)"""
 
 MANY = 2_000
 """A task with at least this many messages is first looked up among the RECENT newest rows."""
@@ -111,7 +123,7 @@ class PostgreSQLFind(PostgreSQL, common.Find):
                  CROSS JOIN LATERAL
                        (SELECT -finished_at AS first, -id AS third
                           FROM mqlite_messages
-                         WHERE queue = q.name AND state = 'completed'
+                         WHERE queue = q.name AND state = 'completed' AND finished_at >= %(since)s
                            AND (%(state)s::text IS NULL OR %(state)s = 'completed')
                            AND id >= CAST(%(first)s AS bigint) AND id < CAST(%(end)s AS bigint)
                          ORDER BY finished_at DESC, id DESC
@@ -133,11 +145,11 @@ class PostgreSQLFind(PostgreSQL, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at, id), but `reply_to` is in the row.
+    # Served by mqlite_messages_scheduled (queue, visible_at, id), which has delivery_count.
     RETRYING_IDS = Statement(f"""
         SELECT id FROM mqlite_messages
          WHERE (%(queue)s::text IS NULL OR queue = %(queue)s)
-           AND state = 'scheduled' AND {IS_RETRY}
+           AND state = 'scheduled' AND {IS_LISTED_RETRY}
            AND id >= CAST(%(first)s AS bigint) AND id < CAST(%(end)s AS bigint)
          ORDER BY queue, visible_at, id
          LIMIT %(limit)s OFFSET %(position)s
@@ -154,13 +166,14 @@ class PostgreSQLFind(PostgreSQL, common.Find):
     """)
 
     # Continues from an id, because an offset would read all rows that it skips. A negative literal
-    # is numeric, and an index on bigint cannot serve it without the cast.
+    # is numeric, and an index on bigint cannot serve it without the cast. The range is open for
+    # the same reason as in RECENT_TASK_IDS.
     NEWEST_IDS = Statement("""
-        SELECT id FROM mqlite_messages
-         WHERE id < CAST(LEAST(%(position)s, %(end)s) AS bigint)
-           AND id >= CAST(%(first)s AS bigint)
+        SELECT id FROM (SELECT id FROM mqlite_messages
+                         WHERE id < CAST(LEAST(%(position)s, %(end)s) AS bigint)
+                         ORDER BY id DESC LIMIT %(limit)s) AS newest
+         WHERE id >= %(first)s
          ORDER BY id DESC
-         LIMIT %(limit)s
     """)
 
     # Served by mqlite_messages_group_id (group_id).
@@ -192,19 +205,10 @@ class PostgreSQLFind(PostgreSQL, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_subject (subject): the beginning of the subject, case-sensitive. The
-    # greatest code point ends the range.
-    SUBJECT_IDS = Statement(f"""
-        SELECT id FROM mqlite_messages
-         WHERE subject >= %(lowest)s AND subject < %(text)s || chr(1114111)
-           AND (subject <> ALL(%(tasks)s::text[]) OR coalesce(content_type, '') NOT IN {TASK_TYPES})
-           AND (%(queue)s::text IS NULL OR queue = %(queue)s)
-           AND (%(state)s::text IS NULL OR state = %(state)s)
-           AND (%(group)s::text IS NULL OR group_id = %(group)s)
-           AND id + 0 >= %(first)s AND id + 0 < %(end)s
-         ORDER BY subject, id
-         LIMIT %(limit)s OFFSET %(position)s
-    """)
+    # Served by mqlite_messages_subject (subject).
+    SUBJECT_IDS = Statement(f"SELECT id FROM mqlite_messages AS m {PAGE_BY_SUBJECT}")
+
+    SUBJECT_IDS_AMONG = Statement(f"SELECT id FROM {LISTED} AS m {PAGE_BY_SUBJECT}")
 
     # Served by mqlite_messages_subject, which lacks the ids, so all messages of the task are read.
     # The additions keep the planner from walking the ids, which would read those of all tasks.
@@ -216,14 +220,8 @@ class PostgreSQLFind(PostgreSQL, common.Find):
          LIMIT %(limit)s
     """)
 
-    # Served by the primary key; the OFFSET keeps the other conditions from choosing an index.
     TASK_IDS_AMONG = Statement(f"""
-        SELECT id
-          FROM (SELECT id, subject, content_type, queue, group_id, state, delivery_count, blocked,
-                       reply_to
-                  FROM mqlite_messages
-                 WHERE id = ANY(%(ids)s::bigint[])
-                OFFSET 0) AS listed
+        SELECT id FROM {LISTED} AS listed
          WHERE subject = ANY(%(tasks)s::text[])
            AND {MATCHES_AS_TASK}
     """)

@@ -9,6 +9,7 @@ from ....store.base.rules import IS_RETRY, TASK_TYPES, union_of_states
 from ....store.base.sqlite import M_COLUMNS, MESSAGE_COLUMNS, SQLite
 from ....store.base.statement import Statement
 from . import common
+from .lists import IS_LISTED_RETRY, MATCHES_FILTERS
 
 # True if the message in the middle, or the next one after it, was enqueued at the time or later.
 IS_LATER = """coalesce((SELECT enqueued_at FROM mqlite_messages
@@ -19,6 +20,14 @@ BROWSED_IDS = union_of_states("""
     SELECT +id AS id FROM mqlite_messages
      WHERE queue = %(queue)s AND state = '{state}' AND +id >= %(from_id)s
        AND (%(state)s IS NULL OR %(state)s = '{state}')""")
+
+PAGE_BY_SUBJECT = f"""
+         WHERE subject >= %(lowest)s AND subject < %(highest)s
+           AND (subject NOT IN (SELECT value FROM json_each(%(tasks)s))
+                OR coalesce(content_type, '') NOT IN {TASK_TYPES})
+           AND {MATCHES_FILTERS}
+         ORDER BY subject, m.id
+         LIMIT %(limit)s OFFSET %(position)s"""
 
 # A plain message matches only if its subject is the text of the search.
 MATCHES_AS_TASK = f"""(content_type IN {TASK_TYPES} OR subject = %(text)s)
@@ -101,7 +110,7 @@ class SQLiteFind(SQLite, common.Find):
                   FROM mqlite_queues AS q
                  CROSS JOIN mqlite_messages AS m ON m.queue = q.name
                  WHERE (%(queue)s IS NULL OR q.name = %(queue)s)
-                   AND m.state = 'completed'
+                   AND m.state = 'completed' AND m.finished_at >= %(since)s
                    AND (%(state)s IS NULL OR %(state)s = 'completed')
                    AND +m.id >= %(first)s AND +m.id < %(end)s
                  ORDER BY q.name, m.finished_at DESC, m.id DESC
@@ -118,14 +127,13 @@ class SQLiteFind(SQLite, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_scheduled (queue, visible_at, id, state, delivery_count), but
-    # `reply_to` is read from the row.
+    # Served by mqlite_messages_scheduled (queue, visible_at, id, state, delivery_count).
     RETRYING_IDS = Statement(f"""
         SELECT m.id
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m ON m.queue = q.name
          WHERE (%(queue)s IS NULL OR q.name = %(queue)s)
-           AND m.state = 'scheduled' AND {IS_RETRY}
+           AND m.state = 'scheduled' AND {IS_LISTED_RETRY}
            AND +m.id >= %(first)s AND +m.id < %(end)s
          ORDER BY q.name, m.visible_at, m.id
          LIMIT %(limit)s OFFSET %(position)s
@@ -178,19 +186,13 @@ class SQLiteFind(SQLite, common.Find):
          LIMIT %(limit)s OFFSET %(position)s
     """)
 
-    # Served by mqlite_messages_subject (subject): the beginning of the subject, case-sensitive. The
-    # greatest code point ends the range.
-    SUBJECT_IDS = Statement(f"""
-        SELECT id FROM mqlite_messages
-         WHERE subject >= %(lowest)s AND subject < %(text)s || char(1114111)
-           AND (subject NOT IN (SELECT value FROM json_each(%(tasks)s))
-                OR coalesce(content_type, '') NOT IN {TASK_TYPES})
-           AND (%(queue)s IS NULL OR queue = %(queue)s)
-           AND (%(state)s IS NULL OR state = %(state)s)
-           AND (%(group)s IS NULL OR group_id = %(group)s)
-           AND +id >= %(first)s AND +id < %(end)s
-         ORDER BY subject, id
-         LIMIT %(limit)s OFFSET %(position)s
+    # Served by mqlite_messages_subject (subject).
+    SUBJECT_IDS = Statement(f"SELECT id FROM mqlite_messages AS m {PAGE_BY_SUBJECT}")
+
+    SUBJECT_IDS_AMONG = Statement(f"""
+        SELECT m.id
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value {PAGE_BY_SUBJECT}
     """)
 
     # The index has the messages of a subject in the order of their ids.
