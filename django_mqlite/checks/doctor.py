@@ -3,7 +3,7 @@
 This module is above the operations, because a diagnosis includes the system checks.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -53,16 +53,20 @@ class Diagnosis:
         return not any(finding.level == "error" for finding in self.findings)
 
 
-def diagnose(using: str, *, thorough: bool = True) -> Diagnosis:
+def diagnose(
+    using: str, *, thorough: bool = True, announce: Callable[[int], None] | None = None
+) -> Diagnosis:
     """Return all findings. `thorough` reads the whole file to find damage and unused bytes.
 
-    On a server, `thorough` has no effect.
+    `announce` is called with its size before that. On a server, `thorough` has no effect.
     """
     database, survey = storage(using), Survey(using)
     survey.database = database
     check_schema(survey.connection)
     findings = [*_check_findings(using), *map(_finding, rules.examine(survey, rules.RULES))]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
+    if thorough and announce:
+        announce(database.size)
     for damage in find_damage(using) if thorough else ():
         text = f"The file is damaged: {damage}"
         findings.append(Finding("error", "damaged", text, DAMAGE_ADVICE))

@@ -97,6 +97,9 @@ def _ago(age: float | None) -> str:
 
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 
+LARGE_FILE = 10_000_000
+"""The bytes from which the integrity check can take a noticeable time."""
+
 
 def _add_doctor_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
@@ -105,7 +108,12 @@ def _add_doctor_arguments(parser: ArgumentParser) -> None:
 
 
 def _doctor(options: Options, output: Output) -> None:
-    diagnosis = diagnose(options["database"] or queue_alias(), thorough=not options["quick"])
+    def announce(size: int) -> None:
+        if size >= LARGE_FILE:
+            output.note(f"Checking the integrity of {size / 1e6:,.0f} MB; --quick skips this.")
+
+    using = options["database"] or queue_alias()
+    diagnosis = diagnose(using, thorough=not options["quick"], announce=announce)
     document = {
         "healthy": diagnosis.healthy,
         "findings": [asdict(finding) for finding in diagnosis.findings],

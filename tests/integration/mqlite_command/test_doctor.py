@@ -1,12 +1,13 @@
 """mqlite doctor."""
 
+import io
 import json
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from django.core.management import CommandError
+from django.core.management import CommandError, call_command
 from django.db import OperationalError, connection
 
 from django_mqlite.checks import doctor
@@ -40,6 +41,19 @@ def test_doctor_of_a_healthy_project_has_facts_and_no_findings(db):
     assert facts["sqlite_version"] == sqlite3.sqlite_version
     assert facts["size"] > 100_000
     assert (facts["journal_mode"], facts["integrity_checked"]) == ("wal", True)
+
+
+@about_the_file
+@pytest.mark.parametrize("options", [(), ("--quick",)])
+def test_doctor_announces_the_integrity_check_of_a_large_file(db, monkeypatch, options):
+    stderr, before = io.StringIO(), []
+    monkeypatch.setattr("django_mqlite.management.cli.health.LARGE_FILE", 1)
+    monkeypatch.setattr(doctor, "find_damage", lambda _: before.append(stderr.getvalue()) or [])
+
+    call_command("mqlite", "doctor", *options, stdout=io.StringIO(), stderr=stderr)
+
+    assert stderr.getvalue() == "".join(before)
+    assert stderr.getvalue().startswith("Checking the integrity of ") == (not options)
 
 
 def test_doctor_says_in_words_that_there_are_no_problems(db):
