@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
 from django.db import connections
-from django.db.models import Exists, OuterRef, QuerySet
+from django.db.models import Exists, Max, OuterRef, QuerySet
 
 from .. import timing
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
@@ -131,8 +131,15 @@ def load_message(*, instance: Message, raw: bool, using: str, **_: Any) -> None:
         load.add_message(instance)
 
 
-def delete_orphans(using: str, **_: Any) -> None:
-    """Delete the steps that an earlier release loaded without runs."""
+def delete_orphans(using: str, plan: Any = (), **_: Any) -> None:
+    """Delete the steps that an earlier release loaded without runs.
+
+    Only an upgrade reads all steps. Otherwise, only those count that a new run could inherit.
+    """
     if connections[using].vendor == "postgresql" and has_table(using, RunLoad.table):
         run: QuerySet[Message] = QuerySet(Message).filter(pk=OuterRef("run"))
-        _steps(using).filter(~Exists(run)).delete()
+        orphans = _steps(using).filter(~Exists(run))
+        if not any("mqlite" in migration.app_label for migration, _backwards in plan):
+            newest = QuerySet(Message, using=using).aggregate(id=Max("pk"))["id"]
+            orphans = orphans.filter(run__gt=newest or 0)
+        orphans.delete()

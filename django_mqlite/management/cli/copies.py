@@ -3,6 +3,7 @@
 from argparse import ArgumentParser
 
 from django_mqlite.models import AccessKey, Message
+from django_mqlite.monitoring.statistics.queues import bounded_stats
 from django_mqlite.queue.upkeep.copies import (
     adopt_copy,
     check_clearable,
@@ -49,7 +50,7 @@ def _adopt(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
     address, is_copy = location_of(using).address, needs_adoption(using)
     if is_copy:
-        count = Message.objects.using(using).filter(state__in=UNFINISHED).count()
+        count = sum(stats.counts[state] for stats in bounded_stats(using) for state in UNFINISHED)
         question = (
             f"Let workers run {plural(count, 'unfinished message')} and the schedules in "
             f"{cell(address)}? They run twice if the original is still in use."

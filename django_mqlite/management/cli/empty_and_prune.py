@@ -44,10 +44,10 @@ def _empty(options: Options, output: Output) -> None:
 
 
 def _counts_of_queue(queue: str, options: Options) -> Mapping[str, int]:
-    """Return the number of the queue's messages by state. Raises QueueNotFound."""
+    """Return the number of the queue's messages in DELETED, and locked. Raises QueueNotFound."""
     queues = Queue.objects.db_manager(options["database"])
-    name = queues.named(queue).name
-    return next(stats.counts for stats in queues.stats() if stats.queue == name)
+    messages = Message.objects.using(queues.database).filter(queue=queues.named(queue).name)
+    return {state: messages.filter(state=state).count() for state in (*DELETED, State.LOCKED)}
 
 
 def _add_prune_arguments(parser: ArgumentParser) -> None:

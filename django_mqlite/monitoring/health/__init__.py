@@ -9,6 +9,7 @@ from ...queue.upkeep.storage import disk_free, oldest_transaction, wal_bytes
 from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
 from ...types import QueueOverview, TaskWarning, WorkerRecord
+from ..statistics.queues import bounded_stats, overviews_of
 from .rules import ALARMS, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
@@ -72,7 +73,7 @@ class Health:
 def health(using: str, *, max_age_ms: int | None = None) -> Health:
     """Return the findings and the figures of all queues. Reads only."""
     survey = Survey(using, max_age_ms=max_age_ms)
-    overviews = get_model("Queue").objects.db_manager(using).overview(survey.live)
+    overviews = overviews_of(using, bounded_stats(using), survey.live)
     return health_of(survey, overviews, survey.gone)
 
 

@@ -22,10 +22,21 @@ IDS_IN_STATE = union_of_states(
     ("locked", "active", "scheduled", "deferred"),
 )
 
+# The error and the task are read from each row: the index of the subjects also has all results.
+SELECTED_IDS = union_of_states(
+    f"""SELECT id FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = '{{state}}'
+           AND (CAST(%(error_class)s AS text) IS NULL OR error_class = %(error_class)s)
+           AND (CAST(%(task)s AS text) IS NULL
+                OR subject || '' = %(task)s AND content_type IN {TASK_TYPES})
+           AND coalesce(%(state)s, '{{state}}') = '{{state}}'""",
+    ("locked", "active", "scheduled", "deferred"),
+)
+
 
 class Discard(Subject, Protocol):
     DISCARD: Statement
-    UNFINISHED_IDS_OF_CLASS: Statement
+    UNFINISHED_IDS_OF_CLASS: Statement = Statement(SELECTED_IDS)
 
     # A message that waits for a retry or after a redrive is scheduled too, but has been delivered
     # before: it has a delivery count or `errors`, and cannot be cancelled.
@@ -107,17 +118,6 @@ class Discard(Subject, Protocol):
         return sorted(id for (id,) in rows)
 
 
-# The class of the last error and the task are read from each row.
-SELECTED_IDS = union_of_states(
-    f"""SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = '{{state}}'
-           AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
-           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})
-           AND (%(state)s IS NULL OR %(state)s = '{{state}}')""",
-    ("locked", "active", "scheduled", "deferred"),
-)
-
-
 class SQLiteDiscard(SQLite, Discard):
     # The lease of a locked message ends with the same statement, so its holder is fenced. The
     # trigger mqlite_line_finish makes the next message of the ordering group its head.
@@ -139,8 +139,6 @@ class SQLiteDiscard(SQLite, Discard):
         RETURNING {sqlite.RELEASED_COLUMNS}, dead_letter_description
     """)
 
-    UNFINISHED_IDS_OF_CLASS = Statement(SELECTED_IDS)
-
 
 class PostgreSQLDiscard(PostgreSQL, Discard):
     # The lease of a locked message ends with the same statement, so its holder is fenced. The
@@ -161,16 +159,6 @@ class PostgreSQLDiscard(PostgreSQL, Discard):
            AND (%(last_error)s::text IS NULL OR m.error_class = %(last_error)s::text)
            AND (%(of_workers)s OR lock_token IS NULL OR NOT {OF_WORKER})
         RETURNING {postgresql.RELEASED_COLUMNS}, dead_letter_description
-    """)
-
-    # Served by the same indexes. The class of the last error and the task are read from each row.
-    UNFINISHED_IDS_OF_CLASS = Statement(f"""
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND {UNFINISHED}
-           AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
-           AND (%(task)s::text IS NULL
-                OR subject = %(task)s::text AND content_type IN {TASK_TYPES})
-           AND (%(state)s::text IS NULL OR state = %(state)s::text)
     """)
 
 
