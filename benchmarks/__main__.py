@@ -39,10 +39,10 @@ def scenarios() -> dict[str, Path]:
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "peers", "revisions"} | {
+BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "old_site", "peers", "revisions"} | {
     name for name in scenarios() if name.startswith("postgresql")
 }
-"""Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL or Valgrind."""
+"""Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL, Valgrind or 4 GB of disk."""
 
 
 def question(path: Path) -> str:
@@ -50,10 +50,10 @@ def question(path: Path) -> str:
     return (ast.get_docstring(ast.parse(path.read_text(encoding="utf-8"))) or "").splitlines()[0]
 
 
-def prepare(directory: str) -> None:
+def prepare(directory: str, settings: str = "settings") -> None:
     """Create a new database with the tables."""
     os.environ["MQLITE_BENCHMARK_DIRECTORY"] = directory
-    os.environ["DJANGO_SETTINGS_MODULE"] = "benchmarks.settings"
+    os.environ["DJANGO_SETTINGS_MODULE"] = f"benchmarks.{settings}"
     import django
     from django.core.management import call_command
 
@@ -110,7 +110,7 @@ def run(name: str) -> dict[str, object]:
             server = stack.enter_context(running_server())
             os.environ["MQLITE_BENCHMARK_POSTGRESQL"] = str(server.directory)
         folder = scenarios()[name].parent.name
-        prepare(directory)
+        prepare(directory, "large_tables.settings" if name.endswith("old_site") else "settings")
         from benchmarks.measure import environment
 
         facts = environment()
