@@ -91,9 +91,11 @@ class InlineWorker:
     def _unfinished_children(self, run: Message) -> list[tuple[str, str]]:
         """Return the task id and the queue of each unfinished child of the workflow run."""
         messages = self._messages.using(self._messages.database)
-        children = messages.filter(state__in=UNFINISHED, reply_to=f"{REPLY_TO}{run.pk}")
-        rows = children.order_by("pk").values_list("message_id", "queue")
-        return [(task_id, queue) for task_id, queue in rows if task_id]
+        children = messages.filter(reply_to=f"{REPLY_TO}{run.pk}").order_by()
+        rows = children.values_list("pk", "message_id", "queue")
+        # One query for each state, whose index leaves out the kept results.
+        unfinished = sorted(row for state in UNFINISHED for row in rows.filter(state=state))
+        return [(task_id, queue) for _, task_id, queue in unfinished if task_id]
 
     @worker_connections()
     def _read(self, task_id: str, queue: str) -> Message | None:
