@@ -79,3 +79,17 @@ def check_before_next_query(connection: BaseDatabaseWrapper, *, check: bool = Tr
     if connection.vendor == "postgresql" and not connection.in_atomic_block:
         connection.health_check_enabled = check or connection.settings_dict["CONN_HEALTH_CHECKS"]
         connection.health_check_done = not check
+
+
+def end_interrupted_block(connection: BaseDatabaseWrapper) -> None:
+    """Roll back the outermost atomic() if a signal handler's exception has left it open.
+
+    Otherwise, SQLite's write lock would stay held, and later enqueues would never be committed.
+    """
+    driver = connection.connection
+    if driver is not None and (driver.in_transaction or not connection.autocommit):
+        connection.in_atomic_block = False
+        connection.atomic_blocks.clear()
+        connection.savepoint_ids.clear()
+        connection.rollback()
+        connection.set_autocommit(True)

@@ -15,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from .. import timing
 from ..store import for_connection
 from ..store.database.transactions import begin
+from .django_internals import end_interrupted_block
 
 if TYPE_CHECKING:
     from django.db.backends.sqlite3.base import DatabaseWrapper
@@ -30,6 +31,8 @@ def write_transaction(connection: "Connection") -> Iterator[tuple[BaseDatabaseWr
     """Acquire the write lock, then yield the connection and the time."""
     is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
+    # drain() simulates autocommit inside the transaction of a TestCase.
+    begins = is_outermost and not connection.connection.in_transaction
     if is_outermost:
         connection.transaction_mode = "IMMEDIATE"  # whatever the project has configured
     elif not _holds_write_lock(connection):
@@ -37,6 +40,10 @@ def write_transaction(connection: "Connection") -> Iterator[tuple[BaseDatabaseWr
     try:
         with transaction.atomic(connection.alias):
             yield connection, timing.now_ms()
+    except BaseException:
+        if begins:
+            end_interrupted_block(connection)
+        raise
     finally:
         connection.transaction_mode = mode
 

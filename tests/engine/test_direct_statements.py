@@ -81,6 +81,27 @@ def test_broken_transaction_refuses_statements(connection):
             ECHO.all(connection, value="a")
 
 
+@pytest.mark.parametrize("moment", ["after BEGIN", "before COMMIT"])
+def test_signal_inside_atomic_leaves_no_transaction_open(connection, moment):
+    def begin():
+        connection.connection.execute("BEGIN IMMEDIATE")
+        raise KeyboardInterrupt
+
+    signal = {
+        "after BEGIN": patch.object(connection, "_start_transaction_under_autocommit", begin),
+        "before COMMIT": patch.object(
+            transaction.Atomic, "__exit__", side_effect=KeyboardInterrupt
+        ),
+    }[moment]
+
+    with signal, pytest.raises(KeyboardInterrupt), write_transaction(connection):
+        pass
+
+    assert connection.get_autocommit()
+    assert not (connection.in_atomic_block)
+    assert not (connection.connection.in_transaction)
+
+
 def test_direct_statements_leave_no_references_behind(connection):
     def count_references():
         return sum(type(value) is weakref.ref for value in gc.get_objects())
