@@ -15,7 +15,7 @@ from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
 from .options import PRAGMAS, TRANSACTION_MODE, with_defaults
-from .schema import OTHER_BROKEN_TABLES, DatabaseSchemaEditor
+from .schema import DatabaseSchemaEditor, broken_tables
 from .threads import close_with_thread
 
 SQLITE_READONLY = 8
@@ -29,12 +29,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
     SchemaEditorClass = DatabaseSchemaEditor
 
     has_intact_messages = False
-    """True during a migration that cannot have broken a foreign key of the messages or steps."""
+    """True during a migration whose statements have not changed the queue's tables."""
 
     def check_constraints(self, table_names: Any = None) -> None:
         if table_names is None and self.has_intact_messages:
-            with self.cursor() as cursor:
-                table_names = [name for (name,) in cursor.execute(OTHER_BROKEN_TABLES).fetchall()]
+            table_names = broken_tables(self)
         super().check_constraints(table_names)
 
     def get_connection_params(self) -> dict[str, Any]:

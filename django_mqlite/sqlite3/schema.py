@@ -1,7 +1,8 @@
 """Keep the project's migrations from reading all messages.
 
 Django ends each migration with a check of every foreign key in the file, under the write lock. The
-keys of the messages and the steps can only break if the migration writes to them or their parents.
+queues of the messages can be checked in their indexes instead. The key of a workflow's step can
+only break if the migration writes to steps or changes messages.
 """
 
 import re
@@ -10,9 +11,8 @@ from typing import Any, Self
 
 from django.db.backends.sqlite3 import schema
 
-# An enqueue does not match: it selects its queue's row, so its key is valid.
 MAY_BREAK_KEYS = re.compile(
-    r"""\b (?: INTO (?! \s+ mqlite_messages \b .* \b mqlite_queues \b )
+    r"""\b (?: INTO (?! \s+ mqlite_messages \b )
              | UPDATE (?: \s+ OR \s+ \w+ )? | DELETE \s+ FROM | TABLE (?: \s+ IF \s+ EXISTS )? )
         \W+ (?: main \W+ )? mqlite_(?: queues | messages | steps ) \b""",
     re.IGNORECASE | re.DOTALL | re.VERBOSE,
@@ -23,6 +23,30 @@ OTHER_BROKEN_TABLES = """
      WHERE CASE WHEN type = 'table' AND name NOT IN ('mqlite_messages', 'mqlite_steps')
                 THEN EXISTS (SELECT 1 FROM pragma_foreign_key_check(t.name)) END
 """
+
+STATES = ("active", "locked", "deferred", "scheduled", "completed", "dead_lettered")
+
+# One seek for each queue in the index of each state.
+MISSING_QUEUES = " UNION ALL ".join(
+    f"""SELECT name FROM (
+            WITH RECURSIVE used (name) AS (
+                SELECT min(queue) FROM mqlite_messages WHERE state = '{state}'
+                UNION ALL
+                SELECT (SELECT min(queue) FROM mqlite_messages
+                         WHERE state = '{state}' AND queue > name) FROM used WHERE name IS NOT NULL)
+            SELECT name FROM used WHERE name IS NOT NULL EXCEPT SELECT name FROM mqlite_queues)"""  # noqa: S608
+    for state in STATES
+)
+
+
+def broken_tables(connection: Any) -> list[str]:
+    """Return the tables with a broken foreign key, without reading messages or steps."""
+    with connection.cursor() as cursor:
+        names = [name for (name,) in cursor.execute(OTHER_BROKEN_TABLES).fetchall()]
+        has_messages = "mqlite_messages" in connection.introspection.table_names(cursor)
+        if has_messages and cursor.execute(MISSING_QUEUES).fetchall():
+            names.append("mqlite_messages")
+    return names
 
 
 class DatabaseSchemaEditor(schema.DatabaseSchemaEditor):
