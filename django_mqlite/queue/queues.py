@@ -231,10 +231,13 @@ def delete_without_scan(using: str, name: str, *, kind: str) -> bool:
     """
     connection = connections[using]
     store = for_connection(connection)
-    if engine_of(connection).uses_http or not store.queues.can_delete_unused():
+    if engine_of(connection).uses_http or not connection.get_autocommit():
+        return False
+    # Changing the pragma can abort the query of an open iterator().
+    if getattr(connection.connection, "readers", None) or not store.queues.can_delete_unused():
         return False
     try:
-        if not (connection.get_autocommit() and connection.disable_constraint_checking()):
+        if not connection.disable_constraint_checking():
             return False
         with write_transaction(using):
             return store.queues.delete_unused(name, kind=kind)

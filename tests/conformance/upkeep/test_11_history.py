@@ -2,6 +2,7 @@
 
 import pytest
 from django.db import connection
+from django.db.models import Exists, OuterRef
 
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.models import Message, Queue
@@ -117,3 +118,13 @@ class TestDeletionWithoutScan:
         Queue.objects.delete_queue("jobs")
 
         assert execute(connection, "SELECT * FROM teams") == []
+
+    @pytest.mark.skipif(ENGINE != OWN_ENGINE, reason="Django's engine does not track its cursors")
+    def test_deletion_does_not_abort_an_open_iterator(self):
+        names = [Queue.objects.create_queue(f"old-{number}").name for number in range(6)]
+        has_messages = Exists(Message.objects.filter(queue=OuterRef("name")))
+        queues = Queue.objects.filter(name__in=names).annotate(has_messages=has_messages)
+
+        deleted = [Queue.objects.delete_queue(queue.name) for queue in queues.iterator(1)]
+
+        assert deleted == [True] * 6
