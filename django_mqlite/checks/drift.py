@@ -48,8 +48,11 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
             from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415 - slow to import
 
             steps = "Stop the workers, run" if is_format_1(connection) else "Run"
-            hint = f"{steps} `manage.py migrate`, and then restart your processes."
-            return _until_migrated(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")
+            hint = (
+                f"{steps} `manage.py migrate`, and then restart your processes. This warning is "
+                "expected in the output of `migrate` itself."
+            )
+            return [Warning(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")]
         return [
             *(check_journal_mode(connection) if is_file else ()),
             *_check_schema(connection),
@@ -68,22 +71,14 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
         ]
 
 
-def _until_migrated(text: str, *, hint: str, id: str) -> list[CheckMessage]:
-    """Return a warning whose cure is `migrate`, unless that command is about to run.
-
-    Django runs the checks before it sends pre_migrate, and does not pass them the command.
-    """
-    is_migrating = sys.argv[1:2] == ["migrate"] and {"--check", "--plan"}.isdisjoint(sys.argv)
-    return [] if is_migrating else [Warning(text, hint=hint, id=id)]
-
-
 def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
     differences = schema_differences(connection)
     if not differences:
         if (missing := missing_app_table(connection)) is None:
             return []
+        hint = "Workers do not start until then. This warning is expected from `migrate` itself."
         text = str(MigrationRequired(connection.alias, missing))
-        return _until_migrated(text, hint="Workers do not start until then.", id="mqlite.W020")
+        return [Warning(text, hint=hint, id="mqlite.W020")]
     commands = (
         f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *optional_apps())
     )
@@ -148,9 +143,12 @@ def check_drift(databases: Sequence[str] | None = None, **_: Any) -> list[CheckM
         tables = connection.introspection.table_names()
         if "mqlite_queues" not in tables or needs_migration(connection):
             return []
-        return [*_check_declared_queues(connection), *_check_schedules(connection.alias)]
+        messages = [*_check_declared_queues(connection), *_check_schedules(connection.alias)]
     except OperationalError:
         return []  # check_database reports the error
+    # W016 advises `migrate`. Django runs the checks before pre_migrate, and passes them no command.
+    is_migrating = sys.argv[1:2] == ["migrate"] and {"--check", "--plan"}.isdisjoint(sys.argv)
+    return [message for message in messages if not (is_migrating and message.id == "mqlite.W016")]
 
 
 def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
@@ -163,7 +161,7 @@ def _check_declared_queues(connection: BaseDatabaseWrapper) -> Iterator[CheckMes
         elif name in declared:
             yield from _check_queue(connection, name, declared[name])
         elif owner is None:
-            yield from _missing(connection, name, queue_settings()[name])
+            yield _missing(connection, name, queue_settings()[name])
 
 
 def _taken(name: str, owner: str) -> CheckMessage:
@@ -186,7 +184,7 @@ def _check_queue(
     store = for_connection(connection)
     stored = store.queues.queue_config(name)
     if stored is None:
-        yield from _missing(connection, name, "MQLITE['QUEUES']")
+        yield _missing(connection, name, "MQLITE['QUEUES']")
     elif _cannot_change_order(connection, name, stored, config):
         yield Error(
             f"Queue {name!r} is {stored.ordering_mode} and has messages, but "
@@ -198,7 +196,7 @@ def _check_queue(
             id="mqlite.E013",
         )
     elif differences := _differences(stored, config):
-        yield from _until_migrated(
+        yield Warning(
             f"Queue {name!r} in database {connection.alias!r} differs from MQLITE['QUEUES']: "
             f"{', '.join(differences)}.",
             hint="`manage.py migrate` applies the settings. If the queue was changed on purpose, "
@@ -207,8 +205,8 @@ def _check_queue(
         )
 
 
-def _missing(connection: BaseDatabaseWrapper, name: str, where: str) -> list[CheckMessage]:
-    return _until_migrated(
+def _missing(connection: BaseDatabaseWrapper, name: str, where: str) -> CheckMessage:
+    return Warning(
         f"Queue {name!r} is in {where}, but not in database {connection.alias!r}.",
         hint="`manage.py migrate` creates it.",
         id="mqlite.W016",
