@@ -312,7 +312,7 @@ class BaseMessageAdmin(MessageColumns):
                 return queryset.none(), False
             matches |= Q(content_type=MAIL)  # find() or the user's selection narrows it down
         if (self.fixed_state or request.GET.get("state")) not in (None, State.COMPLETED):
-            matches |= NO_INDEX  # that of the subjects also has all results
+            matches |= NO_INDEX  # the index of the subjects would lead through all results
         return queryset.filter(matches), False
 
 

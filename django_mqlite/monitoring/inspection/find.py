@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -81,7 +82,9 @@ def without_index(matching: models.QuerySet[M]) -> models.QuerySet[M]:
     nothing: models.QuerySet[M] = models.QuerySet(matching.model).filter(NO_INDEX)
     if matching.query.distinct:  # Django combines only query sets that agree on this
         nothing = nothing.distinct(*matching.query.distinct_fields)
-    return (matching | nothing).order_by()
+    with suppress(TypeError):  # nor does it combine a query set of values() with one of models
+        matching |= nothing
+    return matching.order_by()
 
 
 def text_condition(text: str, paths: Sequence[str]) -> Q:
@@ -234,7 +237,8 @@ class FindOperations(Operations[M]):
         criteria = Criteria(queue, state, group, text or None, first, end, tasks)._replace(
             since=epoch_ms(since) if since else 0,
             has_celery=extension_for(CELERY) is not None,
-            is_bounded=after is None and not wants_mail,
+            # Messages leave the other states quickly, so a continued search could skip some.
+            is_bounded=after is None and not wants_mail and state in (None, State.COMPLETED),
         )
         limit = min(limit, MAX_INTEGER - 1)  # one more is read, for the next page
         page = self._page(criteria, containing or "", among, limit=limit, after=after)
@@ -283,11 +287,12 @@ class FindOperations(Operations[M]):
                 return self._search(criteria, containing, among, limit=limit, position=position)
             ids, following = store.find(criteria, limit=limit, position=position)
         except FrequentSubject as frequent:
-            page = page_of(criteria, among=among, after=f"{BY_FILTERS}0-0")
-            if page.searched and frequent.is_dense and not containing and among is None:
+            by_filters = partial(page_of, criteria, after=f"{BY_FILTERS}0-0")
+            page = by_filters(containing="", among=None)
+            if page.searched and frequent.is_dense:
                 # The matches are older, such as the results of a task that no longer runs.
                 return page_of(criteria._replace(is_bounded=False), among=among, after=None)
-            return page
+            return by_filters(among=among) if containing or among is not None else page
         return Page(ids=tuple(ids), next=_format_position(following))
 
     def _search(

@@ -1,5 +1,7 @@
 """The shortcuts for a long history give the same answers as reading all of it."""
 
+from functools import partial
+
 import pytest
 
 from django_mqlite.message import TASK
@@ -55,6 +57,21 @@ def test_search_stops_early_only_if_both_lists_are_long_and_disjoint(history, mo
     assert Message.objects.find(text="shop.", queue="mail", limit=2).ids == (13, 15)
     assert Message.objects.find(text="shop.o", limit=2).ids == (1, 2)
     assert Message.objects.find(text="shop.", state="dead_lettered").ids == (1, 2, 14)
+
+
+def test_first_page_has_the_matches_that_are_far_down_the_list(history, clock, monkeypatch):
+    clock.advance(60)
+    since = Message.objects.enqueue_many("jobs", range(10))[0].enqueued_at
+    sent = Message.objects.enqueue("jobs", b"{}", subject="shop.send", content_type=TASK).pk
+    Message.objects.enqueue_many("jobs", range(10))
+    first_page = partial(Message.objects.find, limit=2)
+
+    shrink_limits(monkeypatch)
+
+    assert first_page(task="shop.send", queue="jobs", state="active").ids == (sent,)
+    assert first_page(text="shop.", since=since).ids == (sent,)
+    assert first_page(text="shop.o", containing="{").ids == (1, 2)
+    assert first_page(text="shop.o", among=Message.objects.values("pk")).ids == (1, 2)
 
 
 @pytest.mark.parametrize("nearby", [1, 13, 14, 100])

@@ -73,7 +73,7 @@ FREQUENT = 20_000
 """The most messages of its subjects that a search reads before it tries the filters' list."""
 
 DENSE = 100
-"""The matches among those from which the index of the subjects fills a page soon."""
+"""If more of those messages match the filters, the index of the subjects soon fills a page."""
 
 LAST_CHARACTER = "\U0010ffff"
 
@@ -231,7 +231,9 @@ class Lists(Subject, Protocol):
         return int(self.SUBJECT_COUNT.value(self.connection, **subjects, frequent=FREQUENT))
 
     def _is_dense(self, subjects: dict[str, str], criteria: Criteria) -> bool:
-        values = criteria._asdict() | subjects | {"tasks": None}
+        """Ignore the times of the criteria, because the sample has the oldest messages."""
+        at_any_time = Criteria(criteria.queue, criteria.state, criteria.group)
+        values = at_any_time._asdict() | subjects | {"tasks": None}
         return bool(self.IS_DENSE.one(self.connection, **values, frequent=FREQUENT, dense=DENSE))
 
     def _candidates(self, criteria: Criteria) -> list[int] | None:
@@ -251,10 +253,9 @@ class Lists(Subject, Protocol):
         ):
             if (ids := self._candidates(criteria)) is not None:
                 return self.task_ids_among(ids, criteria, limit)
-            at_any_time = Criteria(criteria.queue, criteria.state, criteria.group)
             for path in criteria.tasks if criteria.is_bounded else ():
                 subjects = {"lowest": path, "highest": path + LOWEST_CHARACTER}
-                if self._count(subjects) > FREQUENT and not self._is_dense(subjects, at_any_time):
+                if self._count(subjects) > FREQUENT and not self._is_dense(subjects, criteria):
                     raise FrequentSubject(is_dense=False)
         return self.task_ids_by_subject(criteria, limit)
 

@@ -100,6 +100,17 @@ def test_skipped_messages_are_counted_by_reason(operator, queue, one_batch_per_r
     assert "2 messages skipped: they have changed or were deleted in the meantime." in after
 
 
+def test_action_on_all_matches_does_not_count_a_long_history(operator, make_queue, monkeypatch):
+    monkeypatch.setattr("django_mqlite.admin.messages.bulk_actions.MAX_FINISHED", 0)
+    enqueue_and_claim(make_queue("jobs", retain_completed=60)).complete()
+    deferred("jobs")
+
+    answer(operator, ask(operator, "activate", "queue=jobs"), "queue=jobs")
+
+    assert "skipped" not in text_after(operator)
+    assert sorted(Message.objects.values_list("state", flat=True)) == ["active", "completed"]
+
+
 def test_cancelling_all_matching_reports_the_retrying_message(operator, queue):
     enqueue_and_claim("jobs").abandon(delay=60)
     Message.objects.enqueue("jobs", 1, delay=60)
