@@ -98,7 +98,7 @@ def _ago(age: float | None) -> str:
 SYNCHRONOUS = ("OFF", "NORMAL", "FULL", "EXTRA")
 
 LARGE_FILE = 10_000_000
-"""The bytes from which the integrity check can take a noticeable time."""
+"""The file size, in bytes, at which `doctor` announces its integrity check."""
 
 
 def _add_doctor_arguments(parser: ArgumentParser) -> None:

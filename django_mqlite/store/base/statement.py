@@ -61,7 +61,7 @@ class Statement:
     Its methods own every cursor. An undrained `RETURNING` is a held write lock, so rows are fetched
     completely before the first is returned. They bypass Django's cursor if the engine or the
     connection's state offers `direct_execute`, which they do only while nothing observes it.
-    On SQLite, that saves about a tenth of an enqueue; see docs/performance.md.
+    The benchmark `cursor_bypass` shows what that saves on SQLite.
     """
 
     sql: str
