@@ -35,7 +35,7 @@ ADVICE = {
 
 def advice(error: BaseException) -> str:
     """Return advice for this database error."""
-    text = str(error).lower()
+    text = str(error).partition("\nLINE ")[0].lower()  # PostgreSQL quotes the statement there
     return next((hint for fragment, hint in ADVICE.items() if fragment in text), "see the error")
 
 

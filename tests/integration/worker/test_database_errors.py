@@ -13,11 +13,12 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError, ProgrammingError, connection
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.worker import database_errors
+from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.watchdogs import CHECK_INTERVAL, DatabaseFiles
@@ -260,3 +261,9 @@ def test_worker_whose_lease_renewal_fails_exits(queue, monkeypatch, caplog):
 
     assert run_handler(print, burst=False).code == 1
     assert "lease renewal failed" in caplog.text
+
+
+def test_advice_ignores_the_statement_that_the_error_quotes():
+    error = ProgrammingError('relation "mqlite_messages" does not exist\nLINE 5: locked_until')
+
+    assert "manage.py migrate" in advice(error)
