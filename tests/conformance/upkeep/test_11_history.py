@@ -30,7 +30,7 @@ LIMITS = (
 """The numbers of rows at which reads stop. They shrink with the table."""
 
 EXCEPTIONS = {OWN_ENGINE: set(), "postgresql": {"delete an empty queue", "unsubscribe"}}.get(
-    ENGINE, {"migration of the project"}
+    ENGINE, {"migration of the project", "delete an empty queue", "unsubscribe"}
 )
 
 FORGET_STATISTICS = {
@@ -119,7 +119,6 @@ class TestDeletionWithoutScan:
 
         assert execute(connection, "SELECT * FROM teams") == []
 
-    @pytest.mark.skipif(ENGINE != OWN_ENGINE, reason="Django's engine does not track its cursors")
     def test_deletion_does_not_abort_an_open_iterator(self):
         names = [Queue.objects.create_queue(f"old-{number}").name for number in range(6)]
         has_messages = Exists(Message.objects.filter(queue=OuterRef("name")))
