@@ -93,8 +93,9 @@ class InlineWorker:
         messages = self._messages.using(self._messages.database)
         children = messages.filter(reply_to=f"{REPLY_TO}{run.pk}").order_by()
         rows = children.values_list("pk", "message_id", "queue")
-        # One query for each state, whose index leaves out the kept results.
-        unfinished = sorted(row for state in UNFINISHED for row in rows.filter(state=state))
+        # A union uses the index of each state, which leaves out the kept results.
+        first, *others = (rows.filter(state=state) for state in UNFINISHED)
+        unfinished = sorted(first.union(*others, all=True))
         return [(task_id, queue) for _, task_id, queue in unfinished if task_id]
 
     @worker_connections()
