@@ -94,7 +94,8 @@ class Connection(Database.Connection):  # type: ignore[misc]
         # Not Cursor(self): only cursor() makes the driver forget the cursors that have ended.
         cursor = super().cursor(Database.Cursor if is_writer else Cursor)
         try:
-            return cursor.execute(sql, parameters).fetchall(), cursor.rowcount
+            rows = cursor.execute(sql, parameters).fetchall()
+            return rows, len(rows) or cursor.rowcount  # see ReturningCursor.rowcount
         except BaseException:
             cursor.close()
             self.leave_if_ended()

@@ -20,6 +20,13 @@ class ReturningCursor(Database.Cursor):  # type: ignore[misc]
     """
 
     _returned: deque[Any] | None = None
+    _count = 0
+
+    @property
+    def rowcount(self) -> int:
+        """The number of changed rows. pysqlite3 reads it before a write with RETURNING ends."""
+        reported: int = super().rowcount
+        return reported if self._returned is None or reported < 0 else self._count or reported
 
     def run_to_end(self, write: Callable[..., Any], *arguments: Any) -> Any:
         """Call `write`, a method of the driver's cursor, and read the rows that it returns."""
@@ -28,6 +35,7 @@ class ReturningCursor(Database.Cursor):  # type: ignore[misc]
             self.row_factory = None  # applied by each fetch, because the caller may still change it
             write(*arguments)
             self._returned = deque(super().fetchall())
+            self._count = len(self._returned)
         except BaseException:
             # After an error in a converter, for example, the statement still holds the lock.
             with suppress(Database.Error):

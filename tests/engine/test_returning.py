@@ -45,7 +45,6 @@ USES = {
     "loop": lambda cursor: [cursor.fetchone(), list(cursor), list(cursor)],
     "next": lambda cursor: [next(cursor.cursor, "end") for _ in range(5)],
     "attributes": lambda cursor: [cursor.description, cursor.lastrowid],
-    "rowcount": lambda cursor: [cursor.fetchall(), cursor.rowcount],
     "next query": lambda cursor: cursor.execute("SELECT count(*) FROM t").fetchall(),
     "next write": lambda cursor: cursor.execute("DELETE FROM t").fetchall(),
     "executemany": lambda cursor: cursor.executemany("DELETE FROM t", [[]]).fetchall(),
@@ -66,6 +65,28 @@ def test_cursor_behaves_like_that_of_djangos_engine(engine, tmp_path, use):
         cursor.execute(INSERT)
 
         assert use(cursor) == use(expected)
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN IMMEDIATE"])
+@pytest.mark.parametrize(
+    ("write", "count"),
+    [
+        ("UPDATE t SET a = 1 WHERE rowid < 3 RETURNING a", 2),
+        ("DELETE FROM t WHERE rowid = 1 RETURNING a", 1),
+        ("DELETE FROM t WHERE rowid = 0 RETURNING a", 0),
+        ("INSERT INTO t VALUES (1) RETURNING a", 1),
+        ("INSERT INTO t VALUES (1)", 1),
+        ("SELECT a FROM t", -1),
+    ],
+)
+def test_rowcount_is_not_that_of_the_previous_statement(engine, begin, write, count):
+    with engine.cursor() as cursor:
+        for statement in (begin, INSERT, write):
+            cursor.execute(statement)
+        before = cursor.rowcount
+        cursor.fetchall()
+
+        assert (before, cursor.rowcount) == (count, count)
 
 
 def test_row_factory_of_the_connection_applies_once(engine):
