@@ -23,7 +23,7 @@ from .queue.upkeep.copies import note_loaded_row, record_first_fingerprint
 from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
 from .schedules.extension import SchedulesExtension
-from .sqlite3.introspection import skip_collations
+from .sqlite3.introspection import adapt_introspection
 from .store import VENDORS
 from .topics.match_counts import TopicsExtension
 from .transactions.ids import advance_ids
@@ -55,7 +55,7 @@ class MqliteConfig(AppConfig):
         for feature in (MonitoringExtension, SchedulesExtension, TopicsExtension):
             register_extension(feature())
         connection_created.connect(track_cursors)
-        connection_created.connect(skip_collations)
+        connection_created.connect(adapt_introspection)
         pre_save.connect(keep_ids, sender=Message)
         for model in (Message, MetaEntry):
             pre_save.connect(note_loaded_row, sender=model)

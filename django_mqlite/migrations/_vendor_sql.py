@@ -30,6 +30,10 @@ MAX_LOCK_WAIT = 600
 OWN_LOCK_LOOP = re.compile(r"LOOP\s+BEGIN\s+([^;]+);\s+EXIT;\s+EXCEPTION WHEN lock_not_available")
 """A loop in which a released migration repeats a statement without end, waiting 2 s each time."""
 
+NEW_FUNCTION = re.compile(r"\A\s*CREATE FUNCTION")
+"""The start of a statement that fails if its function has outlived the tables. That happens with
+tools that drop only the tables before they migrate again, such as django-test-migrations."""
+
 # Other roles' sessions show no start and no state, and a prepared transaction has no session.
 LOCK_HOLDERS = """
     SELECT concat_ws(', ', coalesce('process ' || l.pid, 'a prepared transaction'),
@@ -68,6 +72,7 @@ class RunVendorSQL(RunSQL):
         if not statements:
             return
         if not schema_editor.collect_sql:
+            statements = [NEW_FUNCTION.sub("CREATE OR REPLACE FUNCTION", sql) for sql in statements]
             run = partial(self._run_statements, schema_editor, with_locks_first(statements))
             change_schema(connection, run)
             return

@@ -57,6 +57,17 @@ def test_doctor_names_a_missing_function_and_migrating_again_restores_it(queue, 
     assert schema_of(connection) == golden(connection).read_text(encoding="utf-8")
 
 
+def test_migrating_after_a_drop_of_only_the_tables_restores_the_schema(migrate):
+    tables = [name for name in connection.introspection.table_names() if name.startswith("mqlite_")]
+    execute(connection, f"DROP TABLE {', '.join(tables)} CASCADE")
+    execute(connection, "DELETE FROM django_migrations WHERE app ~ 'mqlite'")
+
+    call_command("migrate", verbosity=0)
+
+    for app in (None, "workflows", "celery"):
+        assert schema_of(connection, app) == golden(connection, app).read_text(encoding="utf-8")
+
+
 def test_overload_of_a_later_release_requires_no_migration(db):
     execute(connection, "CREATE FUNCTION mqlite_enqueue(later TEXT) RETURNS TEXT RETURN later")
 

@@ -57,6 +57,20 @@ def has_pinned_schema(connection, app=None):
     return schema_of(connection, app) == golden(connection, app).read_text(encoding="utf-8")
 
 
+@pytest.mark.sqlite_only("PostgreSQL drops a table without deleting its rows")
+def test_tables_with_rows_can_be_dropped_in_the_order_of_introspection(db):
+    Queue.objects.sync()
+    add.enqueue(1, 2)
+    first, *others = connection.introspection.django_table_names(only_existing=True)
+    own = [name for name in others if name.startswith("mqlite_")]
+    last = ["mqlite_queues", "mqlite_messages"]  # the worst order; Django's is random
+
+    for name in [first, *(n for n in own if n not in last), *(n for n in last if n in own)]:
+        execute(connection, f"DROP TABLE {name}")
+
+    assert "mqlite_" not in str(connection.introspection.table_names())
+
+
 def test_reversal_leaves_the_core_and_its_tasks_as_they_were(migrate):
     result = add.enqueue(1, 2)
 
