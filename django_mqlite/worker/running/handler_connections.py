@@ -22,6 +22,7 @@ from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
 from ...utils.engines import engine_of
 from .cancellation import cancel_query, current_activity
+from .reuse_fallback import or_give_up
 from .sqlite_calls import calls_of, track_calls
 
 WRITE_LOCK_TIMEOUT = 600.0
@@ -50,11 +51,12 @@ def handler_thread(using: str) -> Iterator[None]:
 
 
 def _reusing_sessions() -> AbstractContextManager[None]:
-    if not (get_settings().reuse_sessions and any(map(_uses_psycopg3, list(connections)))):
-        return nullcontext()
-    from .spare_sessions import reusing_sessions  # noqa: PLC0415 - psycopg is optional
+    if get_settings().reuse_sessions and any(map(_uses_psycopg3, list(connections))):
+        with or_give_up():
+            from .spare_sessions import reusing_sessions  # noqa: PLC0415 - psycopg is optional
 
-    return reusing_sessions()
+            return reusing_sessions()
+    return nullcontext()
 
 
 def _uses_psycopg3(alias: str) -> bool:

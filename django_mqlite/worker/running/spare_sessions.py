@@ -24,6 +24,7 @@ from ...store.database.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
 from ...transactions.stale_connections import is_readable
 from ...utils.foreign_code import get_logger
 from ...utils.platforms import system
+from .reuse_fallback import has_failed, or_give_up
 
 logger = get_logger("django_mqlite.worker")
 
@@ -137,7 +138,9 @@ class Connection(psycopg.Connection[Any]):
         self.session: Session | None = session
         self.cursor_factory = session.cursor_factory
         self.prepare_threshold = original.prepare_threshold
-        self._adapters = AdaptersMap(original.adapters)  # see tests/private_apis
+        self._adapters = adapters = AdaptersMap(original.adapters)  # see tests/private_apis
+        if self.adapters is not adapters:  # without Django's, queries would return wrong values
+            raise AttributeError("Connection._adapters has no effect")
         if original.isolation_level is not None:
             self.isolation_level = original.isolation_level
 
@@ -162,10 +165,11 @@ class Connection(psycopg.Connection[Any]):
         if session is None:
             return
         is_watched = WatchedCursor in getattr(self.cursor_factory, "__mro__", ())
-        if is_watched and not self.lock.locked():
-            _spares.put(session)
-        else:
-            session.close()
+        with or_give_up():
+            if is_watched and not self.lock.locked():
+                _spares.put(session)
+                return
+        session.close()
 
 
 class Spares:
@@ -246,7 +250,7 @@ class Spares:
 
 
 class _OfThread(local):
-    reuses_sessions = False
+    reuses_sessions = has_tested = False
 
 
 _of_thread = _OfThread()
@@ -281,23 +285,34 @@ def _get_new_connection(wrapper: Any, conn_params: dict[str, Any]) -> Any:
     settings = wrapper.settings_dict
     if settings["OPTIONS"].get("pool"):
         return _open_connection(wrapper, conn_params)
-    may_reuse = _of_thread.reuses_sessions and settings["CONN_MAX_AGE"] == 0
+    may_reuse = _of_thread.reuses_sessions and settings["CONN_MAX_AGE"] == 0 and not has_failed()
     key = dict(conn_params), settings["OPTIONS"].get("isolation_level")
-    if may_reuse and (session := _spares.take(key)):
-        wrapper.isolation_level = session.isolation_level
-        return Connection(session)
+    with or_give_up():
+        if may_reuse and (session := _spares.take(key)):
+            wrapper.isolation_level = session.isolation_level
+            return Connection(session)
     if _of_thread.reuses_sessions or current_message.get() is not None:
         _spares.close_oldest()  # so that spares never raise the handlers' peak number of sessions
     opened_at = time.monotonic()
     driver = _open_connection(wrapper, conn_params)
     if not (may_reuse and _can_copy(driver)):
         return driver
-    if _can_reset(driver):
-        return Connection(Session(wrapper, driver, key=key, opened_at=opened_at))
-    if driver.pgconn.transaction_status == pq.TransactionStatus.IDLE:
-        return driver
-    driver.close()  # the check got no answer, for example from a pooler without a free session
+    with or_give_up():
+        if _can_reset(driver):
+            return _tested(Connection(Session(wrapper, driver, key=key, opened_at=opened_at)))
+        if driver.pgconn.transaction_status == pq.TransactionStatus.IDLE:
+            return driver
+    driver.close()  # also if the check got no answer, as from a pooler without a free session
     return _open_connection(wrapper, conn_params)
+
+
+def _tested(connection: Connection) -> Connection:
+    """Query once in each thread, so that an incomplete copy fails here and not in a task."""
+    if not _of_thread.has_tested:
+        connection.execute("SELECT 1").fetchall()
+        connection.rollback()
+        _of_thread.has_tested = True
+    return connection
 
 
 def _can_copy(driver: Any) -> bool:

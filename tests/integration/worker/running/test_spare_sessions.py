@@ -1,11 +1,12 @@
 """With CONN_MAX_AGE=0, busy handlers reuse PostgreSQL sessions, which behave like new ones."""
 
 import os
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from threading import Barrier
+from threading import Barrier, Lock
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ from django.db.backends.signals import connection_created
 
 from django_mqlite.models import Message
 from django_mqlite.transactions.stale_connections import is_readable
+from django_mqlite.worker.running import reuse_fallback
 from tests.support import postgresql, runs
 from tests.support.engines import Running, execute
 from tests.support.steps import function_of, run_handler, run_worker
@@ -573,3 +575,32 @@ def test_spares_take_turns_so_that_none_expires_in_a_busy_worker():
     first, second = deliver(connect_twice, connect_twice)
 
     assert first == second
+
+
+def renamed(*args, **options):
+    raise AttributeError("renamed")
+
+
+CHANGES_OF_PSYCOPG = {
+    "import": lambda patch: patch.setitem(sys.modules, spare_sessions.__name__, None),
+    "check": lambda patch: patch.setattr(spare_sessions, "_results", renamed),
+    "copy": lambda patch: patch.setattr(spare_sessions, "AdaptersMap", renamed),
+    "adapters": lambda patch: patch.setattr(
+        spare_sessions.Connection, "adapters", psycopg.adapters
+    ),
+    "query": lambda patch: patch.setattr(spare_sessions.Connection, "wait", renamed),
+    "close": lambda patch: patch.setattr(spare_sessions.Session, "start_reset", renamed),
+    "reuse": lambda patch: patch.setattr(spare_sessions.Session, "finish_reset", renamed),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES_OF_PSYCOPG)
+def test_handlers_connect_normally_if_reuse_does_not_work(monkeypatch, caplog, change):
+    monkeypatch.setattr(reuse_fallback, "_given_up", Lock())
+    CHANGES_OF_PSYCOPG[change](monkeypatch)
+
+    sessions = deliver(pid, pid, pid)
+
+    assert len(set(sessions)) == 3
+    assert caplog.text.count("sessions cannot be reused") == 1
+    wait_until(lambda: not any(map(is_open, sessions)), "the end of the sessions")
