@@ -30,6 +30,7 @@ from ...transactions import service_connection
 from ...utils.foreign_code import get_logger
 from ...utils.process_identity import ProcessIdentity, this_process
 from ...worker.options import MAX_THREADS
+from ...worker.shutdown import Shutdown
 from ...worker.upkeep.registry import WRITE_INTERVAL
 from ..models import Record
 from ..project import stored_name
@@ -44,7 +45,7 @@ POLL_INTERVAL = 2.0
 """Seconds between two writes of changed counts, and between two reads of custom commands."""
 
 MAX_WAIT = 5.0
-"""Seconds that a worker's start and its exit wait for the row to be written or deleted."""
+"""Seconds that a worker's start and its exit wait for its children, and for a write of the row."""
 
 Description = dict[str, Any]
 
@@ -107,6 +108,13 @@ class Node:
         """Record that this process is the pool's child with this index."""
         self._slots[2 * index] = os.getpid()
         self._unused_slots = itertools.cycle(range(index, MAX_THREADS))
+
+    def wait_for_children(self, count: int, shutdown: Shutdown) -> None:
+        """Wait until the pool's children have started, so that the node's first row lists them."""
+        deadline = time.monotonic() + MAX_WAIT
+        while not all(self._slots[: 2 * count : 2]):
+            if time.monotonic() > deadline or shutdown.wait(0.01):
+                return
 
     @contextmanager
     def running(self, task: str, id: int) -> Iterator[None]:
