@@ -101,9 +101,10 @@ def _check_unused(app: Any) -> Iterator[CheckMessage]:
         yield Warning(
             "django_mqlite.celery is installed, but the broker of the current Celery app is not "
             "mqlite://, so workers do not serve Celery's queues.",
-            hint="Set CELERY_BROKER_URL = 'mqlite://'. If you have, import your Celery app in the "
-            "project's __init__.py, and check that it reads Django's settings and that no "
-            "environment variable of that name overrides them.",
+            hint="Set CELERY_BROKER_URL = 'mqlite://', or BROKER_URL for an app without a "
+            "namespace. If you have, import your Celery app in the project's __init__.py, and "
+            "check that it reads Django's settings and that no environment variable "
+            "overrides them.",
             id="mqlite.W040",
         )
 

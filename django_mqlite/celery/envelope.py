@@ -10,7 +10,6 @@ import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
-from weakref import WeakSet
 
 from celery.app.task import Context
 from celery.backends.base import BaseBackend
@@ -21,11 +20,10 @@ from kombu.utils.json import dumps, loads
 
 from ..message import CELERY, MessageOptions
 from ..timing import MAX_DURATION_MS
-from ..utils.foreign_code import get_logger, safe_repr
+from ..utils.foreign_code import safe_repr
 from .exceptions import NotSupported
+from .priorities import priority_sign
 from .project import stored_name
-
-logger = get_logger("django_mqlite")
 
 JSON = "application/json"
 
@@ -50,11 +48,6 @@ CELERYS_HEADERS = {*vars(Context), "argsrepr", "kwargsrepr", "lang", "task"} - {
 
 ESCAPES = re.compile(r"\\\\|(?:\\u(?!00[0-7])[0-9a-f]{4})+")
 """Escaped characters beyond ASCII, or an escaped backslash, which may precede the letter u."""
-
-REDIS_PRIORITIES = {"priority_steps", "queue_order_strategy"}
-"""The transport options of a project that has used priorities on Redis, where 0 is the highest."""
-
-_has_priority_order: WeakSet[Any] = WeakSet()
 
 
 def json_type_of(published: dict[str, Any]) -> str:
@@ -96,7 +89,7 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
         "content_type": CELERY,
         "subject": headers["task"],
         "correlation_id": str(headers["id"]),
-        "priority": priority and priority * _priority_sign(app),
+        "priority": priority and priority * priority_sign(app),
     }
     delay = max(0.0, seconds_until(headers.get("eta"), app) or 0)
     if (expires := seconds_until(headers.get("expires"), app)) is not None:
@@ -134,22 +127,6 @@ def _limit_properties(headers: dict[str, Any], app: Any) -> dict[str, str]:
     if copied := [n for n, limit in limits.items() if limit and limit == getattr(task, n, None)]:
         properties[TASK_LIMITS] = " ".join(copied)
     return properties
-
-
-def _priority_sign(app: Any) -> int:
-    """Return -1 if the project's priorities are those of Redis. Warn once if that is unknown."""
-    if REDIS_PRIORITIES & app.conf.broker_transport_options.keys():
-        return -1
-    if app not in _has_priority_order:
-        _has_priority_order.add(app)
-        queues = list(app.amqp.queues.values())
-        if not any(q.max_priority or "x-max-priority" in (q.queue_arguments or ()) for q in queues):
-            logger.warning(
-                "Celery tasks with a higher priority run first, which is the opposite of Redis. To "
-                "run 0 first, set CELERY_BROKER_TRANSPORT_OPTIONS = {'queue_order_strategy': "
-                "'priority'}. To keep this order, set CELERY_TASK_QUEUE_MAX_PRIORITY = 10"
-            )
-    return 1
 
 
 def seconds_until(time: str | None, app: Any) -> float | None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from celery.app.defaults import _TO_OLD_KEY, DEFAULTS, NAMESPACES
 
-from .envelope import REDIS_PRIORITIES
+from .priorities import options_that_set_order
 from .project import SCHEME
 
 EFFECTIVE = frozenset({
@@ -59,8 +59,20 @@ def _given_settings(app: Any) -> dict[str, str]:
     known = {key: name for name in NAMES for key in _spellings(name, prefix)}
     keys = (str(key) for source in app.conf.maps[:-1] for key in source)  # without the defaults
     return {
-        key: known.get(key, "") for key in keys if key in known or _is_meant_for_celery(key, prefix)
+        key: known.get(key, "")
+        for key in keys
+        if key in known or (_is_meant_for_celery(key, prefix) and not _is_copied(app, key))
     }
+
+
+def _is_copied(app: Any, key: str) -> bool:
+    """Return whether the value has reached the setting that the key names, as celery.py may do."""
+    if not is_set(app, setting := key.removeprefix("CELERY_").lower()) or setting not in NAMES:
+        return False
+    given, used = app.conf[key], app.conf[setting]
+    if isinstance(given, dict) and isinstance(used, dict):
+        return given.keys() <= used.keys()
+    return bool(given == used)
 
 
 def _spellings(setting: str, prefix: str) -> list[str]:
@@ -107,7 +119,7 @@ def ineffective_settings(app: Any, *, harmless: bool = False) -> list[str]:
         if name.startswith(BROKER_TUNING) != harmless:
             continue
         if name == "broker_transport_options":
-            options = (app.conf.broker_transport_options or {}).keys() - REDIS_PRIORITIES
+            options = (app.conf.broker_transport_options or {}).keys() - options_that_set_order(app)
             names += [f"{key}[{option!r}]" for option in options]
         elif name == "result_backend" and os.getenv("CELERY_RESULT_BACKEND") not in (
             None,

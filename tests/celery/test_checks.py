@@ -336,3 +336,24 @@ def test_ineffective_options_of_a_task_are_listed(task):
         pass
 
     assert ineffective() == ["acks_on_failure_or_timeout of task 'sync'"]
+
+
+@pytest.mark.parametrize("more", [{}, {"other": {"task": "add", "schedule": 5}}])
+def test_setting_that_celery_py_copies_is_effective(project, more):
+    entries = {"sum": {"task": "add", "schedule": 60}}
+    app = project(
+        None, BROKER_URL="mqlite://", CELERY_BEAT_SCHEDULE=entries, CELERY_TASK_TIME_LIMIT=9
+    )
+    app.conf.task_time_limit = 60
+    assert ineffective() == ["CELERY_BEAT_SCHEDULE", "CELERY_TASK_TIME_LIMIT"]
+
+    app.conf.beat_schedule = app.conf.CELERY_BEAT_SCHEDULE | more
+    app.conf.task_time_limit = 9
+
+    assert "W039" not in messages()
+
+
+def test_option_that_sets_the_order_of_priorities_is_needed(project):
+    project(CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": 60, "max_retries": 1})
+
+    assert unneeded() == ["CELERY_BROKER_TRANSPORT_OPTIONS['max_retries']"]

@@ -8,7 +8,7 @@ from decimal import Decimal
 from uuid import UUID
 
 import pytest
-from celery import shared_task
+from celery import chord, shared_task
 from celery._state import _on_app_finalizers
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import TaskRevokedError
@@ -130,6 +130,32 @@ def test_expired_task_is_revoked(add, clock, options, seconds):
         result.get()
 
 
+@pytest.mark.parametrize(("stores_errors", "state"), [(False, "PENDING"), (True, "REVOKED")])
+def test_expired_task_follows_ignore_result(app, task, clock, stores_errors, state):
+    @task(ignore_result=True, store_errors_even_if_ignored=stores_errors)
+    def quiet():
+        pass
+
+    expired, revoked = quiet.apply_async(expires=5), quiet.delay()
+    revoked.revoke()
+    clock.advance(6)
+    drain()
+
+    assert [app.AsyncResult(call.id).state for call in (expired, revoked)] == [state, "REVOKED"]
+
+
+def test_expired_member_fails_its_chord_despite_ignore_result(task, add, clock):
+    @task(ignore_result=True)
+    def quiet():
+        pass
+
+    result = chord([quiet.s().set(expires=5), add.s(1, 2)])(add.s([]))
+    clock.advance(6)
+    drain()
+
+    assert result.state == "FAILURE"
+
+
 @pytest.mark.parametrize("expires", [600, datetime(9999, 1, 1, tzinfo=UTC)])
 def test_task_runs_before_its_expiry(add, clock, expires):
     result = add.apply_async((1, 2), countdown=300, expires=expires)
@@ -141,12 +167,19 @@ def test_task_runs_before_its_expiry(add, clock, expires):
 
 
 @pytest.mark.parametrize(
-    ("options", "order"),
-    [({}, [9, 3, None]), ({"queue_order_strategy": "priority"}, [None, 3, 9])],
-    ids=["RabbitMQ", "Redis"],
+    ("options", "maximum", "order"),
+    [
+        ({}, None, [9, 3, None]),
+        ({"confirm_publish": True}, None, [9, 3, None]),
+        ({"queue_order_strategy": "priority"}, None, [None, 3, 9]),
+        ({"priority_steps": list(range(10))}, 10, [None, 3, 9]),
+        ({"visibility_timeout": 86_400}, None, [None, 3, 9]),
+        ({"visibility_timeout": 86_400}, 10, [9, 3, None]),
+    ],
 )
-def test_priorities_keep_the_order_of_the_former_broker(app, task, options, order):
-    app.conf.broker_transport_options = options
+def test_priorities_keep_the_order_of_the_former_broker(app, task, options, maximum, order):
+    app.conf.update(broker_transport_options=options, task_queue_max_priority=maximum)
+    del app.amqp.queues  # the fixture has already read the settings
     seen = []
 
     @task(bind=True)

@@ -12,6 +12,7 @@ from typing import Any
 
 from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, signature, states
+from celery.app import trace
 from celery.app.task import Context
 from django.db import Error, connections
 
@@ -163,7 +164,7 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
         return
     backend = _backend_of(request, app)
     if not is_external(backend):
-        _store_end(backend, request, facts)
+        _store_end(app, request, facts)
     write_records(lambda records: records.delete("revoked", request.id))  # so a redrive can run
     if facts["role"] == envelope.JOIN:
         keep_ms = 0 if facts["reason"] == "Deleted" else BROKEN_CHORD_MS
@@ -180,10 +181,21 @@ def _backend_of(request: Any, app: Any) -> Any:
     return app.backend if task is None else task.backend
 
 
-def _store_end(backend: Any, request: Any, facts: Facts) -> None:
+def _store_end(app: Any, request: Any, facts: Facts) -> None:
+    backend = _backend_of(request, app)
     state = states.REVOKED if _revocation(facts) else states.FAILURE
     options = {"request": request, "call_errbacks": False, "state": state}
+    options["store_result"] = _is_stored(app.tasks.get(request.get("task")), request, facts)
     record(backend, partial(backend.mark_as_failure, request.id, _error(facts), **options))
+
+
+def _is_stored(task: Any, request: Any, facts: Facts) -> bool:
+    """Apply ignore_result as Celery does: not to revoke(), and not to an unknown task."""
+    if task is None or facts["role"] == envelope.JOIN or facts["reason"] == "Discarded":
+        return True
+    of_call = getattr(trace, "get_actual_ignore_result", None)  # older versions ask only the task
+    is_ignored = of_call(task, request) if of_call else task.ignore_result
+    return bool(task.store_errors_even_if_ignored or not is_ignored)
 
 
 def _revocation(facts: Facts) -> str | None:
@@ -214,7 +226,7 @@ def _report(run: TaskRun, app: Any) -> None:
     # A redrive may have overtaken this report. If the backend is down, the report is retried.
     if is_external(backend) and backend.get_state(request.id) != states.SUCCESS:
         with running(None):
-            _store_end(backend, request, facts)
+            _store_end(app, request, facts)
     if revocation := _revocation(facts):
         run.commit()
         details = {"terminated": False, "signum": None, "expired": revocation == "expired"}
