@@ -121,6 +121,18 @@ class Queues(Subject, Protocol):
         """Return whether the queue has unfinished messages or dead letters."""
         return bool(self.HAS_WORK.value(self.connection, queue=queue))
 
+    HAS_OTHERS: Statement = Statement("""
+        SELECT EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'active')
+            OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked'
+                                                       AND id <> %(id)s)
+            OR EXISTS (SELECT 1 FROM mqlite_messages WHERE queue = %(queue)s
+                                                       AND state = 'scheduled')
+    """)
+
+    def has_others(self, queue: str, id: int) -> bool:
+        """Return whether messages other than this locked one are waiting or running."""
+        return bool(self.HAS_OTHERS.value(self.connection, queue=queue, id=id))
+
     # The foreign key makes the database search all messages for this queue. There is no index for
     # that, because every enqueue would pay for it. On SQLite, delete_unused() avoids the search.
     DELETE_QUEUE: Statement = Statement(

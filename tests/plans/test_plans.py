@@ -255,6 +255,9 @@ EXPECTED = {
         "INDEX mqlite_messages_locked (queue=?)",
     },
     "queues.EMPTY_QUEUE": EACH_STATE | {BY_ID},
+    "queues.HAS_OTHERS": {
+        f"INDEX mqlite_messages_{state} (queue=?)" for state in ("active", "locked", "scheduled")
+    },
     "queues.HAS_WORK": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
     "references.REFERRING_COLUMNS": set(),
     "enqueue.SET_LIMIT_KEY": {BY_ID},

@@ -185,7 +185,8 @@ def test_discarded_task_that_holds_the_gil_is_ended(pool, set_constants):
 @pools("processes", rarely=["children", "celery prefork"])
 @pytest.mark.parametrize("damage", [project.leak_files, project.write_to_sockets])
 def test_child_with_broken_descriptors_is_replaced(pool, database, set_constants, damage):
-    set_constants({f"{SUPERVISOR}.KILL_AFTER": 0.1})
+    attempts = "queue.delivery.under_lease.MAX_ATTEMPTS_WITHOUT_FILES"
+    set_constants({f"{SUPERVISOR}.KILL_AFTER": 0.1, attempts: 3})
     database.queue("default", max_delivery_count=1)
     worker = pool.start()
     pool.call(damage)

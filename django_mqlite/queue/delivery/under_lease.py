@@ -30,6 +30,7 @@ from ...transactions.outages import (
     optional_write,
 )
 from ...types import Completion, Rejection, State
+from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger
 from ..support.base import get_model
 from ..support.decorator import operation
@@ -49,6 +50,9 @@ V = TypeVar("V")
 
 FIRST_PAUSE, MAX_PAUSE = 0.01, 1.0
 """Seconds between two attempts."""
+
+MAX_ATTEMPTS_WITHOUT_FILES = 60
+"""About a minute. A process whose handler has leaked all descriptors can never connect again."""
 
 
 def retrying(
@@ -99,13 +103,16 @@ def _is_in_transaction(using: str) -> bool:
 
 
 def _repeat(message: "Message", query: Callable[[], T], find: Callable[[], T | None] | None) -> T:
-    pause = 0.0
+    pause, without_files = 0.0, 0
     while True:
         try:
             earlier = _find_committed(message, find) if find and pause else None
             return query() if earlier is None else earlier
         except Error as error:
             if not is_outage(str(message._state.db), error):
+                raise
+            without_files = 0 if can_open_files() else without_files + 1
+            if without_files >= MAX_ATTEMPTS_WITHOUT_FILES:
                 raise
             if pause == FIRST_PAUSE:  # a single failure is usually a stale connection
                 cause = str(error).partition("\n")[0]
@@ -161,6 +168,12 @@ def holds_lease(message: "Message") -> bool:
     """Query whether the message still has the lease that this instance was claimed under."""
     store = for_connection(connections[str(message._state.db)])
     return store.leases.held_token(message.pk) == message.claimed_token
+
+
+def has_other_messages(message: "Message") -> bool:
+    """Query whether other messages of this one's queue are waiting or running."""
+    queues = for_connection(connections[str(message._state.db)]).queues
+    return retrying(message, partial(queues.has_others, message.queue, message.pk))
 
 
 def run_atomically(

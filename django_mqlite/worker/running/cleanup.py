@@ -4,13 +4,11 @@ Open transactions are rolled back, and SQLite's half-read cursors are closed. If
 undone the handler's own settle, the worker settles the message as if there had been none.
 """
 
-import errno
 import gc
-import os
 import threading
 import time
 import traceback
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from types import FrameType
 
 from django.db import Error, connections
@@ -33,9 +31,6 @@ from .result import DeliveryResult, failed
 from .sqlite_cursors import close_unread_cursors
 
 logger = get_logger("django_mqlite.worker")
-
-SPARE_FILES = 8
-"""The descriptors that a task needs to connect to the database and start a subprocess."""
 
 IDLE_AFTER = 0.1
 """Seconds between two deliveries of a thread after which its connections may have been dropped."""
@@ -222,13 +217,3 @@ def _close(connection: BaseDatabaseWrapper) -> None:
         connection.connection.rollback()
         close_unread_cursors(connection)  # otherwise SQLite keeps the closed connection open
     connection.close()
-
-
-def can_open_files() -> bool:
-    with ExitStack() as files:
-        try:
-            for _ in range(SPARE_FILES):
-                files.callback(os.close, os.open(os.devnull, os.O_RDONLY))
-        except OSError as error:
-            return error.errno != errno.EMFILE
-    return True

@@ -14,9 +14,9 @@ from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
+from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
-from .cleanup import can_open_files
 from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
