@@ -25,6 +25,11 @@ from .mailers import (
     real_backend_class,
 )
 
+DEVELOPMENT_BACKENDS = [
+    f"django.core.mail.backends.{name}.EmailBackend"
+    for name in ("console", "dummy", "filebased", "locmem")
+]
+
 
 @register("mqlite")
 def check_mailers(**_: Any) -> list[CheckMessage]:
@@ -50,6 +55,18 @@ def check_real_backends(**_: Any) -> list[CheckMessage]:
             hint = f"Correct {_setting(alias)}, unless only the workers have the credentials."
             warnings.append(Warning(text, hint=hint, id="mqlite.W045"))
     return warnings
+
+
+@register("mqlite", "mail", deploy=True)
+def check_default_mailer(**_: Any) -> list[CheckMessage]:
+    """Apply Django's check to the real backend. The id is Django's, so one entry silences both."""
+    if "default" not in _queueing_mailers() or check_mailers():
+        return []
+    if (path := configured_options("default")["backend"]) not in DEVELOPMENT_BACKENDS:
+        return []
+    text = f"The 'default' entry of MAILERS passes its mail to {path}, which does not send it."
+    hint = "Name a production backend in its option 'backend', or in MQLITE['MAIL_BACKEND']."
+    return [Error(text, hint=hint, id="mail.E001")]
 
 
 def _queueing_mailers() -> Iterator[str | None]:

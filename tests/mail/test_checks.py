@@ -101,3 +101,17 @@ if HAS_MAILERS:
         use_backend(MAILGUN, api_key="key", host="smtp.example.com")
 
         assert ids() == ["mqlite.E025"]
+
+    @pytest.mark.parametrize("name", ["console", "dummy", "filebased", "locmem", "smtp"])
+    @pytest.mark.parametrize("alias", ["default", "preview"])
+    def test_deployment_check_of_django_sees_the_real_backend(settings, name, alias):
+        path = f"django.core.mail.backends.{name}.EmailBackend"
+        options = {"backend": path} | ({"host": "localhost"} if name == "smtp" else {})
+        expected = ["mail.E001"] if alias == "default" and name != "smtp" else []
+
+        for entry in ({"BACKEND": path}, {"BACKEND": MAIL_BACKEND, "OPTIONS": options}):
+            settings.MAILERS = {"default": {}, alias: entry}
+            found = checks.run_checks(tags=["mail"], include_deployment_checks=True)
+
+            assert [check.id for check in found] == expected
+            assert checks.run_checks(tags=["mail"]) == []
