@@ -35,6 +35,7 @@ CONDA_OR_UV = "micromamba|uv"
 """conda-forge's Python is an optimized build, and runs the tests a fifth faster than pyenv's."""
 
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
+EXIM_TESTS = "tests/neighbors/test_exim.py"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
 DISTURBANCE_TESTS = "tests/disturbances"
@@ -42,7 +43,10 @@ IN_OWN_SESSIONS = [
     f"--ignore={path}" for path in (LITESTREAM_TESTS, PARTITION_TESTS, DISTURBANCE_TESTS)
 ]
 
-NEIGHBORS = ("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0")
+NEIGHBORS = (
+    *("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0"),
+    "django-test-migrations~=1.7",
+)
 CELERY_NEIGHBORS = (
     *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
@@ -123,12 +127,20 @@ def litestream(session: nox.Session) -> None:
 @nox.session(tags=["extra"])
 @nox.parametrize(("python", "django"), [OLDEST, (ESTABLISHED, NEWEST[1])])
 def neighbors(session: nox.Session, django: str) -> None:
-    """Run Wagtail, django-tenants and Django Debug Toolbar with a real worker."""
+    """Run Wagtail, django-tenants, Django Debug Toolbar and django-test-migrations."""
     install(session, django)
     session.install("--compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
-        pytest(session, "tests/neighbors", "-k", "not test_celery_", "--no-skips", env=environment)
+        tests = ("tests/neighbors", "-k", "not test_celery_", f"--ignore={EXIM_TESTS}")
+        pytest(session, *tests, "--no-skips", env=environment)
+
+
+@nox.session(python=ESTABLISHED, tags=["extra"])
+def exim(session: nox.Session) -> None:
+    """Send mail through a real Exim, which must be installed."""
+    install(session, NEWEST[1])
+    pytest(session, EXIM_TESTS, "--no-skips", env={"MQLITE_TEST_NEIGHBORS": "1"})
 
 
 @nox.session(name="celery-neighbors", python=OLDEST[0], tags=["extra"])

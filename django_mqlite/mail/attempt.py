@@ -44,7 +44,8 @@ class Attempt:
     provider_id: str = ""
     is_limited: bool = False
     """True if the server takes only some of the recipients at a time."""
-    has_sent_data: bool = False
+    transactions: int = 0
+    """The number of SMTP transactions in which the mail's data was sent."""
 
     @property
     def remaining(self) -> list[str]:
@@ -84,7 +85,7 @@ def _smtp_attempt(replies: smtp.SmtpReplies, error: Exception | None) -> Attempt
         deferred=[address for address in verdicts if verdicts[address] != Verdict.REFUSED],
         unanswered=replies.over_limit,
         is_limited=bool(replies.over_limit),
-        has_sent_data=replies.has_sent_data,
+        transactions=replies.transactions,
     )
     if replies.sent or error is None:
         return attempt
@@ -182,7 +183,7 @@ def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:
     attempt.sent, attempt.refused = sent, unsent(attempt.refused, sent)
     attempt.deferred = unsent(attempt.deferred, sent)
     attempt.unanswered = unsent(attempt.unanswered, sent)
-    if attempt.late_error and not sent.keys().isdisjoint(recipients) and attempt.has_sent_data:
+    if attempt.late_error and not sent.keys().isdisjoint(recipients) and attempt.transactions:
         # A backend that sends to each recipient separately has not reached the later ones.
         answered = {*sent, *attempt.refused, *attempt.deferred}
         attempt.unanswered = [name for name in recipients if name not in answered]

@@ -32,25 +32,28 @@ class Failure(NamedTuple):
     error: Exception
     summary: str
     """The codes of the reply. Its text is not logged, because it often quotes an address."""
+    wording: str = ""
+    """The words of a refusal that does not show whether the mail or the account is at fault."""
 
 
 class NotAccepted(Exception):
     """The real backend raised no error, but did not get the mail accepted."""
 
 
-# A code does not show who is at fault: Gmail answers 550 to an unknown address and to a used-up
-# quota. A wrong guess here delays a mail or makes an early dead letter, but repeats nothing.
+# These common faults are recognized at the first mail. refusals.py finds all others by repetition.
 ACCOUNT_FAULT = re.compile(
-    r"quota|credits|limit|throttl|too many (?!recip)|max(imum)? (e-?)?mails|suspen|paused"
-    r"|authenticat|credential|api.?key|api.?token|pending approval|relay(ing)? (access )?(den|not)"
-    r"|(unable|permitted|allowed) to relay|(sender address|client host) rejected|unusual sending"
-    r"|not (been )?verified|unverified|send.?as\b|SendAsDenied|sender (signature|identity)"
-    r"|magnificent api|\b5\.(1\.8|4\.5|7\.8)\b",
+    r"quota|credits|limit|suspen|authenticat|api.?(key|token)|to relay|relay(ing)? (access|den|not)"
+    r"|send.?as ?denied|sender (address rejected|signature|identity)|magnificent api",
     re.IGNORECASE,
 )
 MAIL_FAULT = re.compile(
-    r"\bsize\b|too (big|large|long)|\b5\.(1\.[137]|2\.[13]|3\.4)\b|recipient count", re.IGNORECASE
+    r"(?<![\w.])5\.(1\.(10|[12367])|2\.[13]|3\.4)\b|\bsize\b|too (big|large|long)|recipient count",
+    re.IGNORECASE,
 )
+UNKNOWN_ADDRESS = re.compile(r"unroute?able address|unknown user|no such user", re.IGNORECASE)
+"""The words of servers that send no enhanced status code, such as Exim."""
+PLAIN_WORD = re.compile(r"(?<![\w.-])[A-Z]?[a-z]+(?![\w-]|\.\w)")
+"""A word that is not part of an id or a host name, which differ from mail to mail."""
 FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full|quota)|over.?quota", re.IGNORECASE)
 ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account)", re.IGNORECASE)
 ERROR_WITH_200 = re.compile(
@@ -85,7 +88,8 @@ def failure_of(error: Exception, response: Any = None) -> Failure:
     if isinstance(error, SMTPRecipientsRefused):
         return refusal_of_recipients(error, error.recipients.values())
     if isinstance(error, SMTPResponseException):
-        return Failure(_smtp_verdict(error), error, summary_of(error))
+        wording = _wording(_last_line(error.smtp_error))
+        return Failure(_smtp_verdict(error), error, summary_of(error), wording)
     response = getattr(error, "response", None) if response is None else response
     if isinstance(response, Mapping) and "ResponseMetadata" in response:
         return _ses_failure(error, response)
@@ -108,7 +112,8 @@ def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failu
     """Judge the replies of an SMTP server that has accepted none of the recipients."""
     verdict = max((recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
     codes = sorted({code for code, _ in replies})
-    return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}")
+    wording = max((_wording(_last_line(text)) for _, text in replies), default="")
+    return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}", wording)
 
 
 def is_recipient_limit(code: int, reply: bytes | str) -> bool:
@@ -152,7 +157,7 @@ def _http_failure(error: Exception, status: int, text: str) -> Failure:
         verdict = Verdict.REFUSED
     else:
         verdict = Verdict.UNAVAILABLE
-    return Failure(verdict, error, f"HTTP {status}")
+    return Failure(verdict, error, f"HTTP {status}", _wording(_words(text)))
 
 
 def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
@@ -168,7 +173,8 @@ def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
         verdict = Verdict.UNREADABLE
     else:
         verdict = Verdict.UNAVAILABLE
-    return Failure(verdict, error, f"SES {', '.join(sorted(map(str, codes)))}")
+    summary = f"SES {', '.join(sorted(map(str, codes)))}"
+    return Failure(verdict, error, summary, _wording(_words(text)))
 
 
 def _verdict_by_class(error: Exception) -> Verdict:
@@ -196,6 +202,17 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
 
 def _blames_account(text: str) -> bool:
     return bool(ACCOUNT_FAULT.search(text)) and not MAIL_FAULT.search(text)
+
+
+def _wording(text: str) -> str:
+    if MAIL_FAULT.search(text) or UNKNOWN_ADDRESS.search(text):
+        return ""
+    return " ".join(PLAIN_WORD.findall(text)) or "no words"
+
+
+def _last_line(reply: bytes | str) -> str:
+    """Skip details: Exim explains a refused sender once per session, as if it were a recipient."""
+    return _words(reply).rpartition("\n")[2]
 
 
 def _words(reply: bytes | str) -> str:

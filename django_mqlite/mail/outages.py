@@ -30,6 +30,9 @@ class Mail(NamedTuple):
 
     message: Message
     sender: str
+    recipients: int
+    """A hash, because the list can be long."""
+    is_remainder: bool
     email: Callable[[], StoredEmail]
 
     @property
@@ -50,12 +53,12 @@ class Outage:
         self._affects_all = False
         self._cause = ""
 
-    def record(self, mail: Mail, failure: Failure, *, affects_all: bool) -> None:
-        """Count a failure, and start a pause if the server is at fault."""
+    def record(self, mail: Mail, failure: Failure, *, affects_all: bool, count: int = 1) -> None:
+        """Count failures, and start a pause if the server is at fault."""
         if mail.message.delivery_count > 1 and not affects_all:
             return  # a few mails that always fail would keep the others waiting
         now = timing.now_ms()
-        self._failures, self._since = self._failures + 1, self._since or now
+        self._failures, self._since = self._failures + count, self._since or now
         self._affects_all = affects_all or len(self._kinds) == MAX_KINDS
         if not self._affects_all:
             self._kinds.add(mail.kind)

@@ -12,7 +12,7 @@ from django.core.exceptions import ValidationError
 from django.core.validators import validate_email
 
 from ..exceptions import Reject
-from ..message.mail import MAIL_QUEUE, is_mail_queue, read_envelope
+from ..message.mail import MAIL_QUEUE, address_of, is_mail_queue, read_envelope
 from ..models import Message
 from ..queue.delivery.continuations import replacing_completion
 from ..types import Abandonment, Completion, HandlerResult, Rejection
@@ -87,12 +87,15 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
     """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
     candidates = recipients = envelope["recipients"]
     failures, refused, deferred = [], list[str](), list[str]()
+    sender, is_remainder = address_of(envelope["from"]), bool(envelope.get("is_remainder"))
     while True:
         offered = candidates[: envelope.get("round_size")]
-        is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
+        is_whole = len(offered) == len(recipients) and not is_remainder
         email = partial(StoredEmail, body, None if is_whole else offered)
         backend = real_backend(envelope["mailer"])
-        attempt = servers.of(backend).send(Mail(message, envelope["from"], email), backend)
+        server = servers.of(backend)
+        mail = Mail(message, sender, hash(tuple(offered)), is_remainder, email)
+        attempt = server.send(mail, backend)
         attempt.unanswered += candidates[len(offered) :]
         if attempt.failure is None:
             attempt.refused += refused
@@ -101,7 +104,8 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
         failures.append(attempt.failure)
         others = _not_to_blame(attempt, attempt.failure.verdict, candidates)
         if not 0 < len(others) < len(candidates):
-            return Attempt(failure=max(failures, key=attrgetter("verdict")))
+            failure = max(failures, key=attrgetter("verdict", "wording"))
+            return Attempt(failure=server.reconsider(mail, failure))
         kept, is_final = set(others), attempt.failure.verdict == Verdict.REFUSED
         (refused if is_final else deferred).extend(name for name in candidates if name not in kept)
         candidates = others
@@ -109,7 +113,7 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
 
 def _not_to_blame(attempt: Attempt, verdict: Verdict, candidates: list[str]) -> list[str]:
     """Return the recipients whose mail may have failed only because of the others."""
-    if attempt.has_sent_data or verdict > Verdict.DEFERRED:
+    if attempt.transactions or verdict > Verdict.DEFERRED:
         return []
     if verdict == Verdict.REFUSED:  # backends and providers refuse all for one malformed address
         valid = list(filter(_is_well_formed, candidates))

@@ -13,10 +13,12 @@ from django.core.mail.backends import smtp as django_smtp
 from .. import timing
 from ..conf import declared_config, get_settings
 from ..models import Message
+from ..queue.delivery.under_lease import has_other_messages
 from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
-from .outages import MAX_PAUSE_MS, Mail, Outage
+from .outages import MAX_FAILURES, MAX_PAUSE_MS, Mail, Outage
+from .refusals import SUSPECTED, Refusals
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -24,6 +26,9 @@ CONNECT_TIMEOUT = 30.0
 QUIT_TIMEOUT = 1.0
 IDLE_TIMEOUT = 5.0
 """Seconds after which an unused connection is closed. Exchange Online takes a mail every two."""
+
+MAILS_PER_SESSION = 10
+"""Exim accepts more, but holds them until its next queue run (smtp_accept_queue_per_connection)."""
 
 ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_certfile")
 """The options of an SMTP backend that its connection depends on."""
@@ -45,6 +50,7 @@ class Session:
     """The session is reused only for a mail with the same context."""
     timeout: float | None = None
     idle_since: float = 0
+    mails: int = 0
 
     def __post_init__(self) -> None:
         backend = self.backend
@@ -62,6 +68,9 @@ class Session:
 
     def prepare_next(self, attempt: Attempt) -> bool:
         """End a failed transaction, as smtplib may not; return whether another mail can follow."""
+        self.mails += (count := attempt.transactions or 1)
+        if self.mails + count > MAILS_PER_SESSION:  # the next mail may need as many
+            return False
         if not self.is_connected or attempt.late_error is not None or _is_stale(attempt):
             return False
         if attempt.failure is None:
@@ -91,8 +100,8 @@ class Server:
         self._idle: list[Session] = []
         self._in_use = 0
         self._is_opening = self._has_closer = False
-        self._full_until = 0
-        self._outage = Outage()
+        self._full_until = self._capacity = 0
+        self._outage, self._refusals = Outage(), Refusals()
 
     def send(self, mail: Mail, backend: Any) -> Attempt:
         """Offer the mail on an open connection, or else on one of `backend`. Raises Retry."""
@@ -108,6 +117,21 @@ class Server:
                     return self._record(mail, attempt)
             finally:
                 self._release(session, attempt)
+
+    def reconsider(self, mail: Mail, failure: Failure) -> Failure:
+        """Turn a refusal into a reason to retry if the account may be at fault.
+
+        A suspicion is worth a retry only if the replies to other mail can confirm it.
+        """
+        if failure.verdict != Verdict.REFUSED or not failure.wording:
+            return failure
+        with self._changed:
+            reason, pauses = self._refusals.judge(mail, failure)
+            if pauses:
+                self._outage.record(mail, failure, affects_all=False, count=MAX_FAILURES)
+        if not reason or (reason == SUSPECTED and not has_other_messages(mail.message)):
+            return failure
+        return Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}, {reason}")
 
     def _acquire(self, mail: Mail, new: Session) -> Session:
         """Return an idle session, or open the new one. Raises NotConnected and Retry."""
@@ -132,7 +156,9 @@ class Server:
         """Open connections one by one, so that a wrong password is tried only once."""
         queue = message.queue
         limit = (get_settings().queues.get(queue) or declared_config(queue, {}, "")).max_in_flight
-        is_full = 0 < limit <= self._in_use or timing.now_ms() < self._full_until
+        is_full = (
+            0 < (self._capacity if timing.now_ms() < self._full_until else limit) <= self._in_use
+        )
         return not self._in_use or not (self._is_opening or is_full)
 
     def _open(self, mail: Mail, session: Session) -> bool:
@@ -145,8 +171,8 @@ class Server:
             session.close()
             failure = Failure(Verdict.UNAVAILABLE, error, summary_of(error))
             with self._changed:
-                if _is_smtp(session.backend) and self._in_use + len(self._idle) > 1:
-                    self._full_until = timing.now_ms() + MAX_PAUSE_MS
+                if _is_smtp(session.backend) and (others := self._in_use + len(self._idle) - 1):
+                    self._capacity, self._full_until = others, timing.now_ms() + MAX_PAUSE_MS
                     return False
                 self._outage.record(mail, failure, affects_all=True)
             raise NotConnected(failure) from None
@@ -174,6 +200,7 @@ class Server:
     def _record(self, mail: Mail, attempt: Attempt) -> Attempt:
         with self._changed:
             if attempt.sent:
+                self._refusals.note_success(mail)
                 self._outage.end()
                 self._outage = Outage()
             elif attempt.failure and attempt.failure.verdict >= Verdict.UNAVAILABLE:
@@ -214,7 +241,7 @@ def _context_of(message: Message, backend: object) -> object:
 def _is_stale(attempt: Attempt) -> bool:
     """Return whether the server has ended an old session, or wants a new one for further mail."""
     failure = attempt.failure
-    if failure is None or failure.verdict != Verdict.UNAVAILABLE or attempt.has_sent_data:
+    if failure is None or failure.verdict != Verdict.UNAVAILABLE or attempt.transactions:
         return False
     is_closed = isinstance(failure.error, SMTPServerDisconnected) or failure.summary == "SMTP 421"
     return is_closed or isinstance(failure.error, SMTPSenderRefused)

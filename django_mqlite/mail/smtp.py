@@ -26,7 +26,8 @@ class SmtpReplies:
         """The recipients that the server takes only in another transaction."""
         self.accepted: dict[str, Reply] = {}
         """The recipients of the open transaction."""
-        self.has_sent_data = False
+        self.transactions = 0
+        """The number of times that data was sent. A backend may send to each recipient in turn."""
         self.awaits_confirmation = False
         self._limit: Reply | None = None
         self._is_in_data = False
@@ -64,7 +65,8 @@ class SmtpReplies:
                 self.sent |= dict.fromkeys(self.accepted, text.decode(errors="replace"))
                 self.accepted = {}
         elif code == 354:
-            self._is_in_data = self.has_sent_data = True
+            self._is_in_data = True
+            self.transactions += 1
             self._set_timeout(max(self._timeout, REPLY_TIMEOUT))
         return code, text
 

@@ -128,13 +128,32 @@ def test_call_with_two_queues_stores_all_mails_or_none(settings):
 
 
 def test_waiting_mails_share_a_login_despite_refusals(server, as_worker):
-    news = send_many(20)
-    server.replies = {news[3]: ["550 Unknown"], "DATA": ["250 OK", "550 Spam"]}
+    news = send_many(9)
+    server.replies = {news[3]: ["550 5.1.1 Unknown"], "DATA": ["250 OK", "552 Too big"]}
     send("bob@")
 
     drain()
 
-    assert (len(server.accepted), server.logins) == (18, 1)
+    assert (len(server.accepted), server.logins) == (7, 1)
+
+
+@pytest.mark.parametrize(("mails", "logins"), [(10, 1), (11, 2), (21, 3)])
+def test_session_ends_after_ten_mails(server, as_worker, mails, logins):
+    news = send_many(mails)
+
+    drain()
+
+    assert (received(server), server.logins) == (news, logins)
+
+
+def test_copies_that_a_backend_makes_count_toward_the_session(server, login, as_worker):
+    login("tests.mail.test_smtp_servers.OneByOne")
+    for _ in range(4):
+        send(ANN, BOB, EVE)
+
+    drain()
+
+    assert (len(server.accepted), server.logins) == (12, 2)
 
 
 @pytest.mark.parametrize("fault", [None, "421 Too many mails", "550 Session limit"])

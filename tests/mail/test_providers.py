@@ -234,6 +234,17 @@ def test_unknown_outcome_allows_few_copies(api, backend, fault, copies):
     assert (server.received, unsent()) == ([ANN] * copies, {UNCONFIRMED: [ANN]})
 
 
+@pytest.mark.parametrize("backend", ["mailgun", "amazon_ses"])
+def test_equal_refusals_of_a_provider_fail_no_mail(api, as_worker, backend):
+    server = api(backend, ses("MessageRejected", times=7))
+    for address in ALL:
+        send(address)
+
+    drain()
+
+    assert (sorted(server.received), unsent()) == (ALL, {})
+
+
 def test_unnamed_rejections_are_not_recorded_as_sent(api):
     server = api("sparkpost", {BOB: ["rejected"]})
     send(ANN, BOB)

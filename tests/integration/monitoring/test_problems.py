@@ -2,7 +2,7 @@
 
 import logging
 from contextlib import closing
-from smtplib import SMTPDataError
+from smtplib import SMTPDataError, SMTPRecipientsRefused
 
 import pytest
 from django.core.management import CommandError
@@ -222,6 +222,26 @@ def test_single_mail_is_a_problem_only_if_the_server_is_at_fault(clock, error, e
     clock.advance(61)
 
     assert codes() == expected
+
+
+@pytest.mark.parametrize(("has_sent", "expected"), [(True, []), (False, ["task_fails"])])
+def test_retries_of_bad_addresses_are_no_problem_if_other_mail_was_sent(clock, has_sent, expected):
+    def refuse_all(delay):
+        for _ in range(3):
+            claim_one("jobs").abandon(delay=delay, error=SMTPRecipientsRefused({}))
+
+    for _ in range(3):
+        enqueue("jobs", None)
+    refuse_all(10)
+    clock.advance(5)
+    succeeded_at = {"jobs": timing.now_ms()} if has_sent else {}
+    clock.advance(5)
+    activate()
+    refuse_all(600)
+    overwrite(Message.objects.all(), content_type=MAIL)
+    clock.advance(61)
+
+    assert codes(succeeded_at=succeeded_at) == expected
 
 
 @pytest.mark.parametrize(("deaths", "expected"), [(2, []), (3, ["crashing"])])

@@ -1,0 +1,138 @@
+"""Refusals in unknown words: a fault of the account keeps the mails, and a bad address fails."""
+
+from datetime import timedelta
+from random import Random
+
+import pytest
+from django.core.mail import send_mail
+
+from django_mqlite.mail.sending import servers
+from django_mqlite.models import Message
+from django_mqlite.testing import drain
+
+from .conftest import ANN, BOB, send, unsent
+from .test_bulk import received, send_many
+
+pytestmark = [pytest.mark.usefixtures("login", "as_worker"), pytest.mark.any_database]
+
+VAGUE = "550 Not here"
+ACCOUNT_FAULTS = {
+    "SES": (
+        "DATA",
+        "554 Access denied: User `shop' is not authorized to perform `ses:SendRawEmail'",
+    ),
+    "Postfix": ("RCPT", "504 5.5.2 <web>: Helo command rejected: need fully-qualified hostname"),
+    "Exim": (
+        "RCPT",
+        "550-Verification failed\r\n550-Unrouteable address\r\n550 Sender verify failed",
+    ),
+    "qmail": ("RCPT", "553 sorry, that domain isn't in my list of allowed rcpthosts (#5.7.1)"),
+    "ids": ("DATA", "550 5.7.1 Konto gesperrt [mx{n}.example.net 10.5.1.1] a{n}f-{n}"),
+}
+
+
+def refuse(server, addresses, reply=VAGUE):
+    server.replies |= {address: [reply] * 999 for address in addresses}
+
+
+def run_for_hours(clock, hours=1):
+    for _ in range(hours):
+        clock.advance(3_600)
+        drain(retries=False)
+
+
+@pytest.mark.parametrize(("step", "reply"), ACCOUNT_FAULTS.values(), ids=ACCOUNT_FAULTS)
+def test_equal_refusals_pause_mail_and_fail_none(server, clock, caplog, step, reply):
+    news = send_many(12)
+    for key in news if step == "RCPT" else [step]:
+        server.replies[key] = [reply.format(n=n) for n in range(99)]
+
+    drain(retries=False)
+    assert (server.rcpt_commands, caplog.text.count("mail is paused")) == (3, 1)
+    run_for_hours(clock, 3)
+    assert unsent() == {"waiting": news}
+    server.replies.clear()
+    drain()
+
+    assert (sorted(received(server)), unsent()) == (sorted(news), {})
+
+
+def test_kept_mail_survives_a_restart_and_another_error(server, clock):
+    refuse(server, news := send_many(5))
+    run_for_hours(clock, 2)
+    server.replies[news[0]][0] = "450 Later"
+
+    with servers.remembered():
+        run_for_hours(clock, 2)
+
+    assert unsent() == {"waiting": news}
+
+
+def test_mail_that_has_failed_in_another_way_is_kept(server, clock):
+    news = send_many(5)
+    server.replies = {address: ["450 Later", *[VAGUE] * 9] for address in news}
+
+    run_for_hours(clock, 4)
+
+    assert unsent() == {"waiting": news}
+
+
+def test_success_of_another_sender_does_not_fail_the_mails(server, clock):
+    refuse(server, news := send_many(4))
+
+    for _ in range(3):
+        send(ANN)
+        run_for_hours(clock)
+
+    assert (received(server), unsent()) == ([ANN] * 3, {"waiting": news})
+
+
+def test_kept_mail_fails_once_its_sender_has_had_a_success(server, clock):
+    refuse(server, news := send_many(3))
+    run_for_hours(clock, 2)
+
+    send_mail("Hi", "", None, [ANN])
+    run_for_hours(clock)
+
+    assert (received(server), unsent()) == ([ANN], {"MailRefused": news})
+
+
+@pytest.mark.parametrize("reply", ["550 5.1.1 Not here", "550 Unrouteable address"])
+def test_refusals_that_blame_the_recipient_fail_at_once(server, reply):
+    *unknown, known = send_many(6)
+    refuse(server, unknown, reply)
+
+    drain(retries=False)
+
+    assert (received(server), unsent()) == ([known], {"MailRefused": unknown})
+
+
+@pytest.mark.parametrize("case", ["one recipient", "different words", "partly accepted"])
+def test_other_refusals_in_a_row_are_no_outage(server, caplog, case):
+    for word in ("spam", "virus", "policy", "gone"):
+        address = BOB if case == "one recipient" else f"{word}@example.com"
+        refuse(server, [address], f"550 {word}" if case == "different words" else VAGUE)
+        send(address, *[ANN] * (case == "partly accepted"))
+
+    drain()
+
+    assert list(unsent()) == ["MailRefused"]
+    assert max(Message.objects.values_list("delivery_count", flat=True)) <= 2
+    assert "paused" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    "bad", [range(30), Random(0).sample(range(39), 25)], ids=["first", "mixed"]
+)
+def test_newsletter_with_many_unknown_addresses_goes_out(server, clock, bad):
+    news, start = send_many(40), clock.now
+    refuse(server, unknown := [news[n] for n in sorted(bad)])
+
+    while len(server.accepted) < len(news) - len(unknown):
+        assert clock.now - start < timedelta(minutes=1)
+        drain(retries=False)
+        clock.advance(5)
+    drain()
+
+    assert sorted(received(server) + unknown) == sorted(news)
+    assert unsent() == {"MailRefused": unknown}
