@@ -12,7 +12,7 @@ def adapt_introspection(connection: Any, **_: Any) -> None:
     introspection = connection.introspection
     if hasattr(introspection, METHOD) and METHOD not in vars(introspection):
         setattr(introspection, METHOD, partial(_collations, getattr(introspection, METHOD)))
-        introspection.django_table_names = partial(_table_names, introspection.django_table_names)
+        introspection.django_table_names = partial(_table_names, introspection)
 
 
 def _collations(parse: Callable[[Any, str], object], cursor: Any, table_name: str) -> object:
@@ -20,9 +20,10 @@ def _collations(parse: Callable[[Any, str], object], cursor: Any, table_name: st
     return {} if table_name.startswith("mqlite_") else parse(cursor, table_name)
 
 
-def _table_names(unordered: Callable[..., list[str]], *args: Any, **options: Any) -> list[str]:
+def _table_names(introspection: Any, *args: Any, **options: Any) -> list[str]:
     """List the messages first, because django-test-migrations drops the tables in this order.
 
     Dropping the queues deletes their messages, whose triggers fail if an app's table is gone.
     """
-    return sorted(unordered(*args, **options), key=lambda name: name != "mqlite_messages")
+    names: list[str] = type(introspection).django_table_names(introspection, *args, **options)
+    return sorted(names, key=lambda name: name != "mqlite_messages")
