@@ -42,15 +42,18 @@ class NotAccepted(Exception):
 
 # These common faults are recognized at the first mail. refusals.py finds all others by repetition.
 ACCOUNT_FAULT = re.compile(
-    r"quota|credits|limit|suspen|authenticat|api.?(key|token)|to relay|relay(ing)? (access|den|not)"
-    r"|send.?as ?denied|sender (address rejected|signature|identity)|magnificent api",
+    r"quota|credits|limit|throttl|too many (?!recip)|suspen|paused|authenticat|api.?(key|token)"
+    r"|to relay|relay(ing)? (access|den|not)|not verified|SendAsDenied|magnificent api"
+    r"|sender (address rejected|signature|identity)",
     re.IGNORECASE,
 )
 MAIL_FAULT = re.compile(
     r"(?<![\w.])5\.(1\.(10|[12367])|2\.[13]|3\.4)\b|\bsize\b|too (big|large|long)|recipient count",
     re.IGNORECASE,
 )
-UNKNOWN_ADDRESS = re.compile(r"unroute?able address|unknown user|no such user", re.IGNORECASE)
+UNKNOWN_ADDRESS = re.compile(
+    r"unroute?able address|(unknown|no such) user|user unknown", re.IGNORECASE
+)
 """The words of servers that send no enhanced status code, such as Exim."""
 PLAIN_WORD = re.compile(r"(?<![\w.-])[A-Z]?[a-z]+(?![\w-]|\.\w)")
 """A word that is not part of an id or a host name, which differ from mail to mail."""

@@ -1,6 +1,6 @@
 """Postpone waiting mail while a server refuses it, instead of offering each one."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from random import random
 from typing import NamedTuple
 
@@ -30,14 +30,21 @@ class Mail(NamedTuple):
 
     message: Message
     sender: str
-    recipients: int
-    """A hash, because the list can be long."""
-    is_remainder: bool
+    recipients: Sequence[str]
     email: Callable[[], StoredEmail]
 
     @property
     def kind(self) -> Hashable:
         return self.sender, self.message.priority
+
+    @property
+    def recipients_hash(self) -> int:
+        return hash(tuple(self.recipients))
+
+    @property
+    def domain(self) -> str:
+        """The domain of the first recipient."""
+        return "".join(self.recipients[:1]).rpartition("@")[2].rstrip("> ").lower()
 
 
 class Outage:

@@ -87,14 +87,13 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
     """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
     candidates = recipients = envelope["recipients"]
     failures, refused, deferred = [], list[str](), list[str]()
-    sender, is_remainder = address_of(envelope["from"]), bool(envelope.get("is_remainder"))
     while True:
         offered = candidates[: envelope.get("round_size")]
-        is_whole = len(offered) == len(recipients) and not is_remainder
+        is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
         email = partial(StoredEmail, body, None if is_whole else offered)
         backend = real_backend(envelope["mailer"])
         server = servers.of(backend)
-        mail = Mail(message, sender, hash(tuple(offered)), is_remainder, email)
+        mail = Mail(message, address_of(envelope["from"]), offered, email)
         attempt = server.send(mail, backend)
         attempt.unanswered += candidates[len(offered) :]
         if attempt.failure is None:
@@ -105,7 +104,9 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
         others = _not_to_blame(attempt, attempt.failure.verdict, candidates)
         if not 0 < len(others) < len(candidates):
             failure = max(failures, key=attrgetter("verdict", "wording"))
-            return Attempt(failure=server.reconsider(mail, failure))
+            if not envelope.get("was_refused"):  # while the server accepted other recipients
+                failure = server.reconsider(mail, failure)
+            return Attempt(failure=failure)
         kept, is_final = set(others), attempt.failure.verdict == Verdict.REFUSED
         (refused if is_final else deferred).extend(name for name in candidates if name not in kept)
         candidates = others
@@ -146,6 +147,7 @@ def _completed(
     properties = json.dumps(message.properties) if message.properties else None
     successors = []
     for recipients in filter(None, _groups(attempt)):
+        changes["was_refused"] = set(attempt.refused).issuperset(recipients)
         new = new_mail(message.queue, remainder_of(body, changes | {"recipients": recipients}))
         successors.append(new._replace(priority=message.priority, properties=properties))
     record = record_of(envelope, attempt.sent)

@@ -18,7 +18,7 @@ from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
 from .outages import MAX_FAILURES, MAX_PAUSE_MS, Mail, Outage
-from .refusals import SUSPECTED, Refusals
+from .refusals import KEPT, Refusals
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -94,8 +94,8 @@ class Session:
 class Server:
     """The sessions of this process with one account of a server, and their failures."""
 
-    def __init__(self, *, keeps_connections: bool) -> None:
-        self._keeps_connections = keeps_connections
+    def __init__(self, *, keeps_connections: bool, is_remembered: bool = True) -> None:
+        self._keeps_connections, self._is_remembered = keeps_connections, is_remembered
         self._changed = Condition()
         self._idle: list[Session] = []
         self._in_use = 0
@@ -119,19 +119,16 @@ class Server:
                 self._release(session, attempt)
 
     def reconsider(self, mail: Mail, failure: Failure) -> Failure:
-        """Turn a refusal into a reason to retry if the account may be at fault.
-
-        A suspicion is worth a retry only if the replies to other mail can confirm it.
-        """
-        if failure.verdict != Verdict.REFUSED or not failure.wording:
+        """Turn a refusal into a reason to retry if the account may be at fault."""
+        if failure.verdict != Verdict.REFUSED or not (failure.wording and self._is_remembered):
             return failure
+        has_other_mail = has_other_messages(mail.message)  # their replies will decide
         with self._changed:
-            reason, pauses = self._refusals.judge(mail, failure)
-            if pauses:
+            is_kept = self._refusals.keeps(mail, failure.wording, has_other_mail=has_other_mail)
+            if mail.message.delivery_count == 1 and self._refusals.needs_pause(failure.wording):
                 self._outage.record(mail, failure, affects_all=False, count=MAX_FAILURES)
-        if not reason or (reason == SUSPECTED and not has_other_messages(mail.message)):
-            return failure
-        return Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}, {reason}")
+        kept = Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}; {KEPT}")
+        return kept if is_kept else failure
 
     def _acquire(self, mail: Mail, new: Session) -> Session:
         """Return an idle session, or open the new one. Raises NotConnected and Retry."""
@@ -268,7 +265,7 @@ class Servers:
     def of(self, backend: Any) -> Server:
         """Return the server of a new backend, whose options may depend on the mail's tenant."""
         if (known := self._known) is None:
-            return Server(keeps_connections=False)
+            return Server(keeps_connections=False, is_remembered=False)
         is_smtp = _is_smtp(backend)
         names = ACCOUNT if is_smtp else ("alias",)
         key = (type(backend), *(str(getattr(backend, name, None)) for name in names))

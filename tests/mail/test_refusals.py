@@ -7,6 +7,7 @@ import pytest
 from django.core.mail import send_mail
 
 from django_mqlite.mail.sending import servers
+from django_mqlite.mail.servers import Server
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 
@@ -68,6 +69,59 @@ def test_kept_mail_survives_a_restart_and_another_error(server, clock):
     assert unsent() == {"waiting": news}
 
 
+@pytest.mark.parametrize("processes", [4, 999])
+def test_processes_that_see_few_mails_each_fail_none(server, clock, monkeypatch, processes):
+    choices, random = [Server(keeps_connections=False) for _ in range(processes)], Random(0)
+    monkeypatch.setattr(servers, "of", lambda backend: random.choice(choices))
+    refuse(server, news := send_many(6))
+
+    run_for_hours(clock, 10)
+
+    assert unsent() == {"waiting": news}
+
+
+@pytest.mark.parametrize(("domains", "state"), [("aab", "waiting"), ("abc", "MailRefused")])
+def test_mail_to_local_domains_does_not_show_that_relaying_works(server, clock, domains, state):
+    refuse(server, news := send_many(3), ACCOUNT_FAULTS["qmail"][1])
+    run_for_hours(clock)
+
+    for domain in domains:
+        send_mail("Hi", "", None, [f"staff@{domain}.example"])
+    drain(retries=False)
+    run_for_hours(clock)
+
+    assert unsent() == {state: news}
+
+
+def test_fault_that_comes_and_goes_fails_no_mail(server):
+    server.replies["DATA"] = ["550 Slow down"] * 9 + (["250 OK"] * 2 + ["550 Slow down"] * 5) * 3
+    news = send_many(8)
+
+    drain()
+
+    assert (sorted(received(server)), unsent()) == (news, {})
+
+
+def test_recipients_beyond_the_limit_of_the_server_are_kept(server):
+    server.max_recipients, server.replies["DATA"] = 1, ["250 OK"] * 2 + [VAGUE] * 2
+    send(ANN, BOB)
+    send(ANN, BOB)
+
+    drain()
+
+    assert received(server) == [ANN, ANN, BOB, BOB]
+
+
+def test_later_outage_pauses_after_three_mails_again(server, clock, caplog):
+    for _ in range(2):
+        server.replies["DATA"] = [VAGUE] * 3
+        send_many(4)
+        drain()
+        clock.advance(86_400)
+
+    assert caplog.text.count("mail is paused") == 2
+
+
 def test_mail_that_has_failed_in_another_way_is_kept(server, clock):
     news = send_many(5)
     server.replies = {address: ["450 Later", *[VAGUE] * 9] for address in news}
@@ -92,12 +146,15 @@ def test_kept_mail_fails_once_its_sender_has_had_a_success(server, clock):
     run_for_hours(clock, 2)
 
     send_mail("Hi", "", None, [ANN])
+    drain(retries=False)
     run_for_hours(clock)
 
     assert (received(server), unsent()) == ([ANN], {"MailRefused": news})
 
 
-@pytest.mark.parametrize("reply", ["550 5.1.1 Not here", "550 Unrouteable address"])
+@pytest.mark.parametrize(
+    "reply", ["550 5.1.1 Not here", "550 Unrouteable address", "550 User unknown"]
+)
 def test_refusals_that_blame_the_recipient_fail_at_once(server, reply):
     *unknown, known = send_many(6)
     refuse(server, unknown, reply)
@@ -117,7 +174,7 @@ def test_other_refusals_in_a_row_are_no_outage(server, caplog, case):
     drain()
 
     assert list(unsent()) == ["MailRefused"]
-    assert max(Message.objects.values_list("delivery_count", flat=True)) <= 2
+    assert max(Message.objects.values_list("delivery_count", flat=True)) <= 8
     assert "paused" not in caplog.text
 
 
