@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
 from typing import Any, Self, TypeVar
@@ -19,7 +19,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...queue.delivery.state import Delivery
 from ...transactions.own_connections import own_wrapper
+from ...utils.foreign_code import get_logger
 from ..subprocesses import MARK, kill, started_processes, with_descendants
+
+logger = get_logger("django_mqlite.worker")
 
 T = TypeVar("T")
 
@@ -139,12 +142,22 @@ class Activity:
         self.kill_processes()
 
 
-def cancel_query(driver: object) -> None:
+def cancel_query(driver: Any) -> None:
     """Cancel the query that another thread is running on the driver's connection."""
     method = next((name for name in CANCEL_METHODS if hasattr(driver, name)), None)
     if method is not None:
         with suppress(Exception):  # each driver has its own errors for a closed connection
+            if hasattr(driver, "pgconn") and not driver.info.backend_pid:
+                _warn_about_cancel_key()
             getattr(driver, method)()
+
+
+@cache
+def _warn_about_cancel_key() -> None:
+    logger.warning(
+        "queries cannot be cancelled, because the database's proxy has sent no cancel key; "
+        "set statement_timeout for the workers' role instead"
+    )
 
 
 current_activity: ContextVar[Activity | None] = ContextVar("mqlite_activity", default=None)
