@@ -93,7 +93,7 @@ def _check_unused(app: Any) -> Iterator[CheckMessage]:
     if str(app.conf.result_backend).startswith(SCHEME):
         yield Error(
             "Celery's result backend is mqlite://, but its broker is not.",
-            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://' and remove the environment "
+            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://' and remove any environment "
             "variable CELERY_BROKER_URL, or use another result backend.",
             id="mqlite.E022",
         )
@@ -243,8 +243,8 @@ def _check_ignored(app: Any) -> Iterator[CheckMessage]:
     if names:
         yield Warning(
             f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
-            hint="Check their spelling. If it is right, or your own code reads them, add "
-            "'mqlite.W039' to SILENCED_SYSTEM_CHECKS.",
+            hint="Check their spelling, and your Celery app's namespace. If both are right, or "
+            "your own code reads them, add 'mqlite.W039' to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W039",
         )
     unused = [

@@ -98,7 +98,8 @@ def is_set(app: Any, setting: str) -> bool:
 
 def name_of(app: Any, setting: str) -> str:
     """Return the name under which the project sets the setting, or would set it."""
-    return (_keys_of(app, setting) or _spellings(setting, app.conf.prefix or ""))[0]
+    keys, prefix = _keys_of(app, setting), app.conf.prefix
+    return (keys or (_spellings(setting, prefix) if prefix else [f"app.conf.{setting}"]))[0]
 
 
 def _keys_of(app: Any, setting: str) -> list[str]:

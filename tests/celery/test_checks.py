@@ -357,3 +357,9 @@ def test_option_that_sets_the_order_of_priorities_is_needed(project):
     project(CELERY_BROKER_TRANSPORT_OPTIONS={"visibility_timeout": 60, "max_retries": 1})
 
     assert unneeded() == ["CELERY_BROKER_TRANSPORT_OPTIONS['max_retries']"]
+
+
+def test_hint_for_an_app_without_a_namespace_names_a_setting_that_works(project):
+    project(None, CELERY_BROKER_URL="mqlite://", CELERY_RESULT_BACKEND="mqlite://")
+
+    assert "Set app.conf.broker_url = 'mqlite://'" in messages()["E022"]
