@@ -143,14 +143,9 @@ def _after_success(
     for call in failed:
         if (since := failing_since(call, streak_at)) > succeeded_at:
             yield since, call
-        elif _time(call.last_failure) > succeeded_at and not _is_refused_mail(call):
+        # The bad addresses of a newsletter are retried, and fail, after its last mail was sent.
+        elif _time(call.last_failure) > succeeded_at and call.reason != "MailRefused":
             yield max(succeeded_at, streak_at), call
-
-
-def _is_refused_mail(call: FailedMessage) -> bool:
-    """The bad addresses of a newsletter are retried after its last mail has been sent."""
-    is_refused = call.reason == "MailRefused" or call.error_class == "SMTPRecipientsRefused"
-    return is_refused and call.content_type == MAIL
 
 
 def _is_retry(call: FailedMessage) -> bool:

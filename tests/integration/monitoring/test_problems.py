@@ -231,14 +231,14 @@ def test_retries_of_bad_addresses_are_no_problem_if_other_mail_was_sent(clock, h
             claim_one("jobs").abandon(delay=delay, error=SMTPRecipientsRefused({}))
 
     for _ in range(3):
-        enqueue("jobs", None)
+        enqueue("jobs", None, max_delivery_count=2)
     refuse_all(10)
     clock.advance(5)
     succeeded_at = {"jobs": timing.now_ms()} if has_sent else {}
     clock.advance(5)
     activate()
-    refuse_all(600)
-    overwrite(Message.objects.all(), content_type=MAIL)
+    refuse_all(None)
+    overwrite(Message.objects.all(), content_type=MAIL, dead_letter_reason="MailRefused")
     clock.advance(61)
 
     assert codes(succeeded_at=succeeded_at) == expected
