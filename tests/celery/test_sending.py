@@ -144,6 +144,20 @@ def test_expired_task_follows_ignore_result(app, task, clock, stores_errors, sta
     assert [app.AsyncResult(call.id).state for call in (expired, revoked)] == [state, "REVOKED"]
 
 
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_expired_call_stores_a_result_only_if_a_failed_one_does(app, task, clock, is_ignored):
+    @task(ignore_result=not is_ignored)
+    def broken():
+        raise KeyError
+
+    calls = [broken.apply_async(expires=after, ignore_result=is_ignored) for after in (5, None)]
+    clock.advance(6)
+    drain()
+
+    states = [app.AsyncResult(call.id).state for call in calls]
+    assert states in (["PENDING", "PENDING"], ["REVOKED", "FAILURE"])  # by Celery's version
+
+
 def test_expired_member_fails_its_chord_despite_ignore_result(task, add, clock):
     @task(ignore_result=True)
     def quiet():
