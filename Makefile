@@ -31,7 +31,7 @@ test: $(INSTALLED) ## Test the core and a sample of the rest; or AREA=celery, or
 	$(PYTEST) -q -n 2 --dist loadgroup --tier=$(TIER) --area=$(AREA)
 	@$(if $(filter core,$(AREA)),echo "That was the core and a sample of the rest. Try AREA=celery or AREA=all.")
 
-rule: $(INSTALLED) ## Run the tests of a rule of docs/conformance.md, for example RULE=4.2
+rule: $(INSTALLED) ## Run the tests of a rule of docs/development/conformance.md, for example RULE=4.2
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
 	$(PYTEST) -v --tier quick --tier processes --rule '$(RULE)'
 

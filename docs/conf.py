@@ -32,7 +32,7 @@ def add_navigation(app: Sphinx, name: str, source: list[str]) -> None:
     introduction, *parts = re.split(r"^(?=## )", source[0], flags=re.MULTILINE)
     for part in parts:
         caption = part.partition("\n")[0].removeprefix("## ")
-        pages = "\n".join(re.findall(r"\]\(([\w-]+)\.md\)", part))
+        pages = "\n".join(re.findall(r"\]\(([\w/-]+)\.md\)", part))
         introduction += f"```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n\n"
     source[0] = introduction + "".join(parts)
 

@@ -1,4 +1,4 @@
-"""The SQL of the table mqlite_celery. docs/internals.md lists the kinds of rows."""
+"""The SQL of the table mqlite_celery. docs/development/internals.md lists the kinds of rows."""
 
 import json
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""The limits of requests and answers; docs/http-api.md lists them."""
+"""The limits of requests and answers; docs/reference/http-api.md lists them."""
 
 from collections.abc import Iterable
 from itertools import accumulate

@@ -1,1 +1,1 @@
-"""The tests of each rule of docs/conformance.md; the mark `rule` has its number."""
+"""The tests of each rule of docs/development/conformance.md; the mark `rule` has its number."""

@@ -8,7 +8,7 @@ from .deployment import HERE
 
 
 def test_expected_differences_are_rows_of_the_table():
-    page = (ROOT / "docs" / "celery.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/celery.md").read_text(encoding="utf-8")
     table = page.partition("## What behaves differently\n")[2].partition("\n## ")[0]
     sources = "".join(path.read_text(encoding="utf-8") for path in HERE.glob("test_*.py"))
 

@@ -37,6 +37,7 @@ PROGRAMS = {
 OPERATORS = {"|", "||", "&&", ";", "&", ">"}
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 TARGETS = set(re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+IS_PUBLISHED = "not on PyPI" not in (ROOT / "README.md").read_text(encoding="utf-8")
 INLINE = re.compile(r"`(python manage\.py [^`]+)`")
 
 
@@ -100,6 +101,8 @@ def check_command(words: list[str], page: str) -> None:
             check_management_command(name, arguments, page)
         case ["python", "-m", "pip", "install" | "wheel" | "uninstall" as action, *packages]:
             check_extras(packages if action != "uninstall" else [])
+        case ["uv", "add", *packages]:
+            check_extras(packages)
         case ["python", "-m", module, *_]:
             assert importlib.util.find_spec(module), module
         case ["python", script, *_] if script.startswith("tests/"):
@@ -128,8 +131,9 @@ def check_management_command(name: str, arguments: list[str], page: str) -> None
 
 def check_extras(packages: list[str]) -> None:
     for word in packages:
-        named = re.fullmatch(r"path/to/clone(?:\[([\w,-]+)\])?", word)
-        assert not word.startswith("django-mqlite"), "The package is not on PyPI."
+        named = re.match(r"(?:path/to/clone|django-mqlite)(?:\[([\w,-]+)\])?", word)
+        is_from_pypi = word.startswith("django-mqlite") and " @ git+" not in word
+        assert IS_PUBLISHED or not is_from_pypi, "The package is not on PyPI."
         if named and named[1]:
             extras = PYPROJECT["project"]["optional-dependencies"]
             assert set(named[1].split(",")) <= set(extras), word
@@ -229,6 +233,7 @@ def wrong(language: str, text: str) -> Block:
         ("console", "$ python manage.py check || frobnicate"),
         ("console", '$ python -m pip install "path/to/clone[filter]"'),
         ("console", "$ python -m pip install django-mqlite"),
+        ("console", '$ uv add "django-mqlite[filter] @ git+URL"'),
         ("console", "$ docker compose run --rm worker python manage.py migarte"),
         ("console", "$ python -m no_such_module"),
         ("console", "$ make coffee"),
@@ -243,6 +248,8 @@ def wrong(language: str, text: str) -> Block:
         ("", "some text"),
     ],
 )
-def test_mistake_in_a_block_is_reported(language, text):
+def test_mistake_in_a_block_is_reported(language, text, monkeypatch):
+    monkeypatch.setitem(globals(), "IS_PUBLISHED", False)
+
     with pytest.raises(MISTAKES):
         CHECKS[language](wrong(language, text))

@@ -1,4 +1,4 @@
-"""The examples of docs/http-api.md and of the OpenAPI document, against a real broker."""
+"""The examples of docs/reference/http-api.md and of the OpenAPI document, against a real broker."""
 
 import json
 import re
@@ -21,7 +21,7 @@ from tests.support.waiting import PATIENCE
 from tests.support.walk import fits
 
 QUEUE, ADMIN, OWN = SERVICES
-PAGE = ROOT / "docs" / "http-api.md"
+PAGE = ROOT / "docs" / "reference/http-api.md"
 LEASE = re.compile(r'"seq_number": (\d+), "lock_token": "5f0c…"')
 RESULT_ID = re.compile("019b7a52-…")
 

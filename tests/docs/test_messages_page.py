@@ -1,5 +1,6 @@
-"""Run the blocks of docs/messages.md and docs/settings.md that test_recipes.py does not run."""
+"""Run the blocks of messages.md and settings.md that test_recipes.py does not run."""
 
+from tests.support.pages import mqlite_setting
 from django_mqlite import conf, enqueue
 from django_mqlite.handlers import _handlers
 from django_mqlite.models import Message
@@ -31,13 +32,13 @@ def test_loop_completes_the_claimed_messages(make_queue):
     enqueue("emails", {"to": 7})
     sent = []
 
-    run("messages.md", "Message.objects.claim(", send=sent.append)
+    run("messages.md", 'claim("emails"', send=sent.append)
 
     assert sent == [{"to": 7}]
     assert not Message.objects.exists()
 
 
 def test_example_of_the_settings_is_valid(settings):
-    settings.MQLITE = run("settings.md", "MQLITE = ")["MQLITE"]
+    settings.MQLITE = mqlite_setting("reference/settings.md")
 
     assert conf.get_settings().dlq_max_age_ms == 90 * 86_400_000

@@ -11,6 +11,7 @@ from types import ModuleType, SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from tests.support.pages import mqlite_setting
 from django import VERSION
 from django.contrib.auth.models import Group
 
@@ -66,7 +67,7 @@ def test_refused_completion_rolls_the_writes_back(make_queue, clock):
         clock.advance(3600)  # the lease expires
 
     with pytest.raises(LockLost):
-        exec(python_block("retries.md", "book("), {"book": book})
+        exec(python_block("messages.md", "book("), {"book": book})
 
     assert booked == [{"article": 17}]
     assert not Group.objects.exists()
@@ -92,9 +93,8 @@ def test_topic_reaches_subscriptions_whose_filter_matches(make_queue):
 def throttled(make_queue, settings, monkeypatch):
     """The module of the task in rates.md; the API gives its `answers`, and then succeeds."""
     tasks = ModuleType("invoice_tasks")
-    exec(python_block("rates.md", "MQLITE = "), vars(tasks))
-    settings.MQLITE = tasks.MQLITE
-    for name, options in tasks.MQLITE["QUEUES"].items():
+    settings.MQLITE = mqlite_setting("rates.md")
+    for name, options in settings.MQLITE["QUEUES"].items():
         make_queue(name, **options)
 
     def post(url, **options):
@@ -155,6 +155,7 @@ INSTALLED_APPS = ["django_mqlite"]
 DATABASES = {{
     "default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "db.sqlite3"}}
 }}
+MQLITE = {{"QUEUES": {{"confirmations": {{}}}}}}
 SECRET_KEY = "x"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 """
@@ -197,13 +198,13 @@ def test_router_keeps_queues_in_a_second_database(subprocesses, tmp_path):
 @pytest.mark.parametrize(
     ("containing", "check"),
     [
-        ("synchronous", "mqlite.W002"),
-        ('["ENGINE"] =', "mqlite.W002"),
-        ("SILENCED", "mqlite.W001"),
+        (['["ENGINE"] =', "synchronous"], "mqlite.W002"),
+        (['["ENGINE"] ='], "mqlite.W002"),
+        (["SILENCED"], "mqlite.W001"),
     ],
 )
 def test_documented_settings_solve_the_warning(subprocesses, tmp_path, containing, check):
-    write_settings(tmp_path, python_block("sqlite.md", containing))
+    write_settings(tmp_path, "".join(python_block("sqlite.md", text) for text in containing))
 
     assert check not in manage(tmp_path, "check", "--database", "default")
 
@@ -266,12 +267,12 @@ def sentry_events(monkeypatch):
 def test_dead_letter_is_one_event_in_sentry(failing_task, sentry_events):
     exec(python_block("monitoring.md", "sentry_sdk.init"), {})
     names: dict = {}
-    exec(python_block("monitoring.md", "def report_dead_letter"), names)
-    message_dead_lettered.connect(names["report_dead_letter"])
+    exec(python_block("monitoring.md", "def report_failure"), names)
+    message_dead_lettered.connect(names["report_failure"])
     try:
         failing_task(retries=True)
     finally:
-        message_dead_lettered.disconnect(names["report_dead_letter"])
+        message_dead_lettered.disconnect(names["report_failure"])
 
     (event,) = sentry_events
     assert event["exception"]["values"][0]["type"] == "KeyError"
@@ -300,6 +301,6 @@ def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox,
     names["sender"].shutdown()
 
     (mail,) = mailoutbox
-    assert mail.to == names["ADMINS"] == [admins]
+    assert mail.to == [admins]
     assert f"#{Message.objects.get().pk} of orders is a dead letter" in mail.subject
     assert "XYZ" * 2 not in mail.subject + mail.body

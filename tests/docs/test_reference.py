@@ -132,7 +132,7 @@ def table_of(page: str, heading: str) -> dict[str, str]:
 def test_settings_are_in_the_reference():
     known = {"QUEUES", "SCHEDULES", *conf.SETTING_OPTIONS}
 
-    assert set(table_of("settings.md", "# Settings")) == known
+    assert set(table_of("reference/settings.md", "# Settings")) == known
 
 
 def test_schedule_options_are_on_their_page():
@@ -140,11 +140,11 @@ def test_schedule_options_are_on_their_page():
 
 
 def test_queue_options_are_in_the_reference():
-    assert set(table_of("settings.md", "## Queue options")) == set(conf.QUEUE_OPTIONS)
+    assert set(table_of("reference/settings.md", "## Queue options")) == set(conf.QUEUE_OPTIONS)
 
 
 def test_queue_defaults_are_those_in_the_reference():
-    documented = table_of("settings.md", "## Queue options")
+    documented = table_of("reference/settings.md", "## Queue options")
     default = QueueConfig()
 
     assert documented["ordering_mode"] == f'`"{default.ordering_mode}"`'
@@ -172,7 +172,7 @@ def test_diagram_has_every_state_and_no_other():
 
 
 def test_operations_and_their_objects_are_in_the_glossary():
-    text = (DOCS / "guarantees.md").read_text(encoding="utf-8").partition("## Glossary")[2]
+    text = (DOCS / "reference/guarantees.md").read_text(encoding="utf-8").partition("## Glossary")[2]
     words = set(re.findall(r"\*\*([a-z ]+)\*\*", text.lower()))
 
     assert words >= OPERATIONS | {"lease", "lock token", "delivery count", "dead letter", "reaper"}

@@ -6,6 +6,7 @@ from types import ModuleType
 
 import pytest
 from celery import Celery
+from tests.support.pages import mqlite_setting
 from django.apps import apps
 from django.test import override_settings
 
@@ -61,8 +62,8 @@ def test_copied_workaround_for_wagtail_keeps_working(db, make_queue):
 
 
 @pytest.mark.parametrize("name", ["TASK_MODULES", "EXCLUDE_MODULES"])
-def test_lists_of_modules_are_valid_settings(run, settings, name):
-    settings.MQLITE = run("other-apps.md", name).MQLITE
+def test_lists_of_modules_are_valid_settings(settings, name):
+    settings.MQLITE = mqlite_setting("other-apps.md")
 
     assert list(getattr(get_settings(), name.lower())) == settings.MQLITE[name]
 

@@ -26,5 +26,5 @@ def test_tutorial_steps_have_the_described_results(subprocesses, tmp_path):
         walk.kill()
 
 
-def test_tutorial_redrives_a_failure_in_the_admin():
+def test_tutorial_retries_a_failure_in_the_admin():
     assert [step.text for step in STEPS if step.language == "test"] == list(MARKS)

@@ -1,4 +1,4 @@
-"""Write docs/api.md from the signatures and docstrings: `python -m tests.docs.write_api`.
+"""Write docs/reference/api.md from the source: `python -m tests.docs.write_api`.
 
 A name in PUBLIC is a promise to users: tests/releases records it, and it can never be removed.
 The page shows no annotations and nothing that Django defines, because both vary by version.
@@ -20,7 +20,7 @@ import django
 import django_mqlite
 from tests.support.source import ROOT
 
-PAGE = ROOT / "docs" / "api.md"
+PAGE = ROOT / "docs" / "reference/api.md"
 
 
 def without_members(names: str) -> dict[str, str]:
@@ -160,7 +160,7 @@ INTRODUCTION = """\
 Each entry describes a public name and the [errors](#errors) that it raises.
 Undocumented names may change in any release, even if they have no leading underscore.
 
-A second name in an entry is its [async version](messages.md#async-code).
+A second name in an entry is its [async version](../messages.md#async-code).
 An invalid argument raises `ValueError` or `TypeError`, and an invalid setting or queue option raises `ImproperlyConfigured`, before anything is written.
 """  # noqa: E501
 
@@ -168,15 +168,15 @@ ERRORS = """\
 ## Errors
 
 Import these subclasses of `MqliteError` from `django_mqlite`.
-On PostgreSQL, a write can also raise [`TransactionConflict`](postgresql.md#transaction-conflicts).
-The libSQL engine has [three errors of its own](libsql.md#network-errors).
+On PostgreSQL, a write can also raise [`TransactionConflict`](../postgresql.md#transaction-conflicts).
+The libSQL engine has [three errors of its own](../libsql.md#network-errors).
 """
 
 NOTES = {
     "django_mqlite": """\
 `enqueue()`, `enqueue_many()` and `publish()` raise the errors of the [manager's methods](#django_mqlitemanagers) with the same names.""",  # noqa: E501
     "django_mqlite.models": """\
-You can read the [columns](internals.md#tables) with any query; times are aware datetimes or `None`.
+You can read the [columns](../development/internals.md#tables) with any query; times are aware datetimes or `None`.
 Writes that would bypass the queue's rules raise `TypeError`: `create()`, `bulk_create()` and `save()` of a message, queue or subscription, and `update()` of a state, a lease, a body or an option.
 Columns that no rule depends on, such as `subject`, can be updated.
 `refresh_from_db()` reads from the instance's database by default, not from a replica.""",  # noqa: E501

@@ -12,7 +12,7 @@ from django_mqlite.management.cli.help_texts import DETAILS
 from tests.support.pages import pages
 from tests.support.source import PACKAGE, ROOT
 
-PAGE = (ROOT / "docs" / "commands.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "reference/commands.md").read_text(encoding="utf-8")
 MENTIONED = re.compile(r"`manage\.py (runworker|runreaper|mqlite)\b([^`]*)`")
 OPTION = re.compile(r"--[a-z-]+")
 CODE = re.compile(r'(?:explanation_of\(\s*\w+,\s*|code ?= ?|code, text = )"(\w+)"')
@@ -117,7 +117,7 @@ def test_reaper_is_in_the_docs_with_each_option():
     parser = ArgumentParser()
     load_command_class("django_mqlite", "runreaper").add_arguments(parser)
     options = set(re.findall(r"(--[a-z-]+)", parser.format_usage()))
-    page = (ROOT / "docs" / "workers.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/workers.md").read_text(encoding="utf-8")
 
     assert "--database" in options
     assert {option for option in options if f"`{option}" not in page} == set()

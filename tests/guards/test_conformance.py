@@ -1,4 +1,4 @@
-"""Every rule of docs/conformance.md has a test with its mark, and marks name existing rules."""
+"""Every rule of docs/development/conformance.md has a test with its mark, and marks name existing rules."""
 
 import json
 import re
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.source import ROOT, python_files
 
-DOCUMENT = ROOT / "docs" / "conformance.md"
+DOCUMENT = ROOT / "docs" / "development/conformance.md"
 RULES_OF_SECTION = {
     1: 11,
     2: 7,

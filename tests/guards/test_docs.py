@@ -47,6 +47,16 @@ def test_index_lists_every_page():
     assert {index.parent / path for path, _ in LINK.findall(prose_of(index))} == {*MANUAL} - {index}
 
 
+def test_guide_uses_the_words_of_tasks():
+    words = re.compile(r"dead.letter|redriv|\bpurge\b", re.IGNORECASE)
+    code_or_address = re.compile(r"`[^`\n]+`|\]\(.*?\)")
+    guide = [ROOT / "README.md", *ROOT.glob("docs/*.md")]
+
+    names = {page.name for page in guide if words.search(code_or_address.sub("", prose_of(page)))}
+
+    assert names == {"http.md", "messages.md"}
+
+
 def test_pages_need_no_sphinx():
     assert SPHINX.search("```{toctree}")
     assert SPHINX.search("See {py:func}`enqueue`.")

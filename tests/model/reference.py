@@ -1,4 +1,4 @@
-"""A reference model of docs/conformance.md over plain dicts, without SQL.
+"""A reference model of docs/development/conformance.md over plain dicts, without SQL.
 
 The comments name the rules. The caller sets `now` and passes what is random in the real queue:
 lock tokens, the delays of a backoff, and the choices that turns.py judges.

@@ -17,7 +17,7 @@ DIFFERENCES = {
     "processes": set(),
     "celery prefork": {"thread of the startup"},
 }
-"""The differences that docs/workers.md names."""
+"""The differences that docs/reference/workers.md names."""
 
 
 @pytest.mark.rule("10.12")

@@ -99,7 +99,7 @@ JSON_COMMANDS = (
 
 def documented_names(checkout: Path) -> Iterator[str]:
     """Yield the names of the reference, the examples and PATHS, with members and arguments."""
-    is_generated = (checkout / "docs" / "api.md").exists()
+    is_generated = (checkout / "tests" / "docs" / "write_api.py").exists()
     yield from _generated_reference(checkout) if is_generated else _sphinx_reference(checkout)
     pages = "".join(page.read_text(encoding="utf-8") for page in checkout.glob("docs/**/*.md"))
     paths = [f"{PACKAGE}.{path}" for path in PATHS] + DOTTED_PATH.findall(pages)
@@ -115,7 +115,7 @@ def documented_names(checkout: Path) -> Iterator[str]:
 
 
 def _generated_reference(checkout: Path) -> Iterator[str]:
-    """Yield the lines of docs/api.md, by the list in the script that writes it."""
+    """Yield the lines of api.md, by the list in the script that writes it."""
     script = runpy.run_path(str(checkout / "tests" / "docs" / "write_api.py"))
     for path, members in script["public_names"]().items():
         value = resolve_name(path)
@@ -125,7 +125,7 @@ def _generated_reference(checkout: Path) -> Iterator[str]:
 
 
 def _sphinx_reference(checkout: Path) -> Iterator[str]:
-    """Yield the lines of docs/reference, which earlier releases have instead of docs/api.md."""
+    """Yield the lines of the Sphinx pages that the first releases have instead of api.md."""
     for page in (checkout / "docs" / "reference").glob("*.md"):
         module = ""
         for kind, name, hidden, options in DIRECTIVE.findall(page.read_text(encoding="utf-8")):

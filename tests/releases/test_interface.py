@@ -179,7 +179,7 @@ def test_recorded_signals_logs_and_json_keys_still_exist(transactional_db, setti
 
 
 def test_superseded_items_are_in_the_upgrade_steps():
-    page = (ROOT / "docs" / "upgrading.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/upgrading.md").read_text(encoding="utf-8")
 
     assert set(missing(SUPERSEDED)) == SUPERSEDED.keys() <= set(RELEASES["9288367"])
     assert [words for words in SUPERSEDED.values() if words not in page] == []

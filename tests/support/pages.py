@@ -66,6 +66,13 @@ def python_block(page: str, containing: str) -> str:
     return text
 
 
+def mqlite_setting(page: str, containing: str = "MQLITE[") -> dict:
+    """Return the value of MQLITE after a block of the page has added to the basic settings."""
+    names = {"MQLITE": {"QUEUES": {}}}
+    exec(python_block(page, containing), names)
+    return names["MQLITE"]
+
+
 def every_block() -> list[Block]:
     return [block for page in pages() for block in blocks_of(page)]
 

@@ -79,9 +79,17 @@ class Walk:
 
     def evaluate(self, code: str) -> str:
         """Run the code in the project's shell; return the last line that it prints."""
-        status, output = self._run(f"python manage.py shell -c {shlex.quote(code)}")
+        return self.manage("shell", "-c", code).splitlines()[-1]
+
+    def manage(self, *arguments: str) -> str:
+        """Run a management command that must succeed; return its output."""
+        status, output = self._run(shlex.join(["python", "manage.py", *arguments]))
         assert status == 0, output
-        return output.splitlines()[-1]
+        return output
+
+    def append(self, path: str, text: str) -> None:
+        with (self.directory / path).open("a") as file:
+            file.write(text)
 
     def write(self, block: Block) -> None:
         named = FILE.match(block.text)
@@ -96,7 +104,7 @@ class Walk:
         command = call.command.replace("8000", str(self.port))
         for name in ("runserver", "runworker", "rundev"):
             if f"manage.py {name}" in command:
-                self._leave_running(name, command)
+                self.leave_running(name, command)
                 wait_until(partial(self._is_ready, name), f"{name} to start")
                 return
         if command.startswith(LOOKS):
@@ -119,7 +127,7 @@ class Walk:
         )
         return done.returncode, done.stdout
 
-    def _leave_running(self, name: str, command: str) -> None:
+    def leave_running(self, name: str, command: str) -> None:
         with (self.directory / f"{name}.log").open("wb") as log:
             self.running[name] = subprocess.Popen(
                 shlex.split(command),
@@ -148,7 +156,7 @@ def fits(shown: str, output: str) -> bool:
     return bool(re.fullmatch(re.escape(shown).replace("…", ".*"), output.strip(), re.DOTALL))
 
 
-def redrive_in_the_admin(walk: Walk) -> None:
+def retry_in_the_admin(walk: Walk) -> None:
     """Log in, click the button beside the error, and confirm."""
     browser = Browser()
     browser.visit(f"http://127.0.0.1:{walk.port}/admin/django_mqlite/deadletter/")
@@ -237,5 +245,5 @@ THIS_ENVIRONMENT = Path(sys.executable).parent
 MARKS = {
     "before Django 6.1": before_django_6_1,
     "from Django 6.1 on": from_django_6_1_on,
-    "redrive in the admin": redrive_in_the_admin,
+    "retry in the admin": retry_in_the_admin,
 }

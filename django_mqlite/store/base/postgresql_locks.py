@@ -1,4 +1,4 @@
-"""Locks on ordering groups, keys and rows. docs/internals.md has the order in which they are taken.
+"""Locks on ordering groups, keys and rows. docs/development/internals.md has their order.
 
 mqlite_lock() locks an attempt id, a unique key or a group by its 64-bit hash. The first 32 names in
 a transaction get advisory locks. Because the server's lock table is small, each further name locks

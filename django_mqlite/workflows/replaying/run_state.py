@@ -20,7 +20,7 @@ JSON_KEYS = {
 
 
 class RunState(NamedTuple):
-    """The JSON in a run's STATE row. docs/internals.md shows the failure that each field prevents.
+    """The JSON in a run's STATE row. docs/development/internals.md explains each field.
 
     `begun`: steps whose function was called, so they may have had an effect even if not recorded.
     `interrupted`: begun steps that have neither returned nor raised, including the running one.

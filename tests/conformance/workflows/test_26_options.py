@@ -37,7 +37,8 @@ pytestmark = pytest.mark.rule("26.38")
 
 
 def test_table_has_every_option():
-    section = (ROOT / "docs/workflows.md").read_text("utf-8").partition("## Task options")[2]
+    page = (ROOT / "docs/reference/tasks.md").read_text("utf-8")
+    section = page.partition("## Options in workflows")[2]
     documented = re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\|(.*?)\|", section)))
 
     options = {field.name for kind in (TaskOptions, MqliteTask) for field in fields(kind)}

@@ -339,14 +339,14 @@ def check_calls() -> list[tuple[Path, str, dict[str | None, ast.expr]]]:
 
 def test_each_check_is_in_the_docs_once():
     ids = {id for _, id, _ in check_calls()}
-    page = (ROOT / "docs" / "checks.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/checks.md").read_text(encoding="utf-8")
 
     assert len(ids) >= 38
     assert sorted(re.findall(rf"^\| ({CHECK_ID.pattern}) \|", page, re.MULTILINE)) == sorted(ids)
 
 
 def test_each_check_has_a_fix_in_the_docs():
-    page = (ROOT / "docs" / "checks.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/checks.md").read_text(encoding="utf-8")
     with_fix = re.findall(rf"^\| ({CHECK_ID.pattern}) \| [^|]+ \| [^|]+ \|$", page, re.MULTILINE)
 
     assert set(with_fix) == {id for _, id, _ in check_calls()}

@@ -342,7 +342,8 @@ def test_every_metric_of_the_dashboard_and_the_page_exists(queue, clock, setting
     worker("a", clock, ("completed", 1, 1))
     module.process_counts.observe_rpc("Send", 0.1)
     dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
-    page = (ROOT / "docs" / "monitoring.md").read_text(encoding="utf-8")
+    names = ("monitoring.md", "reference/monitoring.md")
+    page = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in names)
     expressions = [
         target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())
     ]
@@ -350,7 +351,7 @@ def test_every_metric_of_the_dashboard_and_the_page_exists(queue, clock, setting
 
     exist = {key[0] for key in samples()}
     here, elsewhere = ("SQLite:", "PostgreSQL:")[:: 1 if connection.vendor == "sqlite" else -1]
-    rows = re.findall(r"^\| `(\w+)` \|(.*)", page.partition("## Metrics")[2], re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \|(.*)", page.rpartition("## Metrics")[2], re.MULTILINE)
     documented = {name for name, text in rows if here in text or elsewhere not in text}
 
     assert len(expressions) > 15

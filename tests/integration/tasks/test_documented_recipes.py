@@ -8,6 +8,7 @@ from types import ModuleType
 from unittest.mock import ANY, Mock
 
 import pytest
+from tests.support.pages import mqlite_setting
 from django.apps.registry import Apps
 from django.db import connection, models
 
@@ -222,7 +223,7 @@ def test_dead_letters_are_redriven_and_purged(make_queue, clock):
     clock.advance(timedelta(days=31))
     recent = dead_letter("emails")
 
-    exec(python_block("retries.md", "redrive_queue"), {})
+    exec(python_block("messages.md", "redrive_queue"), {})
 
     assert [letter.pk for letter in DeadLetter.objects.all()] == [recent.pk]
 
@@ -280,20 +281,17 @@ def test_call_joins_the_group_of_its_account(make_queue):
 
 
 def test_schedules_in_the_settings_are_valid(settings):
-    names = {}
-    exec(python_block("schedules.md", '"weekly"'), names)
-    settings.MQLITE = names["MQLITE"]
+    settings.MQLITE = mqlite_setting("schedules.md")
 
-    assert len(get_settings().schedules) == 2
+    assert list(get_settings().schedules) == ["weekly"]
 
 
 def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, settings, monkeypatch):
     module = ModuleType("documented_keys")
     monkeypatch.setitem(sys.modules, module.__name__, module)
     names = vars(module)
-    exec(python_block("keys.md", "MQLITE = "), names)
-    settings.MQLITE = names["MQLITE"]
-    for name, options in {"default": {}, **names["MQLITE"]["QUEUES"]}.items():
+    settings.MQLITE = mqlite_setting("keys.md")
+    for name, options in {"default": {}, **settings.MQLITE["QUEUES"]}.items():
         make_queue(name, **options)
     exec(python_block("keys.md", "def load("), names)
     exec(python_block("keys.md", "def reindex("), names)

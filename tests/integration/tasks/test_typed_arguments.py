@@ -384,7 +384,7 @@ def test_registered_type_reaches_the_task_and_comes_back(finish):
 
 
 def test_type_of_the_manual_reaches_the_task_and_comes_back(finish):
-    exec(python_block("tasks.md", "register_type("), {})
+    exec(python_block("reference/tasks.md", "register_type("), {})
 
     assert repr(finish(calls.echo, Fraction(1, 3)).return_value) == "Fraction(1, 3)"
 

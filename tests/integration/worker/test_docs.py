@@ -192,7 +192,7 @@ def test_logging_sample_configures_a_filter_and_a_formatter():
 
 
 def test_documented_health_command_prints_the_documented_keys(shop):
-    monitoring = (ROOT / "docs" / "monitoring.md").read_text(encoding="utf-8")
+    monitoring = (ROOT / "docs" / "reference/monitoring.md").read_text(encoding="utf-8")
     section = monitoring.partition("`--json` prints")[2].partition("\n#")[0]
     (line,) = re.findall(r"`(python manage\.py mqlite health[^`]*)`", TEXT)
     command = localized([*shlex.split(line), "--json"])
@@ -215,7 +215,8 @@ def test_documented_options_are_those_of_the_command():
         parser = command.create_parser("manage.py", "runworker")
         return {option for action in parser._actions for option in action.option_strings}
 
-    documented = set(re.findall(r"^\| `(--[a-z-]+)", TEXT, flags=re.MULTILINE))
+    reference = (ROOT / "docs" / "reference/workers.md").read_text(encoding="utf-8")
+    documented = set(re.findall(r"^\| `(--[a-z-]+)", reference, flags=re.MULTILINE))
 
     own = {option for option in options(Command()) - options(Bare()) if option.startswith("--")}
     assert documented == own | {"--skip-checks"}

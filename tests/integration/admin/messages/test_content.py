@@ -4,6 +4,7 @@ import sys
 from types import ModuleType
 
 import pytest
+from tests.support.pages import mqlite_setting, python_block
 from django.urls import reverse
 
 from django_mqlite.models import Message
@@ -80,10 +81,8 @@ def test_content_of_a_task_is_hidden_without_its_permission(reader, queue):
 def test_masks_of_the_manual_hide_passwords_and_cards(viewer, queue, settings, monkeypatch):
     module = ModuleType("shop.masking")
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    for block in blocks_of(ROOT / "docs" / "admin.md"):
-        if "mask" in block.text:
-            exec(block.text, vars(module))
-    settings.MQLITE = module.MQLITE
+    exec(python_block("admin.md", "def mask"), vars(module))
+    settings.MQLITE = mqlite_setting("admin.md")
     message = Message.objects.enqueue("jobs", {"password": "hunter2", "card": "4111111111114242"})
 
     page = text_of(viewer.get(page_of(message)))

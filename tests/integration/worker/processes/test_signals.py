@@ -1,4 +1,4 @@
-"""The table of docs/workers.md: what ends an idle or a busy worker, and how.
+"""The table of docs/reference/workers.md: what ends an idle or a busy worker, and how.
 
 PROOFS, at the end, names the tests of each row.
 """
@@ -390,7 +390,7 @@ PROOFS = {
 
 
 def test_every_row_of_the_table_of_signals_has_tests():
-    page = (ROOT / "docs" / "workers.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference/workers.md").read_text(encoding="utf-8")
     section = page.partition("\n## Signals\n")[2].partition("\n## ")[0]
 
     _heading, *events = re.findall(r"^\| (.+?) \|", section, flags=re.MULTILINE)
