@@ -16,6 +16,7 @@ CONFIGURATION_CHECKS = (
     settings.check_cron_expressions,
     settings.check_database_choice,
     settings.check_handlers,
+    settings.check_model_names,
     settings.check_schedules,
     settings.check_settings,
     sqlite.check_sqlite,

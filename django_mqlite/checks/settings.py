@@ -122,6 +122,23 @@ def _shared_command(name: str, own: AppConfig, other: AppConfig) -> CheckMessage
     )
 
 
+def check_model_names(**_: Any) -> list[CheckMessage]:
+    """Check for models that the package's own replace in the automatic imports of `shell`."""
+    imported = {model.__name__: model for model in reversed(apps.get_models())}
+    return [
+        Warning(
+            f"In `manage.py shell`, the name {model.__name__} refers to {first._meta.label} "
+            f"instead of {model._meta.label}, so a query could delete the queue's data.",
+            hint=f"List {model._meta.app_config.name!r} before {first._meta.app_config.name!r} "
+            "in INSTALLED_APPS.",
+            id="mqlite.W047",
+        )
+        for model in apps.get_models()
+        if (first := imported[model.__name__]) is not model
+        and first.__module__.startswith("django_mqlite.")
+    ]
+
+
 def check_handlers(**_: Any) -> list[CheckMessage]:
     """Check that the modules can be imported; a warning, because `migrate` does not need them."""
     if not settings_are_valid():

@@ -7,9 +7,11 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
+from django.apps import apps
 from django.core.checks import run_checks
 from django.core.management import get_commands
-from django.db import OperationalError, connection, connections
+from django.core.management.commands import shell
+from django.db import OperationalError, connection, connections, models
 
 from django_mqlite import handlers
 from django_mqlite.checks import drift, sqlite
@@ -316,6 +318,23 @@ def test_command_of_another_app_is_reported_with_the_winner(
     assert "django_mqlite and channels both define the command 'runworker'" in warning.msg
     assert f"runs the one from {winner}, which is listed first" in warning.msg
     assert "mqlite worker" in warning.hint
+
+
+@pytest.mark.parametrize("name", ["Message", "Task", "Schedule", "Subscription"])
+def test_model_that_the_shell_hides_is_reported(settings, monkeypatch, name):
+    auth = "django.contrib.auth"
+    others = [app for app in settings.INSTALLED_APPS if app != auth]
+    monkeypatch.setitem(apps.all_models, "auth", dict(apps.all_models["auth"]))
+    own = type(name, (models.Model,), {"__module__": f"{auth}.models"})
+    monkeypatch.setattr(f"{auth}.models.{name}", own, raising=False)
+
+    settings.INSTALLED_APPS = [*others, auth]
+    assert shell.Command().get_namespace()[name] is not own
+    assert f"List '{auth}' before 'django_mqlite'" in messages()["mqlite.W047"].hint
+
+    settings.INSTALLED_APPS = [auth, *others]
+    assert shell.Command().get_namespace()[name] is own
+    assert "mqlite.W047" not in messages()
 
 
 # Documentation
