@@ -105,7 +105,22 @@ def drain(
                 if raise_errors and error is not None:
                     raise error
     _warn_about_real_times(queues or (*served, *open_queues()), manager.database)
+    _warn_about_undeclared_queues(queues, manager.database)
     return deliveries
+
+
+def _warn_about_undeclared_queues(chosen: Sequence[str], using: str) -> None:
+    """Log a hint if tasks are left because the test has removed their queue from the settings."""
+    tasks = Message.objects.using(using).filter(
+        state=State.ACTIVE, content_type__in=task_content_types()
+    )
+    declared = queues_of_tasks() | open_queues() | created_queues(using)
+    if not chosen and (task := tasks.exclude(queue__in=declared).first()):
+        logger.warning(
+            "drain() has not run the tasks in the queue %r, because MQLITE['QUEUES'] lacks it. "
+            "If the test overrides MQLITE, keep the other keys: {**settings.MQLITE, ...}.",
+            task.queue,
+        )
 
 
 def _warn_about_real_times(queues: Sequence[str], using: str) -> None:

@@ -16,6 +16,7 @@ from django_mqlite import timing as clocks
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import FakeClock, TooManyDeliveries, drain
 from django_mqlite.worker.upkeep.reaper import BATCH
+from tests.integration.tasks import calls
 from tests.support import steps
 from tests.support.operations import state_of
 from tests.support.steps import FLAVOURS, enqueue_flavour
@@ -331,3 +332,19 @@ def test_due_message_is_delivered_behind_a_full_batch_of_another_queue(clock, ma
 def test_switch_that_is_given_a_count_or_names_is_refused(db, option):
     with pytest.raises(TypeError, match="must be True or False"):
         drain(**option)
+
+
+def test_task_in_a_queue_that_the_test_has_removed_is_reported(make_queue, settings, caplog):
+    settings.TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
+    settings.MQLITE = {"QUEUES": {"reports": {}}}
+    make_queue("default")
+    make_queue("reports").pause()
+    calls.echo.using(queue_name="reports").enqueue(1)
+    drain()
+    settings.MQLITE = {}
+    drain("default")
+    assert "has not run" not in caplog.text
+
+    drain()
+
+    assert "has not run the tasks in the queue 'reports'" in caplog.text
