@@ -28,7 +28,7 @@ QUIET_TIMEOUT = 180
 
 DOCS = Path(benchmarks.__file__).parent.parent / "docs" / "reference/performance.md"
 DOCS_HELP = (
-    f"wait for a load of at most {MAX_LOAD}, then update the marked tables of docs/reference/performance.md; "
+    f"wait for a load of at most {MAX_LOAD}, then update the marked tables of {DOCS.name}; "
     "update its other figures, the versions and the commit by hand"
 )
 
@@ -92,7 +92,7 @@ def excerpt(rows: list[dict[str, object]], table: str) -> list[dict[str, object]
 
 
 def fill_docs(name: str, rows: list[dict[str, object]]) -> None:
-    """Update the figures in the scenario's table in docs/reference/performance.md, if it has one."""
+    """Update the figures in the scenario's table in performance.md, if it has one."""
     text = DOCS.read_text(encoding="utf-8")
     before, begin, remainder = text.partition(f"<!-- {name} -->\n")
     if not begin:

@@ -95,14 +95,13 @@ def commands_in(line: str) -> list[list[str]]:
 
 
 def check_command(words: list[str], page: str) -> None:
+    words = ["python", "-m", "pip", "install", *words[2:]] if words[:2] == ["uv", "add"] else words
     is_in_container = words[:4] == ["docker", "compose", "run", "--rm"]
     match words[5:] if is_in_container else words:
         case ["python", "manage.py", name, *arguments]:
             check_management_command(name, arguments, page)
         case ["python", "-m", "pip", "install" | "wheel" | "uninstall" as action, *packages]:
             check_extras(packages if action != "uninstall" else [])
-        case ["uv", "add", *packages]:
-            check_extras(packages)
         case ["python", "-m", module, *_]:
             assert importlib.util.find_spec(module), module
         case ["python", script, *_] if script.startswith("tests/"):

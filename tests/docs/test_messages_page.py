@@ -1,11 +1,10 @@
 """Run the blocks of messages.md and settings.md that test_recipes.py does not run."""
 
-from tests.support.pages import mqlite_setting
 from django_mqlite import conf, enqueue
 from django_mqlite.handlers import _handlers
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
-from tests.support.pages import blocks_of
+from tests.support.pages import blocks_of, mqlite_setting
 from tests.support.source import ROOT
 
 

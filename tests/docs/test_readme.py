@@ -1,20 +1,11 @@
 """Follow the README's quick start in a new project, on each database."""
 
 import json
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.support import postgresql
-from tests.support.pages import blocks_of
-from tests.support.source import ROOT
-from tests.support.waiting import wait_until
-from tests.support.walk import THIS_ENVIRONMENT, Walk
+from tests.support.quick_start import follow_quick_start, new_project
 
-FIRST_EXAMPLE, CREATE_PROJECT, SETTINGS, *REST = blocks_of(ROOT / "README.md")
-STEPS = [FIRST_EXAMPLE, *REST]
-PRINTED = ("Thank you, Ada!", "Thank you, Alan!", "Thank you, Grace!", "The shop has 3 orders.")
 REPORT = """
 import json
 from django.db import connection
@@ -27,23 +18,6 @@ print(json.dumps([connection.settings_dict["ENGINE"], starts]))
 """
 
 
-@pytest.fixture
-def walk(subprocesses, tmp_path: Path, engine: str) -> Iterator[Walk]:
-    """Create the project; for PostgreSQL, replace DATABASES."""
-    walk = Walk(directory=tmp_path, binaries=THIS_ENVIRONMENT)
-    walk.follow(CREATE_PROJECT)
-    walk.follow(SETTINGS)
-    name = postgresql.create_database() if engine.endswith("postgresql") else None
-    if name:
-        database = {**postgresql.database_settings(postgresql.socket_directory()), "NAME": name}
-        with (tmp_path / "shop" / "settings.py").open("a") as settings:
-            settings.write(f"DATABASES = {{'default': {database!r}}}\n")
-    yield walk
-    walk.kill()
-    if name:
-        postgresql.drop_database(name)
-
-
 @pytest.mark.parametrize(
     "engine",
     [
@@ -54,12 +28,11 @@ def walk(subprocesses, tmp_path: Path, engine: str) -> Iterator[Walk]:
         ),
     ],
 )
-def test_quick_start_runs_a_task_a_schedule_and_a_rate_limit(walk, engine):
-    for step in STEPS:
-        walk.follow(step)
-    wait_until(lambda: all(line in walk.log("runworker") for line in PRINTED), "the tasks to run")
+def test_quick_start_runs_a_task_a_schedule_and_a_rate_limit(subprocesses, tmp_path, engine):
+    with new_project(tmp_path, on_postgresql=engine.endswith("postgresql")) as walk:
+        follow_quick_start(walk)
 
-    assert walk.end() == [0]
-    used, (first, _, third) = json.loads(walk.evaluate(REPORT))
+        used, (first, _, third) = json.loads(walk.evaluate(REPORT))
+
     assert used == engine
     assert round(third - first, 2) >= 2

@@ -11,7 +11,6 @@ from types import ModuleType, SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from tests.support.pages import mqlite_setting
 from django import VERSION
 from django.contrib.auth.models import Group
 
@@ -20,7 +19,7 @@ from django_mqlite.handlers import Handler, _handlers
 from django_mqlite.models import Message, Subscription
 from django_mqlite.signals import message_dead_lettered
 from django_mqlite.testing import drain
-from tests.support.pages import python_block
+from tests.support.pages import mqlite_setting, python_block
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 

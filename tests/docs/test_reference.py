@@ -172,7 +172,9 @@ def test_diagram_has_every_state_and_no_other():
 
 
 def test_operations_and_their_objects_are_in_the_glossary():
-    text = (DOCS / "reference/guarantees.md").read_text(encoding="utf-8").partition("## Glossary")[2]
+    text = (
+        (DOCS / "reference/guarantees.md").read_text(encoding="utf-8").partition("## Glossary")[2]
+    )
     words = set(re.findall(r"\*\*([a-z ]+)\*\*", text.lower()))
 
     assert words >= OPERATIONS | {"lease", "lock token", "delivery count", "dead letter", "reaper"}

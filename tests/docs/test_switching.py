@@ -6,7 +6,6 @@ from types import ModuleType
 
 import pytest
 from celery import Celery
-from tests.support.pages import mqlite_setting
 from django.apps import apps
 from django.test import override_settings
 
@@ -14,7 +13,7 @@ from django_mqlite.conf import get_settings
 from django_mqlite.task_backend import MqliteBackend
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
-from tests.support.pages import blocks_of
+from tests.support.pages import blocks_of, mqlite_setting
 from tests.support.source import ROOT
 
 # Wagtail passes `storage.deconstruct()` to the task that deletes a file.

@@ -170,7 +170,7 @@ ERRORS = """\
 Import these subclasses of `MqliteError` from `django_mqlite`.
 On PostgreSQL, a write can also raise [`TransactionConflict`](../postgresql.md#transaction-conflicts).
 The libSQL engine has [three errors of its own](../libsql.md#network-errors).
-"""
+"""  # noqa: E501
 
 NOTES = {
     "django_mqlite": """\

@@ -1,4 +1,4 @@
-"""Every rule of docs/development/conformance.md has a test with its mark, and marks name existing rules."""
+"""Every rule of conformance.md has a test with its mark, and marks name existing rules."""
 
 import json
 import re

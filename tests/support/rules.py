@@ -1,4 +1,4 @@
-"""A pytest plugin that selects tests by the rule of docs/development/conformance.md that they prove."""
+"""A pytest plugin that selects tests by the rule of conformance.md that they prove."""
 
 import pytest
 

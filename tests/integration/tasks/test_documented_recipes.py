@@ -8,7 +8,6 @@ from types import ModuleType
 from unittest.mock import ANY, Mock
 
 import pytest
-from tests.support.pages import mqlite_setting
 from django.apps.registry import Apps
 from django.db import connection, models
 
@@ -19,7 +18,7 @@ from django_mqlite.task_backend import task_options
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import cancel, send
 from tests.support.operations import dead_letter
-from tests.support.pages import python_block
+from tests.support.pages import mqlite_setting, python_block
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 

@@ -17,7 +17,7 @@ from django_mqlite.middleware import LocaleMiddleware
 from django_mqlite.models import Message
 from tests.support import steps
 from tests.support.middleware import path_to
-from tests.support.pages import python_block
+from tests.support.pages import mqlite_setting, python_block
 
 from . import calls
 
@@ -35,7 +35,7 @@ def active_locale():
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("async_safe", [True, False])
 def test_each_task_runs_in_the_locale_of_its_caller(tasks_queue, settings, monkeypatch, async_safe):
-    settings.MQLITE = run_block("LocaleMiddleware")["MQLITE"]
+    settings.MQLITE = mqlite_setting("middleware.md")
     monkeypatch.setattr(LocaleMiddleware, "async_safe", async_safe)
     monkeypatch.setattr(calls, "action", active_locale)
     monkeypatch.setattr(steps, "steps", lambda: calls.seen.append(active_locale()))

@@ -4,7 +4,8 @@ import re
 from uuid import UUID
 
 import pytest
-from django.core.exceptions import ImproperlyConfigured
+from asgiref.sync import async_to_sync, sync_to_async
+from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 from django.core.management import call_command
 from django.core.signing import Signer
 from django.db import connection
@@ -278,3 +279,15 @@ def test_script_has_its_hashed_name(db, settings, tmp_path):
     call_command("collectstatic", "--noinput", "--ignore=admin", verbosity=0)
 
     assert re.search(r"/progress\.\w{12}\.js", render("x"))
+
+
+def test_async_view_must_render_the_bar_in_a_thread(make_queue):
+    make_queue("default")
+    result = note.enqueue()
+
+    async def view():
+        with pytest.raises(SynchronousOnlyOperation):
+            render(result)
+        return await sync_to_async(render)(result)
+
+    assert 'data-status="waiting"' in async_to_sync(view)()

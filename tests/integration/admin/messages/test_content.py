@@ -4,15 +4,13 @@ import sys
 from types import ModuleType
 
 import pytest
-from tests.support.pages import mqlite_setting, python_block
 from django.urls import reverse
 
 from django_mqlite.models import Message
 from tests.integration.admin.masking import SECRET
 from tests.integration.admin.pages import DEAD_LETTERS, page_of, text_of, texts
 from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite
-from tests.support.pages import blocks_of
-from tests.support.source import ROOT
+from tests.support.pages import mqlite_setting, python_block
 
 BODY = {"card": SECRET}
 
