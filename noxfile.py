@@ -310,6 +310,16 @@ def long_random_runs(session: nox.Session, target: str) -> None:
     session.run("make", target, external=True)
 
 
+@nox.session(default=False)
+def release(session: nox.Session) -> None:
+    """Build the last commit into dist/, and test those files; arguments go to the build."""
+    session.install("--editable", ".[dev]", "build", "twine")
+    session.run("python", "-m", "tests.package.build_release", *session.posargs)
+    session.run("twine", "check", "--strict", "dist/*")
+    tests = ("tests/package/test_package.py", "--no-skips")
+    session.run("python", "-m", "pytest", "-q", *tests, env={"MQLITE_TEST_DIST": "dist"})
+
+
 @nox.session(name="django-prerelease", python=NEWEST[0], venv_backend=CONDA_OR_UV, default=False)
 def django_prerelease(session: nox.Session) -> None:
     """Run the tests on the latest release of Django, including alphas, betas and candidates."""

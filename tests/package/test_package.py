@@ -1,4 +1,7 @@
-"""Build the wheel and the sdist, check their contents, and install the wheel alone."""
+"""Build the wheel and the sdist, check their contents, and install each of them.
+
+With MQLITE_TEST_DIST, the tests use the files in that directory instead of building their own.
+"""
 
 import os
 import shutil
@@ -14,6 +17,7 @@ import pytest
 
 import django_mqlite
 from tests.support.pages import blocks_of
+from tests.support.quick_start import follow_quick_start, new_project
 from tests.support.source import PACKAGE, ROOT
 from tests.support.walk import MARKS, Walk
 
@@ -51,14 +55,20 @@ def build(source: Path, target: str, into: Path) -> Path:
     return built
 
 
+def given(name: str) -> Path | None:
+    directory = os.environ.get("MQLITE_TEST_DIST")
+    return Path(directory, name).resolve(strict=True) if directory else None
+
+
 @pytest.fixture(scope="module")
 def wheel(subprocesses, tmp_path_factory) -> Path:
-    return build(ROOT, "wheel", tmp_path_factory.mktemp("wheel"))
+    name = f"{NAME}-py3-none-any.whl"
+    return given(name) or build(ROOT, "wheel", tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(scope="module")
 def sdist(subprocesses, tmp_path_factory) -> Path:
-    return build(ROOT, "sdist", tmp_path_factory.mktemp("sdist"))
+    return given(f"{NAME}.tar.gz") or build(ROOT, "sdist", tmp_path_factory.mktemp("sdist"))
 
 
 def files_in(wheel: Path) -> set[str]:
@@ -190,3 +200,17 @@ def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
         assert walk.end() == [0]
     finally:
         walk.kill()
+
+
+@pytest.mark.exhaustive  # the nox session `release` runs it
+@pytest.mark.parametrize("kind", ["wheel", "sdist"])
+def test_quick_start_works_outside_the_checkout(request, kind, tmp_path, tmp_path_factory):
+    package = f"{request.getfixturevalue(kind)}[django-tasks,sqlite]"
+    bare = environment_with(package, tmp_path_factory.mktemp("bare"))
+
+    with new_project(tmp_path, binaries=bare) as walk:
+        follow_quick_start(walk)
+
+        file = walk.evaluate("import django_mqlite; print(django_mqlite.__file__)")
+
+    assert Path(file).is_relative_to(bare.parent)

@@ -1,0 +1,46 @@
+# Publishes a tag on PyPI. CONTRIBUTING.md has the steps; a run by hand uploads nothing.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: python -m pip install "nox[uv]"
+      - run: nox --session release -- --repository="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag="$TAG"
+        env:
+          TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: dist/
+          if-no-files-found: error
+
+  publish: # a job of its own, so that no build tool or test can get the token
+    if: github.event_name == 'push'
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist/
+      - uses: pypa/gh-action-pypi-publish@release/v1

@@ -1,0 +1,71 @@
+"""A release has links that work on PyPI, and an unfinished one is refused."""
+
+import re
+import shutil
+import tomllib
+
+import pytest
+
+from tests.support.source import ROOT
+
+from .build_release import link_to_repository, obstacles
+
+REPOSITORY = "https://example.com/owner/name"
+READY = {
+    "pyproject.toml": '[project]\nversion = "1.2.0"\n',
+    "CHANGELOG.md": "## [1.2.0] - 2027-03-01\n",
+    "README.md": "pip install django-mqlite\n",
+}
+
+
+@pytest.fixture
+def source(tmp_path):
+    for name, text in READY.items():
+        (tmp_path / name).write_text(text)
+    return tmp_path
+
+
+def test_links_and_pictures_point_at_the_commit(source):
+    (source / "README.md").write_text("[a](b.md#c) ![d](e.png) [f](https://example.org) [g](#h)")
+
+    link_to_repository(source, REPOSITORY, "abc")
+
+    assert (source / "README.md").read_text().split() == [
+        f"[a]({REPOSITORY}/blob/abc/b.md#c)",
+        f"![d]({REPOSITORY}/raw/abc/e.png)",
+        "[f](https://example.org)",
+        "[g](#h)",
+    ]
+    project = tomllib.loads((source / "pyproject.toml").read_text())["project"]
+    assert project["urls"]["Source"] == REPOSITORY
+
+
+def test_published_readme_has_no_relative_link(source):
+    shutil.copy(ROOT / "README.md", source)
+
+    link_to_repository(source, REPOSITORY, "abc")
+
+    readme = (source / "README.md").read_text("utf-8")
+    starts = re.findall(r'(?:\]\(|\]: |src="|href=")(\w+)', readme)
+    assert set(starts) == {"https"}
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("CHANGELOG.md", "## [1.2.0] - unreleased\n## [1.1.0] - 2027-02-01\n"),
+        ("README.md", "It is not on PyPI yet."),
+        ("README.md", "pip install path/to/clone"),
+    ],
+)
+def test_unfinished_release_is_refused(source, name, text):
+    (source / name).write_text(text)
+
+    (reason,) = obstacles(source, "v1.2.0")
+
+    assert reason.startswith(name)
+
+
+def test_tag_must_match_the_version(source):
+    assert list(obstacles(source, "v1.2.0")) == []
+    assert "needs v1.2.0" in next(obstacles(source, "v1.2.1"))
