@@ -6,15 +6,12 @@ from operator import attrgetter
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.rows import Stored
-from ..base.rules import NEW_TURN, TAKES_TURNS, TEXTS, UNFINISHED
+from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
 from ..duplicates import data_sha256, possible_keys
 from . import common
 from .common import INSERT_MESSAGES
-
-TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)
-"""The text options as parameters."""
 
 TEXTS_OF_DRAFT = ", ".join(
     f"iif(%(has_{name})s, json_extract(value, '$[{index}]'), NULL) AS {name}"
