@@ -21,8 +21,8 @@ from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
-from ..utils.foreign_code import get_logger, safe_repr
-from ..utils.validation import checked_name, checked_text
+from ..utils.foreign_code import get_logger
+from ..utils.validation import checked_choice, checked_name, checked_text
 from .support.base import M, Operations, require_queue
 from .support.batches import repeat_step
 from .support.decorator import async_twin, operation
@@ -83,8 +83,7 @@ class QueueOperations(Operations[M]):
         other kind has the name, and ImproperlyConfigured as create_queue() does.
         """
         name = checked_name(name)
-        if kind not in KINDS:
-            raise ValueError(f"kind must be one of {', '.join(KINDS)}, not {safe_repr(kind)}")
+        checked_choice(kind, "kind", KINDS)
         columns = queue_columns(options, f"queue {name!r}")
         with write_transaction(self.database) as (connection, now):
             store = for_connection(connection)
