@@ -22,14 +22,13 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 from ..message import MAX_PROPERTIES
 from ..types import NewMessage
 from .error_text import is_requested
-from .foreign_code import call_guarded, get_logger, run_guarded, safe_repr
+from .foreign_code import call_guarded, run_guarded, safe_repr
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Span, SpanContext, Tracer
 
     from ..models import Message
 
-logger = get_logger("django_mqlite")
 
 P = ParamSpec("P")
 R = TypeVar("R")

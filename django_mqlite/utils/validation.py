@@ -37,9 +37,9 @@ def checked_text(
     return str.__str__(value)
 
 
-def optional_text(value: object, name: str, *, max_length: int = MAX_TEXT) -> str | None:
+def optional_text(value: object, name: str) -> str | None:
     """Return None, or what checked_text() returns."""
-    return None if value is None else checked_text(value, name, max_length=max_length)
+    return None if value is None else checked_text(value, name)
 
 
 def checked_error_class(value: object) -> str:
