@@ -112,7 +112,7 @@ def drain(
 def _warn_about_undeclared_queues(chosen: Sequence[str], using: str) -> None:
     """Log a hint if tasks are left because the test has removed their queue from the settings."""
     tasks = Message.objects.using(using).filter(
-        state=State.ACTIVE, content_type__in=task_content_types()
+        state__in=UNFINISHED, content_type__in=task_content_types()
     )
     declared = queues_of_tasks() | open_queues() | created_queues(using)
     if not chosen and (task := tasks.exclude(queue__in=declared).first()):

@@ -338,8 +338,8 @@ def test_task_in_a_queue_that_the_test_has_removed_is_reported(make_queue, setti
     settings.TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
     settings.MQLITE = {"QUEUES": {"reports": {}}}
     make_queue("default")
-    make_queue("reports").pause()
-    calls.echo.using(queue_name="reports").enqueue(1)
+    make_queue("reports")
+    calls.echo.using(queue_name="reports", run_after=60).enqueue(1)
     drain()
     settings.MQLITE = {}
     drain("default")
