@@ -24,7 +24,7 @@ DATABASES: dict[str, dict] = {
         "OPTIONS": {"timeout": 20},
         # A connection to SQLite does not go stale, and opening one for each request costs more
         # than most of its queries.
-        "CONN_MAX_AGE": None,
+        "CONN_MAX_AGE": None,  # only for a WSGI server
     }
 }
 if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing else changes
@@ -33,8 +33,6 @@ if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing 
         "HOST": os.environ["SHOP_POSTGRESQL"],
         "NAME": "postgres",
         "USER": "mqlite",
-        "CONN_MAX_AGE": None,
-        "CONN_HEALTH_CHECKS": True,
     }
 
 TASKS = {

@@ -23,8 +23,17 @@ OTHER_DJANGO = "before Django 6.1" if HAS_MAILERS else "from Django 6.1 on"
 TEMPLATE = Path(django.__file__).parent / "conf/project_template/project_name/settings.py-tpl"
 NEW_PROJECT = TEMPLATE.read_text(encoding="utf-8")
 QUICK_START = NEW_PROJECT + quick_start.SETTINGS.text
+GROWN_PROJECT = (
+    QUICK_START
+    + """
+DATABASE_ROUTERS = ["shop.Router"]
+TASKS["default"]["OPTIONS"] = {"TYPED_ARGUMENTS": True}
+MQLITE["QUEUES"] |= {"default": {"rate": "9/s"}, "mqlite-mail": {"rate": "9/s"}}
+MQLITE |= {"MIDDLEWARE": ["shop.Tenant"], "SCHEDULES": {"daily": {}}}
+"""
+)
 IN_BLOCK = re.compile(r"^([A-Z_]{4,}(\[|\.| [+|]?= )|# \S*settings\.py)", re.MULTILINE)
-IN_SENTENCE = re.compile(r"`([A-Z_]{4,}(?:\[[^`]+\])? [+|]?= [^`]+)`")
+IN_SENTENCE = re.compile(r"`([A-Z_]{4,}(?:[\[.][^`]+\])? [+|]?= [^`]+)`")
 
 
 def examples_of(page):
@@ -87,7 +96,7 @@ def lost(source, example):
 def test_example_keeps_the_settings_of_the_quick_start(example):
     values = evaluate(QUICK_START + example.text)
 
-    assert lost(QUICK_START, example.text) == set()
+    assert lost(GROWN_PROJECT, example.text) == set()
     assert values["MQLITE"]["QUEUES"]["mail"] == {"rate": "1/s"}
     assert values["DATABASES"]["default"].get("CONN_MAX_AGE", 0) == 0  # others leak under ASGI
 

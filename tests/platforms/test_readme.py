@@ -10,14 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_readme import CREATE_PROJECT, PRINTED, SETTINGS, STEPS
 from tests.platforms.console import Console, user_environment
 from tests.support.pages import calls_of
+from tests.support.quick_start import (
+    COMMANDS,
+    CREATE_PROJECT,
+    FILES,
+    FIRST_EXAMPLE,
+    PRINTED,
+    SETTINGS,
+)
 from tests.support.source import ROOT
 from tests.support.walk import Walk
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("subprocesses")]
 
+STEPS = [FIRST_EXAMPLE, *FILES, COMMANDS]
 README = ROOT / "README.md"
 SHELLS = ["default", *filter(shutil.which, ["powershell", "pwsh"])]
 """The default shell is cmd.exe on Windows, and sh elsewhere."""
@@ -45,7 +53,8 @@ def test_quick_start_installs_without_a_compiler_and_runs(shell, tmp_path):
         if block.language == "python":
             walk.write(block)
         for call in calls_of(block):
-            command, is_text = typed(shell, call.command.replace("path/to/clone", ROOT.as_posix()))
+            line = re.sub(r"(path/to/clone|django-mqlite)(?=\[)", ROOT.as_posix(), call.command)
+            command, is_text = typed(shell, line)
             if not call.command.endswith("runworker"):
                 environment = {**user_environment(), **variables}
                 subprocess.run(

@@ -66,7 +66,7 @@ def python_block(page: str, containing: str) -> str:
     return text
 
 
-def mqlite_setting(page: str, containing: str = "MQLITE[") -> dict:
+def mqlite_setting(page: str, containing: str = "MQLITE") -> dict:
     """Return the value of MQLITE after a block of the page has added to the basic settings."""
     names = {"MQLITE": {"QUEUES": {}}}
     exec(python_block(page, containing), names)

@@ -242,7 +242,7 @@ def without_cel(monkeypatch):
 
 
 def test_filter_without_the_extra_is_refused_with_advice(clock, without_cel):
-    with pytest.raises(ImproperlyConfigured, match=r"path/to/clone\[filters\]"):
+    with pytest.raises(ImproperlyConfigured, match=r"\S+\[filters\]"):
         Subscription.objects.subscribe("orders", "filtered", filter="true")
     assert nothing_was_created()
 
@@ -254,7 +254,7 @@ def test_publish_to_a_filter_without_the_extra_is_refused(clock, request):
     Subscription.objects.subscribe("orders", "filtered", filter="true")
     request.getfixturevalue("without_cel")
 
-    with pytest.raises(ImproperlyConfigured, match=r"path/to/clone\[filters\]"):
+    with pytest.raises(ImproperlyConfigured, match=r"\S+\[filters\]"):
         publish("orders", None)
 
     assert not Message.objects.exists()
