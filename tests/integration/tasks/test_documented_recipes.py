@@ -1,5 +1,6 @@
 """The recipes in docs/workflows.md, retries.md, rates.md and schedules.md work as described."""
 
+import re
 import sys
 from datetime import UTC, date, datetime, timedelta
 from functools import wraps
@@ -222,7 +223,10 @@ def test_dead_letters_are_redriven_and_purged(make_queue, clock):
     clock.advance(timedelta(days=31))
     recent = dead_letter("emails")
 
-    exec(python_block("messages.md", "redrive_queue"), {})
+    # The example's ids must not match the rows of this test.
+    exec(
+        re.sub(r"\b1[789]\b", str(recent.pk + 1), python_block("messages.md", "redrive_queue")), {}
+    )
 
     assert [letter.pk for letter in DeadLetter.objects.all()] == [recent.pk]
 
