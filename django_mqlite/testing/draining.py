@@ -111,11 +111,12 @@ def drain(
 
 def _warn_about_undeclared_queues(chosen: Sequence[str], using: str) -> None:
     """Log a hint if tasks are left because the test has removed their queue from the settings."""
-    tasks = Message.objects.using(using).filter(
-        state__in=UNFINISHED, content_type__in=task_content_types()
-    )
     declared = queues_of_tasks() | open_queues() | created_queues(using)
-    if not chosen and (task := tasks.exclude(queue__in=declared).first()):
+    others = set(Queue.objects.using(using).values_list("name", flat=True)) - declared
+    tasks = Message.objects.using(using).filter(
+        queue__in=others, state__in=UNFINISHED, content_type__in=task_content_types()
+    )
+    if not chosen and (task := tasks.first()):
         logger.warning(
             "drain() has not run the tasks in the queue %r, because MQLITE['QUEUES'] lacks it. "
             "If the test overrides MQLITE, keep the other keys: {**settings.MQLITE, ...}.",
