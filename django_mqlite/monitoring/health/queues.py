@@ -143,12 +143,14 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
         since, limits, calls = _backlog_since(survey, name, slots), queue.limits, slots.calls
         cause = _("its consumers do not keep up")
         advice = _("Add workers or slots, or give slow work its own queue.")
-        if survey.serving(name) and not slots.free:
-            cause = _("the slots of its workers (%(slots)d) are all busy")
-            cause = cause if slots.total else _("its workers are stopping")
+        if survey.serving(name) and not slots.total:
+            cause = _("its workers are stopping")
         elif not limits.free_leases:
             cause = _("the slots of its max_in_flight (%(limit)d) are all busy")
+            advice = _("Raise that limit, or give slow work its own queue.")
             calls = [call for call in survey.running if call.queue == name]
+        elif survey.serving(name) and not slots.free:
+            cause = _("the slots of its workers (%(slots)d) are all busy")
         if not survey.is_old(since, name):
             continue
         text, words = _late(cause), {"queue": name, "slots": slots.total}

@@ -28,6 +28,7 @@ from django_mqlite.queue.workers import register, unregister
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.signals import problem_began
 from django_mqlite.testing import drain
+from django_mqlite.types import Abandonment
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
 from tests.integration.admin.pages import QUEUES, text_of
@@ -224,6 +225,20 @@ def test_single_mail_is_a_problem_only_if_the_server_is_at_fault(clock, error, e
     assert codes() == expected
 
 
+@pytest.mark.parametrize(("pause", "expected"), [(5, []), (60, ["task_fails"])])
+def test_long_pause_of_mail_stays_a_problem_while_the_mail_is_offered_again(clock, pause, expected):
+    enqueue("jobs", None, subject="mail")
+    claim_one("jobs").abandon(delay=0, error=ConnectionRefusedError())
+    Message.objects.settle(claim_one("jobs"), Abandonment(delay_ms=pause * 1_000, counts=False))
+    overwrite(Message.objects.all(), content_type=MAIL)
+    clock.advance(61)
+
+    activate()
+    assert codes() == expected
+    claim_one("jobs")
+    assert codes() == expected
+
+
 @pytest.mark.parametrize(("has_sent", "expected"), [(True, []), (False, ["task_fails"])])
 def test_retries_of_bad_addresses_are_no_problem_if_other_mail_was_sent(clock, has_sent, expected):
     def refuse_all(delay):
@@ -345,6 +360,21 @@ def test_backlog_behind_a_rate_is_late_only_if_its_tokens_go_unused(clock, make_
     clock.advance(600)
 
     assert codes(queues=("paced",)) == ["late"]
+
+
+@pytest.mark.parametrize(("limit", "cause"), [(1, "max_in_flight (1)"), (3, "workers (2)")])
+def test_busy_workers_are_blamed_only_if_max_in_flight_has_room(clock, make_queue, limit, cause):
+    make_queue("limited", max_in_flight=limit, lock_duration=3_600)
+    for queue in ("limited", "limited", "jobs"):
+        enqueue(queue, None)
+    for queue in ("limited", "jobs"):
+        claim_one(queue, worker="w1")
+    clock.advance(901)
+
+    (problem,) = problems(queues=("limited", "jobs"), slots=2)
+
+    assert f"{cause} are all busy" in problem.text
+    assert ("Add workers" in problem.advice) == (limit == 3)
 
 
 def test_backlog_behind_max_in_flight_is_late_only_if_nothing_starts(clock, make_queue):

@@ -161,10 +161,9 @@ def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
     wait_until(lambda: {*keys} <= {*shop.signals("began")}, "an alert for each problem")
     found = shop.health(code=1)
     for fault in FAULTS:
-        (problem,) = (
-            p for p in found if p["code"] == fault.code and re.search(fault.cause, p["text"])
-        )
-        assert fault.next_step in problem["advice"], fault.name
+        named = [p for p in found if p["code"] == fault.code and re.search(fault.cause, p["text"])]
+        assert len(named) == 1, f"{fault.name} in {found}"
+        assert fault.next_step in named[0]["advice"], fault.name
     assert len(found) == len(FAULTS), found
 
     for fault in FAULTS:
