@@ -91,34 +91,35 @@ def send_succeeded(messages: "Sequence[Message]") -> None:
             run_guarded(partial(send_task_finished, message))
 
 
+def _dead_letter(facts: Mapping[str, Any]) -> "Message | None":
+    """Read the signal's message, or rebuild it if this thread cannot get a connection."""
+    try:
+        messages = get_model("Message").objects.using(facts["using"])
+        letter: Message | None = messages.filter(pk=facts["id"]).first()
+    except (InterfaceError, OperationalError):
+        if not facts.get("_rebuild"):  # this process has not claimed it
+            raise
+        letter = facts["_rebuild"]()
+    return letter
+
+
 def logs_failure(facts: Mapping[str, Any]) -> bool:
     """Return whether task_finished will put an error for this dead letter into the same log."""
     with suppress(Exception):  # the framework logs only a task that has a result
         is_imported = facts["subject"].rpartition(".")[0] in sys.modules
         if is_imported and logs_finished_tasks() and framework_prints_traceback():
-            result_of(get_model("DeadLetter").objects.using(facts["using"]).get(pk=facts["id"]))
-            return True
+            return bool((letter := _dead_letter(facts)) and result_of(letter))
     return False
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
-def send_finished_for_dead_letter(
-    *,
-    id: int,
-    using: str,
-    content_type: str | None,
-    reason: str,
-    description: str,
-    exception: BaseException | None,
-    **facts: Any,
-) -> None:
+def send_finished_for_dead_letter(*, reason: str, description: str, **facts: Any) -> None:
     """Send task_finished for a message dead-lettered by a worker, the reaper or an operator."""
-    if content_type != TASK:
+    if facts["content_type"] != TASK or (letter := _dead_letter(facts)) is None:
         return
-    letter = get_model("Message").objects.using(using).filter(pk=id).first()
-    if letter is None:
-        return
-    if exception is None:  # a log that expects an exception would report "NoneType: None"
+    if (
+        exception := facts["exception"]
+    ) is None:  # a log that expects an exception would report "NoneType: None"
         kind = Discarded if reason == "Discarded" else DeadLettered
         exception = kind(f"{reason}: {description}")
     if (letter.subject or "").rpartition(".")[0] in sys.modules:

@@ -16,6 +16,7 @@ from uuid import uuid4
 import sentry_sdk
 from asgiref.sync import sync_to_async
 from django.core.cache import caches
+from django.db import connection
 
 from django_mqlite import Reject, task
 from tests.celery.workers import project as celery
@@ -117,7 +118,18 @@ def reject(text):
     raise Reject("Wrong", text)
 
 
+def query():
+    connection.ensure_connection()
+
+
+def summary(result):
+    facts = result.id, result.status, result.errors, result.worker_ids, result.last_attempted_at
+    return repr((*facts, result.finished_at >= result.last_attempted_at))
+
+
 def after_task(task_result, **_):
+    if "query" in task_result.args:
+        note(summary(task_result))
     if "customer" in task_result.args:
         note(probes.event_of(sentry_sdk.get_isolation_scope())[0])
     if "observed" in task_result.args:

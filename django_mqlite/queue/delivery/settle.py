@@ -1,7 +1,9 @@
 """Settle deliveries: complete, abandon, reject and defer."""
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import copy
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -10,17 +12,25 @@ from typing import TYPE_CHECKING, Any, cast
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ... import signals
+from ... import signals, timing
 from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
 from ...store.base.rows import SettleResult
+from ...store.base.rules import MAX_ERRORS
 from ...store.settle.continuations import Continuation, successors_of
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.notifier import notify_after_commit, notify_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
-from ...utils.error_text import ErrorDetails, describe_error, details_json, is_error, is_requested
+from ...utils.error_text import (
+    ErrorDetails,
+    describe_error,
+    details_json,
+    is_error,
+    is_requested,
+    stored_failures,
+)
 from ..support.base import MessageT, get_model
 from ..support.decorator import async_twin, operation
 from .arguments import check_outcome, checked_leases
@@ -291,6 +301,16 @@ def send_dead_lettered(
 ) -> None:
     """Send the signal about a committed settle that has made its message a dead letter."""
     message = settlement.message
+
+    def rebuild() -> "Message":
+        """Return the message as the settle has left it, without a query. Its end is dated now."""
+        letter, now = copy(message), timing.now_ms()
+        if error := _error_document(settlement, now):
+            letter.errors = [*stored_failures(letter.errors), json.loads(error)][-MAX_ERRORS:]
+        letter.state, letter.finished_at, letter.result = State.DEAD_LETTERED, moment(now), None
+        letter.dead_letter_reason, letter.dead_letter_description = reason, description
+        return letter
+
     signals.send_now(
         using,
         signals.message_dead_lettered,
@@ -302,6 +322,7 @@ def send_dead_lettered(
         description=description,
         exception=settlement.error if is_error(settlement.error) else None,
         logged_traceback=traceback_for_log(message, settlement.details),
+        _rebuild=None if isinstance(message, LeasedMessage) else rebuild,
     )
 
 
