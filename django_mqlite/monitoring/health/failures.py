@@ -132,8 +132,8 @@ def is_failing(survey: Survey, call: FailedMessage) -> bool:
         first, last = failing_since(call), _time(call.last_failure) or survey.now
         if _is_retry(call):
             first, last = survey.counts(call.queue, call.task).failing_since_ms, call.enqueued_at
-        elif call.content_type == MAIL and call.uncounted_retries:  # a pause records no failures
-            last = max(last, call.visible_at)
+        elif call.content_type == MAIL and call.visible_at - first > survey.max_age(call.queue):
+            return True  # it was a problem while it waited, and a pause records no further failures
         return last - (first or last) > survey.max_age(call.queue) / 2
     return bool(call.has_failed) and call.reason not in INTENDED_ENDS
 

@@ -147,7 +147,8 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
             cause = _("its workers are stopping")
         elif not limits.free_leases:
             cause = _("the slots of its max_in_flight (%(limit)d) are all busy")
-            advice = _("Raise that limit, or give slow work its own queue.")
+            needs_slots = 0 < slots.total <= limits.max_in_flight
+            advice = _("Raise that limit.") + f" {advice}" * needs_slots
             calls = [call for call in survey.running if call.queue == name]
         elif survey.serving(name) and not slots.free:
             cause = _("the slots of its workers (%(slots)d) are all busy")

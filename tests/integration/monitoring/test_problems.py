@@ -225,7 +225,7 @@ def test_single_mail_is_a_problem_only_if_the_server_is_at_fault(clock, error, e
     assert codes() == expected
 
 
-@pytest.mark.parametrize(("pause", "expected"), [(5, []), (60, ["task_fails"])])
+@pytest.mark.parametrize(("pause", "expected"), [(60, []), (61, ["task_fails"])])
 def test_long_pause_of_mail_stays_a_problem_while_the_mail_is_offered_again(clock, pause, expected):
     enqueue("jobs", None, subject="mail")
     claim_one("jobs").abandon(delay=0, error=ConnectionRefusedError())
@@ -362,19 +362,28 @@ def test_backlog_behind_a_rate_is_late_only_if_its_tokens_go_unused(clock, make_
     assert codes(queues=("paced",)) == ["late"]
 
 
-@pytest.mark.parametrize(("limit", "cause"), [(1, "max_in_flight (1)"), (3, "workers (2)")])
-def test_busy_workers_are_blamed_only_if_max_in_flight_has_room(clock, make_queue, limit, cause):
+@pytest.mark.parametrize(
+    ("limit", "other", "cause", "advice"),
+    [
+        (1, "jobs", "max_in_flight (1)", "Raise that limit. `manage.py"),
+        (2, "limited", "max_in_flight (2)", "Raise that limit. Add workers"),
+        (3, "limited", "workers (2)", "Add workers"),
+    ],
+)
+def test_advice_for_busy_slots_follows_max_in_flight(
+    clock, make_queue, limit, other, cause, advice
+):
     make_queue("limited", max_in_flight=limit, lock_duration=3_600)
-    for queue in ("limited", "limited", "jobs"):
+    for queue in ("limited", other):
         enqueue(queue, None)
-    for queue in ("limited", "jobs"):
         claim_one(queue, worker="w1")
+    enqueue("limited", None)
     clock.advance(901)
 
     (problem,) = problems(queues=("limited", "jobs"), slots=2)
 
     assert f"{cause} are all busy" in problem.text
-    assert ("Add workers" in problem.advice) == (limit == 3)
+    assert problem.advice.startswith(advice)
 
 
 def test_backlog_behind_max_in_flight_is_late_only_if_nothing_starts(clock, make_queue):
