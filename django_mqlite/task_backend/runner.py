@@ -26,6 +26,7 @@ from ..logs import framework_prints_traceback
 from ..message import TASK, encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
+from ..queue.delivery.settle import rebuild_dead_letter
 from ..queue.delivery.under_lease import retrying
 from ..queue.support.base import get_model
 from ..signals import message_dead_lettered
@@ -97,9 +98,9 @@ def _dead_letter(facts: Mapping[str, Any]) -> "Message | None":
         messages = get_model("Message").objects.using(facts["using"])
         letter: Message | None = messages.filter(pk=facts["id"]).first()
     except (InterfaceError, OperationalError):
-        if not facts.get("_rebuild"):  # this process has not claimed it
+        letter = rebuild_dead_letter(facts["id"], facts["reason"], facts["description"])
+        if letter is None:
             raise
-        letter = facts["_rebuild"]()
     return letter
 
 
@@ -113,13 +114,12 @@ def logs_failure(facts: Mapping[str, Any]) -> bool:
 
 
 @receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
-def send_finished_for_dead_letter(*, reason: str, description: str, **facts: Any) -> None:
+def send_finished_for_dead_letter(**facts: Any) -> None:
     """Send task_finished for a message dead-lettered by a worker, the reaper or an operator."""
     if facts["content_type"] != TASK or (letter := _dead_letter(facts)) is None:
         return
-    if (
-        exception := facts["exception"]
-    ) is None:  # a log that expects an exception would report "NoneType: None"
+    exception, reason, description = facts["exception"], facts["reason"], facts["description"]
+    if exception is None:  # a log that expects an exception would report "NoneType: None"
         kind = Discarded if reason == "Discarded" else DeadLettered
         exception = kind(f"{reason}: {description}")
     if (letter.subject or "").rpartition(".")[0] in sys.modules:

@@ -118,7 +118,9 @@ def reject(text):
     raise Reject("Wrong", text)
 
 
-def query():
+def query(crashes):
+    if crashes:
+        crash()
     connection.ensure_connection()
 
 

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from copy import copy
 from dataclasses import dataclass
 from datetime import datetime
@@ -11,6 +12,7 @@ from random import random
 from typing import TYPE_CHECKING, Any, cast
 
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import Model
 
 from ... import signals, timing
 from ...message import CELERY, TASK
@@ -46,6 +48,9 @@ if TYPE_CHECKING:
 
 UNSTARTED = Abandonment(delay_ms=0, counts=False)
 """The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
+
+_reported: ContextVar["Settlement"] = ContextVar("mqlite_dead_letter")
+"""The settlement whose signal is being sent. It is no argument, because receivers forward those."""
 
 
 @dataclass(slots=True)
@@ -301,29 +306,38 @@ def send_dead_lettered(
 ) -> None:
     """Send the signal about a committed settle that has made its message a dead letter."""
     message = settlement.message
+    token = _reported.set(settlement)
+    try:
+        signals.send_now(
+            using,
+            signals.message_dead_lettered,
+            message,
+            sender=_sender(message),
+            worker=message.locked_by,
+            content_type=message.content_type,
+            reason=reason,
+            description=description,
+            exception=settlement.error if is_error(settlement.error) else None,
+            logged_traceback=traceback_for_log(message, settlement.details),
+        )
+    finally:
+        _reported.reset(token)
 
-    def rebuild() -> "Message":
-        """Return the message as the settle has left it, without a query. Its end is dated now."""
-        letter, now = copy(message), timing.now_ms()
-        if error := _error_document(settlement, now):
-            letter.errors = [*stored_failures(letter.errors), json.loads(error)][-MAX_ERRORS:]
-        letter.state, letter.finished_at, letter.result = State.DEAD_LETTERED, moment(now), None
-        letter.dead_letter_reason, letter.dead_letter_description = reason, description
-        return letter
 
-    signals.send_now(
-        using,
-        signals.message_dead_lettered,
-        message,
-        sender=_sender(message),
-        worker=message.locked_by,
-        content_type=message.content_type,
-        reason=reason,
-        description=description,
-        exception=settlement.error if is_error(settlement.error) else None,
-        logged_traceback=traceback_for_log(message, settlement.details),
-        _rebuild=None if isinstance(message, LeasedMessage) else rebuild,
-    )
+def rebuild_dead_letter(id: int, reason: str, description: str) -> "Message | None":
+    """Return the message whose signal is being sent, if this process has claimed it.
+
+    This needs no query, so its end is dated now, and it lacks the progress of earlier deliveries.
+    """
+    settlement = _reported.get(None)
+    if not (settlement and isinstance(settlement.message, Model) and settlement.message.pk == id):
+        return None
+    letter, now = copy(settlement.message), timing.now_ms()
+    if error := _error_document(settlement, now):
+        letter.errors = [*stored_failures(letter.errors), json.loads(error)][-MAX_ERRORS:]
+    letter.state, letter.finished_at, letter.result = State.DEAD_LETTERED, moment(now), None
+    letter.dead_letter_reason, letter.dead_letter_description = reason, description
+    return letter
 
 
 def _sender(message: object) -> type[Any]:
