@@ -50,7 +50,7 @@ UNSTARTED = Abandonment(delay_ms=0, counts=False)
 """The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
 
 _reported: ContextVar["Settlement"] = ContextVar("mqlite_dead_letter")
-"""The settlement whose signal is being sent. It is no argument, because receivers forward those."""
+"""The settlement being reported. Receivers may serialize the signal's arguments, so it is here."""
 
 
 @dataclass(slots=True)
@@ -327,7 +327,7 @@ def send_dead_lettered(
 def rebuild_dead_letter(id: int, reason: str, description: str) -> "Message | None":
     """Return the message whose signal is being sent, if this process has claimed it.
 
-    This needs no query, so its end is dated now, and it lacks the progress of earlier deliveries.
+    The row is not read, so `finished_at` is approximate, and earlier progress is missing.
     """
     settlement = _reported.get(None)
     if not (settlement and isinstance(settlement.message, Model) and settlement.message.pk == id):
