@@ -89,7 +89,8 @@ JSON_COMMANDS = (
     "schedules nightly", "schedules nightly run", "keys create shop --send jobs", "keys",
     "keys revoke shop", "cancel {scheduled} {active} --yes", "run-now {retrying} {active}",
     "release {locked} {active} --yes", "activate {deferred} {active} --yes",
-    "export jobs --limit 1", "redrive jobs --limit 1", "purge jobs --all --yes",
+    "export jobs --limit 1", "redrive jobs --limit 1", "retry --id {third_dead}",
+    "purge jobs --all --yes",
     "discard {active} {completed} --yes", "prune --all --yes", "empty jobs --yes",
     "backup {directory}/copy.sqlite3", "tasks", "workers", "adopt-copy --yes",
     "clear-copy --force --yes",
@@ -235,23 +236,33 @@ def identifiers() -> Iterator[str]:
     yield from (f"fixture {name}" for name in re.findall(r"@pytest.fixture\ndef (\w+)", source))
 
 
-def command_line() -> Iterator[str]:
-    """Yield the commands with their flags and choices, without the flags of every command."""
-    common = set(BaseCommand().create_parser("", "")._option_string_actions)
+def parsers() -> Iterator[tuple[str, argparse.ArgumentParser]]:
+    """Yield each command and subcommand, such as "mqlite peek", with its parser."""
     for name, app in get_commands().items():
         if app == PACKAGE:
             parser = load_command_class(app, name).create_parser("", name)
-            yield from _parser_lines(name, parser, common)
+            yield name, parser
+            for action in parser._get_positional_actions():
+                if isinstance(action.choices, dict):
+                    yield from ((f"{name} {key}", value) for key, value in action.choices.items())
+
+
+def common_flags() -> set[str]:
+    return set(BaseCommand().create_parser("", "")._option_string_actions)
+
+
+def command_line() -> Iterator[str]:
+    """Yield the commands with their flags and choices, without the flags of every command."""
+    common = common_flags()
+    for command, parser in parsers():
+        yield from _parser_lines(command, parser, common)
 
 
 def _parser_lines(command: str, parser: argparse.ArgumentParser, common: set[str]) -> Iterator[str]:
     required = sum(action.required and action.nargs != "*" for action in parser._actions)
     yield f"command {command} requires {required}"
     for position, action in enumerate(parser._get_positional_actions(), start=1):
-        if isinstance(action.choices, dict):
-            for name, subparser in action.choices.items():
-                yield from _parser_lines(f"{command} {name}", subparser, common)
-        else:
+        if not isinstance(action.choices, dict):
             yield f"argument {command} {position}"
             yield from (f"choice {command} {position} {value}" for value in action.choices or ())
     for flag, action in parser._option_string_actions.items():
@@ -325,6 +336,7 @@ def _messages_in_every_state() -> dict[str, int]:
         "deferred": lambda message: message.defer(),
         "dead": lambda message: message.reject("Broken"),
         "also_dead": lambda message: message.reject("Broken"),
+        "third_dead": lambda message: message.reject("Broken"),
         "locked": lambda message: None,
     }
     ids = {}

@@ -16,6 +16,7 @@ from django.db import connections
 
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
 from django_mqlite.management.cli.help_texts import DETAILS
+from django_mqlite.management.terminal.abbreviations import keep_abbreviations
 from django_mqlite.management.terminal.arguments import add_database, check_text
 from django_mqlite.management.terminal.output import as_command_error, lines
 from django_mqlite.management.terminal.shell_command import ShellCommand
@@ -73,6 +74,7 @@ class Command(ShellCommand):
                 subparser.add_argument("--json", action="store_true", help=text)
             add_database(subparser)
             _add_django_options(subparser)
+            keep_abbreviations(subparser, f"mqlite {name}")
 
     @no_translations
     def handle(self, *args: Any, **options: Any) -> None:
