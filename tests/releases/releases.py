@@ -17,6 +17,7 @@ from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, 
 
 DIRECTORY = Path(__file__).parent
 FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
+VERSION_0_5 = "f8ef92c"  # it shares format 5 with 2592717
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
