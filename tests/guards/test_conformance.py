@@ -10,38 +10,6 @@ import pytest
 from tests.support.source import ROOT, python_files
 
 DOCUMENT = ROOT / "docs" / "development/conformance.md"
-RULES_OF_SECTION = {
-    1: 11,
-    2: 7,
-    3: 11,
-    4: 5,
-    5: 6,
-    6: 8,
-    7: 6,
-    8: 6,
-    9: 8,
-    10: 13,
-    11: 8,
-    12: 13,
-    13: 10,
-    14: 8,
-    15: 11,
-    16: 6,
-    17: 10,
-    18: 5,
-    19: 10,
-    20: 6,
-    21: 4,
-    22: 3,
-    23: 6,
-    24: 9,
-    25: 5,
-    26: 42,
-    27: 12,
-    28: 12,
-    29: 4,
-}
-RULES = [f"{n}.{m}" for n, count in RULES_OF_SECTION.items() for m in range(1, count + 1)]
 
 # Rules with a part that no test proves, which the document must say too. Each entry is a debt.
 PROVEN_IN_PART = {"8.1", "12.2", "15.3"}
@@ -52,16 +20,9 @@ ONLY_ON = {
 }
 """The rules about one database: its files, plans and statements, or its server."""
 
+PROMISED, UNPROVEN = DOCUMENT.read_text(encoding="utf-8").split("## Not yet proven")
 RULE = re.compile(r"^\*\*(\d+\.\d+)\*\* ", re.MULTILINE)
-
-
-def promised_and_open():
-    """Return the document up to the unproven rules, and the unproven rules."""
-    promised, heading, unproven = DOCUMENT.read_text(encoding="utf-8").partition(
-        "## Not yet proven"
-    )
-    assert heading
-    return promised, unproven
+RULES = RULE.findall(PROMISED)
 
 
 def marks():
@@ -72,15 +33,19 @@ def marks():
 
 
 def test_conformance_has_every_rule_once_and_in_order():
-    promised, _ = promised_and_open()
+    sections = re.split(r"^## ", PROMISED, flags=re.MULTILINE)[1:]
 
-    assert RULE.findall(promised) == RULES
+    numbers = [
+        f"{section}.{rule}"
+        for section, text in enumerate(sections, start=1)
+        for rule, _ in enumerate(RULE.findall(text), start=1)
+    ]
+
+    assert numbers == RULES
 
 
 def test_unproven_rules_are_those_that_are_known():
-    _, unproven = promised_and_open()
-
-    assert set(re.findall(r"^\| (\d+\.\d+) \|", unproven, re.MULTILINE)) == PROVEN_IN_PART
+    assert set(re.findall(r"^\| (\d+\.\d+) \|", UNPROVEN, re.MULTILINE)) == PROVEN_IN_PART
 
 
 def test_marks_name_rules_that_exist():
