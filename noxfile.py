@@ -173,7 +173,7 @@ def latest_python(session: nox.Session) -> None:
         install(session, django)
         pytest(session, QUICK, "--area=core")
     install(session, NEWEST[1])
-    pytest(session, PROCESSES)
+    pytest(session, PROCESSES, "--new-interpreters")
 
 
 @nox.session(name="python-versions", python=["3.13", "3.14"], venv_backend=CONDA, tags=["all"])

@@ -12,10 +12,6 @@ from itertools import filterfalse
 import django
 import pytest
 from django.apps import apps
-from django.core.management.commands import flush
-from django.core.management.sql import emit_post_migrate_signal
-from django.db.backends.base.introspection import BaseDatabaseIntrospection
-from django.db.models.signals import post_migrate
 from hypothesis import settings
 
 from django_mqlite.utils.engines import Engine
@@ -24,7 +20,10 @@ from example_project.postgresql import find_binaries
 TESTS_POSTGRESQL = os.environ.get("MQLITE_TEST_ENGINE") == "postgresql"
 TESTS_LIBSQL = os.environ.get("MQLITE_TEST_ENGINE") == "libsql"
 
-pytest_plugins = [f"tests.support.{name}" for name in ("areas", "rules", "tiers", "workers")]
+pytest_plugins = [
+    f"tests.support.{name}"
+    for name in ("areas", "forks", "lanes", "resets", "rules", "tiers", "workers")
+]
 
 if sys.platform == "win32":  # these import modules of POSIX, and have no quick tests
     collect_ignore = [
@@ -113,11 +112,15 @@ def pytest_make_parametrize_id(val: object) -> str | None:
     return None
 
 
+def pytest_sessionstart() -> None:
+    """Collect garbage less often, also while the tests are imported."""
+    gc.set_threshold(20_000)
+
+
 def pytest_collection_finish() -> None:
-    """Collect garbage less often, and without traversing all collected tests."""
+    """Keep the garbage collector from traversing all collected tests."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(20_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -128,32 +131,6 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     if session.config.getoption("--no-skips") and reporter and reporter.stats.get("skipped"):
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
-
-
-@pytest.fixture(scope="session")
-def django_db_setup(django_db_setup):
-    """Keep content types and permissions in a flush: creating them again took most of its time."""
-    from django.contrib.contenttypes.management import create_contenttypes  # noqa: PLC0415
-
-    kept = ("auth_permission", "django_content_type")
-    every_table = BaseDatabaseIntrospection.django_table_names
-
-    def flushed_tables(*arguments, **options):
-        return [table for table in every_table(*arguments, **options) if table not in kept]
-
-    def disconnect():
-        post_migrate.disconnect(create_contenttypes)
-        post_migrate.disconnect(dispatch_uid="django.contrib.auth.management.create_permissions")
-
-    def after_flush(*arguments, **options):
-        disconnect()  # a change of INSTALLED_APPS connects the receivers again
-        emit_post_migrate_signal(*arguments, **options)
-
-    disconnect()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(BaseDatabaseIntrospection, "django_table_names", flushed_tables)
-        patch.setattr(flush, "emit_post_migrate_signal", after_flush)
-        yield
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -59,7 +59,9 @@ def site(running) -> Site:
 @pytest.fixture(scope="package")
 def shared_context(browser):
     """A context for many tests, so that its cache keeps the admin's static files."""
-    return browser.new_context()
+    context = browser.new_context()
+    context.new_page()  # keeps the window open, because a new window is much slower than a new tab
+    return context
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from subprocess import DEVNULL
 from typing import Any
 from unittest.mock import patch
 
@@ -18,6 +19,7 @@ from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue
 from django_mqlite.queue.workers import registered_workers, unregister
 from django_mqlite.types import WorkerRecord
 from example_project.processes import Child, Processes
+from tests.support.forks import start_module
 from tests.support.operations import counters, register_counted
 from tests.support.waiting import wait_until
 
@@ -34,6 +36,16 @@ SELECT queue, state, enqueued_at, body, finished_at, dead_letter_reason
        (WITH RECURSIVE n(value) AS (SELECT 1 UNION ALL SELECT value + 1 FROM n LIMIT %s)
         SELECT value FROM n)
 """
+
+
+class ForkedProcesses(Processes):
+    def start(self, name: str, *arguments: str) -> Child:
+        log = self.log_directory / f"{name}.log"
+        with log.open("wb") as output:
+            streams = {"stdin": DEVNULL, "stdout": output, "stderr": output}
+            popen = start_module(*arguments, env=dict(os.environ), **streams)
+        self.children.append(Child(name=name, popen=popen, log=log))
+        return self.children[-1]
 
 
 @dataclass(kw_only=True)
@@ -189,7 +201,7 @@ def running_site(directory: Path) -> Iterator[Site]:
     )
     connections.settings[ALIAS] = {**connections.settings["default"], "NAME": str(path)}
     try:
-        with Processes(log_directory=directory) as processes:
+        with ForkedProcesses(log_directory=directory) as processes:
             migrate = processes.start("migrate", "example_project.manage", "migrate")
             assert migrate.popen.wait(60) == 0, migrate.output()
             processes.forget(migrate)

@@ -117,6 +117,7 @@ def analyze():
 @pytest.mark.parametrize(
     "analyzed", ["empty", *(pytest.param(n, marks=pytest.mark.exhaustive) for n in ("new", "full"))]
 )
+@pytest.mark.usefixtures("new_tables")
 def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
     @task(bind=True, rate_limit="1000/s")
     def member(self):

@@ -20,6 +20,8 @@ from tests.http.serving import Client, Server, b64, lease_of, start_server
 from tests.support.subsets import short_and_long
 from tests.support.waiting import PATIENCE, wait_until
 
+pytestmark = pytest.mark.new_interpreter
+
 ROUNDS = short_and_long(2, 4, "MQLITE_TEST_CRASH_ROUNDS")
 LOCK_MS = 3_000
 

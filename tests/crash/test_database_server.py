@@ -35,7 +35,7 @@ from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.workers import ALIAS, WorkerDatabase, at_alias
 
-pytestmark = pytest.mark.postgresql_only("SQLite has no server")
+pytestmark = [pytest.mark.new_interpreter, pytest.mark.postgresql_only("SQLite has no server")]
 
 OTHERS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 

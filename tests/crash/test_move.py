@@ -20,7 +20,11 @@ from tests.support.engines import execute
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS
 
-pytestmark = [pytest.mark.postgresql_only("moves to PostgreSQL"), pytest.mark.rule("25.4")]
+pytestmark = [
+    pytest.mark.new_interpreter,
+    pytest.mark.postgresql_only("moves to PostgreSQL"),
+    pytest.mark.rule("25.4"),
+]
 
 OLD = "old"
 old, new = Message.objects.db_manager(OLD), Message.objects.db_manager(ALIAS)

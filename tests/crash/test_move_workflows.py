@@ -16,7 +16,11 @@ from tests.releases.project.tasks import add
 from tests.support import engines, postgresql
 from tests.support.workers import ALIAS, at_alias
 
-pytestmark = [pytest.mark.postgresql_only("moves to PostgreSQL"), pytest.mark.rule("25.4")]
+pytestmark = [
+    pytest.mark.new_interpreter,
+    pytest.mark.postgresql_only("moves to PostgreSQL"),
+    pytest.mark.rule("25.4"),
+]
 
 OLD = "old"
 

@@ -16,6 +16,8 @@ from tests.support.source import ROOT
 from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 
+pytestmark = pytest.mark.new_interpreter
+
 ROUNDS = short_and_long(3, 8, "MQLITE_TEST_CRASH_ROUNDS")
 
 

@@ -24,6 +24,7 @@ from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS, Worker, WorkerDatabase, at_alias
 
 pytestmark = [
+    pytest.mark.new_interpreter,
     pytest.mark.postgresql_only("SQLite serves one machine"),
     pytest.mark.exhaustive,
     pytest.mark.rule("25.1"),

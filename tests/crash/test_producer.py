@@ -11,6 +11,7 @@ from tests.support.files import create_database, running
 from tests.support.subsets import short_and_long
 
 pytestmark = [
+    pytest.mark.new_interpreter,
     pytest.mark.usefixtures("subprocesses"),
     pytest.mark.parametrize("rounds", short_and_long(60, 200, "MQLITE_TEST_CRASH_ROUNDS")),
 ]

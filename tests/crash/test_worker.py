@@ -9,6 +9,8 @@ import pytest
 
 from tests.support.waiting import HOUR, wait_until
 
+pytestmark = pytest.mark.new_interpreter
+
 
 @pytest.mark.rule("10.2")
 def test_message_that_kills_its_workers_becomes_a_dead_letter(database):

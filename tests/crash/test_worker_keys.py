@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS, IS_POSTGRESQL, database_in
 
 # The processes run once, whatever the number of xdist workers.
-pytestmark = pytest.mark.xdist_group("keyed")
+pytestmark = [pytest.mark.new_interpreter, pytest.mark.xdist_group("keyed")]
 
 KILLS = short_and_long(2, 20, "MQLITE_TEST_CRASH_ROUNDS")
 WORKERS = 2

@@ -18,6 +18,8 @@ from tests.support.subsets import short_and_long
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.models import Effect
 
+pytestmark = pytest.mark.new_interpreter
+
 MESSAGES_PER_RUN = 10
 
 # Records each time that a batch stops waiting for its members.

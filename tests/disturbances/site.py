@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -13,7 +12,7 @@ import psutil
 
 from example_project.postgresql import Server
 from tests.disturbances.ledger import Entry, Ledger
-from tests.support.source import ROOT
+from tests.support.forks import start_module
 from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import Worker, WorkerDatabase
 
@@ -59,9 +58,8 @@ class Site:
     @cached_property
     def _client(self) -> subprocess.Popen[str]:
         """A process for the project's calls, which keeps its Celery app out of pytest."""
-        client = subprocess.Popen(
-            [sys.executable, "-m", PROJECT],
-            cwd=ROOT,
+        client = start_module(
+            PROJECT,
             env={**os.environ, **self.environment(), "MQLITE_TEST_TIMEOUT": str(PATIENCE)},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

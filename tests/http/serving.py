@@ -6,7 +6,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from contextlib import closing
 from dataclasses import dataclass, field
 from http.client import HTTPConnection
@@ -15,7 +14,7 @@ from typing import Any
 
 import httpx
 
-from tests.support.source import ROOT
+from tests.support.forks import start_module
 from tests.support.waiting import PATIENCE, wait_until
 
 TOKEN = "the-root-token-of-tests"
@@ -29,20 +28,19 @@ def free_port() -> int:
 
 
 def command_of(kind: str, port: int) -> list[str]:
-    """Return the command that serves the broker in this way."""
-    python = [sys.executable, "-m"]
+    """Return the module that serves the broker in this way, and its arguments."""
     match kind:
         case "runbroker":
-            return [*python, "django", "runbroker", f"--port={port}"]
+            return ["django", "runbroker", f"--port={port}"]
         case "asgi":
             site = "tests.http.site:asgi_application"
-            return [*python, "uvicorn", site, f"--port={port}", "--no-access-log"]
+            return ["uvicorn", site, f"--port={port}", "--no-access-log"]
         case "wsgi":
             options = [f"--bind=127.0.0.1:{port}", "--threads=24", "--log-level=warning"]
-            return [*python, "gunicorn", *options, "tests.http.site:application"]
+            return ["gunicorn", *options, "tests.http.site:application"]
         case "waitress":
             options = [f"--listen=127.0.0.1:{port}", "--threads=4"]
-            return [*python, "waitress", *options, "tests.http.site:application"]
+            return ["waitress", *options, "tests.http.site:application"]
     raise AssertionError(kind)
 
 
@@ -99,9 +97,9 @@ def start_server(kind: str, database: str, log: Path, *options: str, **environme
         **environment,
     }
     with log.open("wb") as output:
-        popen = subprocess.Popen(
-            [*command_of(kind, port), *options],
-            cwd=ROOT,
+        popen = start_module(
+            *command_of(kind, port),
+            *options,
             env={name: value for name, value in {**os.environ, **variables}.items() if value},
             stdin=subprocess.DEVNULL,
             stdout=output,

@@ -29,7 +29,8 @@ CUTS = 1 if IS_LONG else 16
 
 LOCK_MS = 600_000
 
-pytestmark = pytest.mark.rule("24.7")
+# A fork would not inherit the limit that many_files() raises.
+pytestmark = [pytest.mark.new_interpreter, pytest.mark.rule("24.7")]
 
 
 @pytest.fixture(scope="module", autouse=True)

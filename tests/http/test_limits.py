@@ -176,6 +176,7 @@ def capped(subprocesses, file, http, tmp_path):
         server.end()
 
 
+@pytest.mark.new_interpreter
 def test_costly_requests_are_answered_under_a_cap_on_memory_and_time(capped):
     server, client, process = capped
     queue, topic, expr = client.queue(), client.new_name("t"), r'# matches "\\w{100}x"'
@@ -200,6 +201,7 @@ def test_costly_requests_are_answered_under_a_cap_on_memory_and_time(capped):
     assert "Traceback" not in server.output
 
 
+@pytest.mark.new_interpreter
 def test_too_many_connections_are_closed_and_logged_once(capped):
     server, client, process = capped
     queue = client.queue()

@@ -66,6 +66,7 @@ def test_runbroker_does_not_use_uvloop_which_would_swallow_term(start, tmp_path)
 
 @pytest.mark.rule("19.6")
 @pytest.mark.parametrize("kind", ["runbroker", "asgi", "wsgi"])
+@pytest.mark.new_interpreter
 def test_term_ends_waiting_requests_with_an_empty_answer(start, kind):
     # The signal does not reach the WSGI view, whose own limit ends the request.
     server, client = start(kind, MQLITE_TEST_WSGI_WAIT="0.5")
@@ -84,6 +85,7 @@ def test_term_ends_waiting_requests_with_an_empty_answer(start, kind):
 
 @pytest.mark.rule("19.6")
 @pytest.mark.parametrize("kind", ["runbroker", "asgi", "wsgi"])
+@pytest.mark.new_interpreter
 def test_every_message_that_was_acknowledged_before_a_stop_is_stored(start, database, kind):
     server, client = start(kind)
     queue = client.queue()

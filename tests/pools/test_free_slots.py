@@ -184,6 +184,7 @@ def test_discarded_task_that_holds_the_gil_is_ended(pool, set_constants):
 
 @pools("processes", rarely=["children", "celery prefork"])
 @pytest.mark.parametrize("damage", [project.leak_files, project.write_to_sockets])
+@pytest.mark.new_interpreter
 def test_child_with_broken_descriptors_is_replaced(pool, database, set_constants, damage):
     attempts = "queue.delivery.under_lease.MAX_ATTEMPTS_WITHOUT_FILES"
     set_constants({f"{SUPERVISOR}.KILL_AFTER": 0.1, attempts: 3})
@@ -199,6 +200,7 @@ def test_child_with_broken_descriptors_is_replaced(pool, database, set_constants
 
 
 @pools("threads")
+@pytest.mark.new_interpreter
 def test_only_process_without_descriptors_exits_before_other_tasks_fail(pool, database):
     worker = pool.start("--threads=1")
 
@@ -216,6 +218,7 @@ def test_only_process_without_descriptors_exits_before_other_tasks_fail(pool, da
 
 @pools("processes")
 @pytest.mark.skipif(not psutil.LINUX, reason="NOT TESTED: only Linux has prlimit()")
+@pytest.mark.new_interpreter
 def test_supervisor_survives_a_lack_of_descriptors(pool):
     worker = pool.start()
     run_quick_tasks(pool)

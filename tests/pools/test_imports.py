@@ -1,9 +1,13 @@
 """A running worker imports nothing: a deployment may have replaced the files."""
 
+import pytest
+
 from tests.celery.workers.project import notes
 
 from . import project
 from .conftest import pools
+
+pytestmark = pytest.mark.new_interpreter
 
 
 @pools("threads", "celery prefork", rarely=["async", "children", "processes", "celery threads"])

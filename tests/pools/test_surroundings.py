@@ -22,12 +22,14 @@ DIFFERENCES = {
 
 @pytest.mark.rule("10.12")
 @pools(*ARGUMENTS)
+@pytest.mark.new_interpreter
 def test_task_has_the_surroundings_of_a_command(pool, database):
     # A thread would keep runworker from forking its children.
     compare_with_command(pool, database, "" if pool.name in ("children", "processes") else "thread")
 
 
 @pools("processes", rarely=["children"])
+@pytest.mark.new_interpreter
 def test_task_in_a_spawned_child_has_the_surroundings_of_a_command(pool, database):
     compare_with_command(pool, database, "thread")
 

@@ -12,7 +12,11 @@ from tests.support.engines import execute
 from tests.support.reads import reads
 from tests.support.subsets import short_and_long, variations
 
-pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("27.6")]
+pytestmark = [
+    pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("new_tables"),
+    pytest.mark.rule("27.6"),
+]
 
 messages = Message.objects
 

@@ -7,7 +7,6 @@ drop the locks of the process.
 import os
 import sqlite3
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -15,9 +14,9 @@ from pathlib import Path
 import django
 from django.db import connection as default_connection
 
+from tests.support.forks import start_module
 from tests.support.machines import MACHINE
 from tests.support.schema import GOLDEN
-from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 
 
@@ -57,9 +56,9 @@ def running(
     a `machine`, the module can act as if it ran there: see tests/support/machines.py.
     """
     variables = {} if machine is None else {MACHINE: machine}
-    with subprocess.Popen(
-        [sys.executable, "-m", module, *map(str, arguments)],
-        cwd=ROOT,
+    with start_module(
+        module,
+        *map(str, arguments),
         env=os.environ
         | {"MQLITE_TEST_DATABASE": str(database), "DJANGO_SETTINGS_MODULE": "tests.settings"}
         | {"MQLITE_TEST_CORE_ONLY": "1"}  # the database has only the core's tables

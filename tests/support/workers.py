@@ -10,7 +10,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -27,6 +26,7 @@ from django_mqlite.worker.upkeep.registry import release_all
 from tests.settings import ENGINE
 from tests.support import postgresql, sqld
 from tests.support.engines import execute
+from tests.support.forks import start_module
 from tests.support.source import ROOT
 from tests.support.transactions import another_writer_gets_in, connect_driver, lock_tables
 from tests.support.waiting import PATIENCE, wait_until
@@ -330,11 +330,11 @@ class WorkerDatabase:
         **environment: str,
     ) -> Worker:
         """Start `manage.py` with this command, by a launcher of tests/support/launchers.py."""
-        launch = ("-m", "tests.support.launchers", launcher) if launcher else ()
+        launch = ("tests.support.launchers", launcher, "-m") if launcher else ()
         log = self.beside / f"process-{len(self.workers)}.log"
         with log.open("wb") as output:
-            popen = subprocess.Popen(
-                [sys.executable, *launch, "-m", module, *command],
+            popen = start_module(
+                *(*launch, module, *command),
                 cwd=cwd,
                 env={**os.environ, **self.environment(), **environment},
                 stdin=subprocess.DEVNULL,

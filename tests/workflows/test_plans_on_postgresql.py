@@ -22,6 +22,7 @@ from tests.support.statements import statements_of
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),
     pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("new_tables"),
 ]
 
 TABLES = "mqlite_messages, mqlite_steps"

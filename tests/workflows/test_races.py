@@ -549,6 +549,7 @@ def with_ended_child():
     return run
 
 
+@pytest.mark.usefixtures("new_tables")
 def test_run_in_use_costs_the_sweep_little_and_is_woken_later():
     held = batch([Call(echo, 0)] * 200)
     Message.objects.discard_many(claim_ids("default", limit=200))

@@ -26,6 +26,7 @@ def call(app, configure):
     return lambda name, **options: app.send_task(name, **options).get(PATIENCE)
 
 
+@pytest.mark.new_interpreter
 def test_worker_sets_up_once_and_its_children_inherit_the_setup(app, celery, call):
     worker = celery(
         *("worker", "-c1", "-n", "one@host", "--max-tasks-per-child=1", "--soft-time-limit=1"),
@@ -69,6 +70,7 @@ def test_other_pools_run_tasks_of_the_selected_queues_in_the_worker(start, call,
     assert unserved.state == "PENDING"
 
 
+@pytest.mark.new_interpreter
 def test_warm_shutdown_waits_after_repeated_signals_to_every_process(database, start):
     worker, result, later = start(), wait.delay(), add.delay(1, 2)
     wait_until(notes, "the task")
@@ -87,6 +89,7 @@ def test_warm_shutdown_waits_after_repeated_signals_to_every_process(database, s
 @pytest.mark.parametrize(
     "pool", ["prefork", *(pytest.param(name, marks=exhaustive) for name in ("solo", "threads"))]
 )
+@pytest.mark.new_interpreter
 def test_cold_shutdown_fails_the_running_task(start, pool):
     worker, result = start("-P", pool, f"--pidfile={file('pid')}"), wait.delay()
     wait_until(notes, "the task")
@@ -168,6 +171,7 @@ def test_worker_refuses_an_invalid_limit_even_without_checks(celery, configure):
     assert "The soft_time_limit '5m' is not supported" in worker.output
 
 
+@pytest.mark.new_interpreter
 def test_commands_call_purge_and_status(celery):
     assert celery("call", "add", "--args=[1,2]").ended_well()
 

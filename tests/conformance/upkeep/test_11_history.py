@@ -40,7 +40,7 @@ FORGET_STATISTICS = {
 
 
 @pytest.fixture
-def site(transactional_db, clock, monkeypatch):
+def site(transactional_db, new_tables, clock, monkeypatch):
     for name in LIMITS:
         monkeypatch.setattr(f"django_mqlite.{name}", 200)
     yield OldSite()

@@ -17,6 +17,8 @@ from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import IS_POSTGRESQL
 
+pytestmark = pytest.mark.new_interpreter
+
 MQLITE = f"{sys.executable} -m django mqlite"
 REAPER = f"{sys.executable} -m django runreaper"
 WORKER = f"{sys.executable} -m django runworker --queues jobs"

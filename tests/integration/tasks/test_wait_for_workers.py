@@ -217,6 +217,7 @@ def test_error_of_the_reading_thread_reaches_the_waiter(monkeypatch, error, time
         calls.bare.enqueue().wait(timeout)
 
 
+@pytest.mark.new_interpreter
 def test_wait_leaves_the_task_to_a_worker_of_the_test(database, request):
     with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
         worker = database.start()

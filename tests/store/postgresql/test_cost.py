@@ -18,6 +18,7 @@ from tests.support.subsets import variations
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),
     pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("new_tables"),
     pytest.mark.rule("2.5"),
 ]
 

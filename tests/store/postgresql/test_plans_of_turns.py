@@ -15,6 +15,7 @@ from tests.support.reads import reads
 pytestmark = [
     pytest.mark.postgresql_only("counts rows with the statistics of PostgreSQL"),
     pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("new_tables"),
     pytest.mark.rule("27.6"),
 ]
 

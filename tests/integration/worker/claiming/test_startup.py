@@ -16,6 +16,8 @@ from tests.support.files import create_database
 from tests.support.launchers import needs_file_modes
 from tests.support.subsets import cross_product
 
+pytestmark = pytest.mark.new_interpreter
+
 # Served queues
 
 

@@ -23,9 +23,12 @@ from tests.support.workers import ALIAS, wait_all_gone
 
 STOPS = [signal.SIGTERM, signal.SIGINT]
 
-pytestmark = pytest.mark.skipif(
-    not hasattr(os, "killpg"), reason="NOT TESTED: groups of processes are POSIX"
-)
+pytestmark = [
+    pytest.mark.new_interpreter,
+    pytest.mark.skipif(
+        not hasattr(os, "killpg"), reason="NOT TESTED: groups of processes are POSIX"
+    ),
+]
 
 
 @pytest.fixture(autouse=True)

@@ -17,6 +17,7 @@ from tests.support.reads import reads
 pytestmark = [
     pytest.mark.postgresql_only("only PostgreSQL keeps the index entries of dead rows"),
     pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("new_tables"),
 ]
 
 NARROW = 9
