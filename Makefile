@@ -1,7 +1,8 @@
 PYTHON ?= python3
 # demo, serve, test and rule also take DATABASE=postgresql, and then start a temporary server.
 DATABASE = sqlite
-# test also takes AREA=all or a folder of tests such as AREA=celery, and TIER=processes.
+# test also takes AREA=all or a folder of tests such as AREA=celery, TIER=processes, and
+# options for pytest in ARGS.
 AREA = core
 TIER = quick
 BIN := .venv/bin
@@ -28,7 +29,7 @@ demo: $(DEMO) ## Run the shop, kill a worker, and audit every order
 
 test: $(INSTALLED) ## Test the core and a sample of the rest; or AREA=celery, or AREA=all
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
-	$(PYTEST) -q -n 2 --dist loadgroup --tier=$(TIER) --area=$(AREA)
+	$(PYTEST) -q -n 2 --dist loadgroup --tier=$(TIER) --area=$(AREA) $(ARGS)
 	@$(if $(filter core,$(AREA)),echo "That was the core and a sample of the rest. Try AREA=celery or AREA=all.")
 
 rule: $(INSTALLED) ## Run the tests of a rule of docs/development/conformance.md, for example RULE=4.2

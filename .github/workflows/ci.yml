@@ -13,23 +13,32 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  lanes:
     runs-on: ubuntu-latest
-    timeout-minutes: 15
+    timeout-minutes: 5
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.11"
-      - run: make test
+      - uses: actions/checkout@v7
+      - id: list
+        shell: bash
+        run: |
+          jobs=$(.ci/run --jobs | jq -Rnc '[inputs]')
+          echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
 
-  ci:
+  lane:
+    name: ${{ matrix.lane }}
+    needs: lanes
+    strategy:
+      fail-fast: false
+      matrix:
+        lane: ${{ fromJSON(needs.lanes.outputs.jobs) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 25
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.lane }}
 
   platforms:
     strategy:
@@ -39,8 +48,8 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: python -m pip install -e ".[demo,dev,docs]"
@@ -54,7 +63,7 @@ jobs:
     outputs:
       sessions: ${{ steps.list.outputs.sessions }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: |
           sessions=$(pipx run --spec 'nox[uv]' nox --list --json --tags all extra | jq -c 'map(.session)')
@@ -69,11 +78,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the code of earlier releases comes from the history
       - uses: ./.github/actions/setup
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: sudo apt-get update && sudo apt-get install -y redis-server
       - run: sudo apt-get install -y --no-install-recommends wine wine64 binutils-mingw-w64-x86-64
         if: startsWith(matrix.session, 'wine')
@@ -90,6 +99,6 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
       - run: make nox ARGS="--session django-prerelease"

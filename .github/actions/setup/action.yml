@@ -4,7 +4,7 @@ description: Install the versions of Python and the programs that the tests need
 runs:
   using: composite
   steps:
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v7
       with:
         python-version: | # the last one is the default
           3.15
