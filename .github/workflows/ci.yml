@@ -34,7 +34,7 @@ jobs:
       matrix:
         lane: ${{ fromJSON(needs.lanes.outputs.jobs) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 25
+    timeout-minutes: 45 # above the limit in .ci/run, which reports a lane that hangs
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -90,7 +90,7 @@ jobs:
           container=$(docker create ghcr.io/tursodatabase/libsql-server:v0.24.32)
           sudo docker cp "$container:/bin/sqld" /usr/local/bin/sqld
         if: startsWith(matrix.session, 'libsql')
-      - run: make nox ARGS='--session "$$SESSION"'
+      - run: make nox ARGS="--session \"$SESSION\""
         env:
           SESSION: ${{ matrix.session }}
 
