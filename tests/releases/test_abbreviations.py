@@ -1,9 +1,7 @@
-"""A prefix that abbreviated a flag in a release still means that flag.
-
-If a new flag makes one ambiguous, add the prefix to management/terminal/abbreviations.py.
-"""
+"""A prefix that abbreviated a flag in a release still means that flag."""
 
 import re
+from argparse import ArgumentParser
 from collections import defaultdict
 
 import pytest
@@ -22,10 +20,10 @@ def matches(prefix, flags):
     return [prefix] if prefix in flags else [flag for flag in flags if flag.startswith(prefix)]
 
 
-def released_abbreviations(current):
+def released_abbreviations(current, releases=RELEASES):
     """Yield the command, each unique prefix and its flag. Django's own flags are not recorded."""
     common = common_flags()
-    for lines in RELEASES.values():
+    for lines in releases.values():
         interface, recorded = "\n".join(lines), defaultdict(set)
         for command, flag in re.findall(r"^flag (.+?) (--\S+)", interface, re.MULTILINE):
             recorded[command].add(flag)
@@ -36,33 +34,37 @@ def released_abbreviations(current):
                 yield from ((command, p, flag) for p in prefixes if matches(p, flags) == [flag])
 
 
-def broken_abbreviations(current):
+def broken_abbreviations(current, releases=RELEASES):
     def works(command, prefix, flag):
         actions = current[command]._option_string_actions
         return [actions[match] for match in matches(prefix, actions)] == [actions[flag]]
 
-    return {item for item in released_abbreviations(current) if not works(*item)}
+    return {item for item in released_abbreviations(current, releases) if not works(*item)}
 
 
 @pytest.mark.sample
 def test_released_abbreviations_keep_their_meaning():
-    assert broken_abbreviations(dict(parsers())) == TAKEN_OVER
+    advice = "Add these prefixes to django_mqlite/management/terminal/abbreviations.py."
+
+    assert broken_abbreviations(dict(parsers())) == TAKEN_OVER, advice
 
 
 @pytest.mark.parametrize(
-    ("command", "new", "old", "prefixes"),
+    ("new", "old", "prefixes"),
     [
-        ("runworker", "--batch", "--burst", ["--b"]),
-        ("mqlite why", "--try", "--traceback", ["--t", "--tr"]),
-        ("mqlite peek", "--lim", "--limit", ["--l", "--li", "--lim"]),
+        ("--last", "--limit", ["--l"]),
+        ("--lim", "--limit", ["--l", "--li", "--lim"]),
+        ("--try", "--traceback", ["--t", "--tr"]),
+        ("--other", None, []),
     ],
 )
-def test_new_flag_that_takes_over_an_abbreviation_is_reported(command, new, old, prefixes):
-    current = dict(parsers())
+def test_new_flag_that_takes_over_an_abbreviation_is_reported(new, old, prefixes):
+    releases = {"first": ["command ship requires 0", "flag ship --limit VALUE"]}
+    parser = ArgumentParser()
+    for flag in ("--limit", "--traceback", new):
+        parser.add_argument(flag)
 
-    current[command].add_argument(new)
-
-    assert broken_abbreviations(current) - TAKEN_OVER == {(command, p, old) for p in prefixes}
+    assert broken_abbreviations({"ship": parser}, releases) == {("ship", p, old) for p in prefixes}
 
 
 def test_only_released_abbreviations_are_kept():
