@@ -200,7 +200,7 @@ def free_threaded(session: nox.Session) -> None:
     ("python", "django", "server", "options"),
     [
         (*OLDEST, "14", [QUICK, PROCESSES, f"--deselect={NEEDS_DJANGO_6_1}"]),
-        ("3.14", NEWEST[1], "18", [QUICK, PROCESSES]),
+        ("3.14", NEWEST[1], "18", [QUICK, PROCESSES, "--new-interpreters"]),
         ("3.14", NEWEST[1], "18", [EXHAUSTIVE, *IN_OWN_SESSIONS]),
     ],
     ids=["14", "18", "18-exhaustive"],

@@ -97,6 +97,7 @@ def machines_of(database) -> set[str]:
 
 
 @pytest.mark.parametrize("kills", short_and_long(3, 25))
+@pytest.mark.new_interpreter
 def test_eight_killed_workers_on_two_machines_keep_the_contract(database, kills):
     def start(index):
         return start_on(database, list(CLOCK_ERRORS)[index % 2], "--queues=atomic", "--threads=2")

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.waiting import HOUR
 
+pytestmark = pytest.mark.new_interpreter
+
 HANDLERS = [f"tests.support.worker_app.{name}" for name in ("handlers", "thread_killers")]
 KILLERS = {"MQLITE_TEST_OPTIONS": json.dumps({"HANDLERS": HANDLERS})}
 LOG = "a handler thread was ended by SystemExit outside its handler; this process is exiting"

@@ -157,6 +157,7 @@ def test_child_is_replaced_above_max_memory(site):
 
 
 @exhaustive
+@pytest.mark.new_interpreter
 def test_term_drains_after_a_task_has_used_signals_in_asyncio(site):
     site.enqueue("task", "asyncio", "use_asyncio_signals")
     site.enqueue("task", "running", "wait", "finish")

@@ -13,7 +13,7 @@ facts = {
     "arguments": [sys.argv, sys.orig_argv, sys.modules["__main__"].__spec__.name],
     "environment": dict(os.environ),
     "paths": [str(Path.cwd()), *sys.path],
-    "flags": [*sys.flags, sys.stdout.write_through, sys.stdout.encoding],
+    "flags": [*sys.flags, sys.stdout.write_through, sys.stdout.encoding, sys.stdout.seekable()],
     "signals": [str(signal.getsignal(number)) for number in signal.Signals],
     "resources": [psutil.Process().num_fds(), psutil.Process().num_threads()],
 }

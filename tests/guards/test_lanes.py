@@ -47,7 +47,7 @@ def test_parts_run_each_test_once_and_keep_a_group_together(run_pytest):
 
 
 def test_slowest_files_include_the_time_of_fixtures(run_pytest):
-    rows = re.findall(r"([\d.]+) s +(\d+) cases +(\S+)", run_pytest("--slowest-files=2"))
+    rows = re.findall(r"([\d.]+) +(\d+) +(\S+\.py)", run_pytest("--slowest-files=2"))
 
     assert rows == [("42.0", "2", "test_7.py"), ("36.0", "2", "test_6.py")]
 

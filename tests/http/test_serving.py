@@ -129,6 +129,7 @@ def never_listens(monkeypatch):
 
 
 @pytest.mark.rule("19.7")
+@pytest.mark.new_interpreter
 def test_broker_without_a_valid_key_or_token_does_not_start(database, never_listens, monkeypatch):
     monkeypatch.delenv("MQLITE_TOKENS", raising=False)
     keys = AccessKey.objects.db_manager("worker")

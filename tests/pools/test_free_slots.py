@@ -86,6 +86,7 @@ def test_task_behind_a_slow_receiver_is_given_back_without_counting(pool, databa
 
 
 @pools(rarely=["threads", "children"])
+@pytest.mark.new_interpreter
 def test_signals_do_not_wait_for_a_long_prefetched_task(pool):
     for _ in range(10):
         project.call.enqueue("note", "observed")

@@ -1,8 +1,8 @@
 """A pytest plugin that forks the tests' processes from fork_server.py, to save their imports.
 
 A fork is a real process with its own settings, signals, streams and exit code. But it has imported
-more than a new interpreter, and /proc shows the server's command line and environment. Tests of
-start-up, imports, signals and durability therefore have the mark `new_interpreter`.
+more than a new interpreter, it has the server's hash seed and resource limits, and /proc shows the
+server's command line and environment. Where that matters, a test has the mark `new_interpreter`.
 """
 
 import atexit
@@ -37,11 +37,12 @@ def pytest_runtest_setup(item):
     _may_fork = sys.platform == "linux" and not needs_new
 
 
-def start_module(module, *arguments, env, cwd=ROOT, **streams):
-    """Start `python -m MODULE …` as Popen does; as a fork, unless it has other code on its path."""
+def start_module(module, *arguments, env, cwd=ROOT, **options):
+    """Start `python -m MODULE …` as Popen does; as a fork, unless it has other code or options."""
     path = {str(cwd), *env.get("PYTHONPATH", str(ROOT)).split(os.pathsep)}
-    start = Fork if _may_fork and path == {str(ROOT)} else subprocess.Popen
-    return start([sys.executable, "-m", module, *arguments], env=env, cwd=cwd, **streams)
+    is_plain = path == {str(ROOT)} and options.keys() <= {"stdin", "stdout", "stderr", "text"}
+    start = Fork if _may_fork and is_plain else subprocess.Popen
+    return start([sys.executable, "-m", module, *arguments], env=env, cwd=cwd, **options)
 
 
 class Server:
@@ -55,8 +56,8 @@ class Server:
                 [sys.executable, "-m", "tests.support.fork_server", str(theirs.fileno())],
                 cwd=ROOT,
                 env=dict(variables),
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
+                stdin=subprocess.PIPE,  # forks keep the stream objects, which must never seek
+                stdout=subprocess.PIPE,
                 pass_fds=[theirs.fileno()],
             )
         atexit.register(self._close)
@@ -71,7 +72,7 @@ class Server:
     def _close(self):
         self._channel.close()
         self._process.kill()
-        self._process.wait()
+        self._process.communicate()
 
 
 server_for = cache(Server)

@@ -49,6 +49,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
             if type(report) is pytest.TestReport:  # a subtest's time is part of its test's
                 seconds[file_of(report.nodeid)] += report.duration
                 cases[file_of(report.nodeid)].add(report.nodeid)
-    terminalreporter.section(f"slowest files, of {seconds.total():.0f} s in tests and fixtures")
+    terminalreporter.section(f"slowest files (all files: {seconds.total():.0f} s)")
+    terminalreporter.write_line("seconds  cases  file")
     for file, duration in seconds.most_common(count):
-        terminalreporter.write_line(f"{duration:6.1f} s {len(cases[file]):5} cases  {file}")
+        terminalreporter.write_line(f"{duration:7.1f} {len(cases[file]):6}  {file}")

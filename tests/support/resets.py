@@ -1,7 +1,7 @@
 """A pytest plugin that makes the reset of the database after each test cheap.
 
-On PostgreSQL, Django's TRUNCATE creates a new file for every table and index, which takes longer
-than most tests. So the reset deletes the rows, and truncates only when the tables have grown.
+On PostgreSQL, Django's TRUNCATE creates a new file for every table and index, which is slow.
+So the reset deletes the rows, and truncates only when the tables have grown or been analyzed.
 That also applies after a rollback, whose dead rows would slow down every later test.
 """
 
@@ -20,9 +20,10 @@ from tests.support.engines import execute
 KEPT_TABLES = ("auth_permission", "django_content_type")
 
 # For a table without statistics, the planner assumes ten pages anyway.
-NEEDS_NEW_TABLES = """
-    SELECT bool_or(pg_relation_size(oid) > 10 * 8192 OR reltuples >= 0) FROM pg_class
-     WHERE relname IN ('mqlite_messages', 'mqlite_queues', 'mqlite_dedup')
+GROWN_OR_ANALYZED = """
+    SELECT relname FROM pg_class
+     WHERE relname LIKE 'mqlite%' AND relkind = 'r'
+       AND (pg_relation_size(oid) > 10 * 8192 OR reltuples >= 0)
 """
 
 
@@ -53,7 +54,7 @@ def truncate_rarely(monkeypatch):
     flush_tables, roll_back = TransactionTestCase._fixture_teardown, TestCase._fixture_teardown
 
     def delete_or_truncate(case):
-        if needs_new_tables():
+        if tables_to_truncate():
             flush_tables(case)
         else:
             with patch.object(connection.ops, "sql_flush", deletions):
@@ -61,15 +62,19 @@ def truncate_rarely(monkeypatch):
 
     def roll_back_and_truncate(case):
         roll_back(case)
-        if needs_new_tables():
+        if any(map(is_empty, tables_to_truncate())):  # the migrations' rows have to stay
             truncate_empty_tables()
 
     monkeypatch.setattr(TransactionTestCase, "_fixture_teardown", delete_or_truncate)
     monkeypatch.setattr(TestCase, "_fixture_teardown", roll_back_and_truncate)
 
 
-def needs_new_tables():
-    return execute(connection, NEEDS_NEW_TABLES)[0][0]
+def tables_to_truncate():
+    return [name for (name,) in execute(connection, GROWN_OR_ANALYZED)]
+
+
+def is_empty(table):
+    return not execute(connection, f"SELECT 1 FROM {table} LIMIT 1")
 
 
 def deletions(style, tables, **options):
@@ -80,8 +85,7 @@ def deletions(style, tables, **options):
 
 def truncate_empty_tables():
     tables = connection.introspection.django_table_names(only_existing=True)
-    empty = [name for name in tables if not execute(connection, f"SELECT 1 FROM {name} LIMIT 1")]
-    execute(connection, f"TRUNCATE {', '.join(empty)}")
+    execute(connection, f"TRUNCATE {', '.join(filter(is_empty, tables))}")
 
 
 @pytest.fixture(scope="session")

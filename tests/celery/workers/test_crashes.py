@@ -15,6 +15,8 @@ from . import crashing
 from .crashing import KILL_AT, again, count, once
 from .project import add, errback, file, notes, total
 
+pytestmark = pytest.mark.new_interpreter
+
 exhaustive = pytest.mark.exhaustive
 
 KINDS = ("retry", "replace", "link", "member")

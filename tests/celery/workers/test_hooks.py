@@ -46,6 +46,7 @@ def test_stuck_task_ends_its_process_and_is_not_run_again(database, configure, h
 
 
 @pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.exhaustive)])
+@pytest.mark.new_interpreter
 def test_each_process_sends_the_worker_signals_once(database, processes):
     result = hooked.is_unobserved.delay()
     environment = {hooked.SIGNALS: "1", "MQLITE_TEST_NO_LOGGING": "1"}

@@ -42,6 +42,7 @@ def cost_of(act) -> tuple[int, int]:
 
 
 @pytest.mark.not_on_libsql("counts SQLite's steps")
+@pytest.mark.usefixtures("new_tables")
 def test_periodic_work_costs_the_same_with_10_and_10_000_schedules():
     activities = {
         # The first poll also runs what later ones run at intervals.

@@ -4,7 +4,10 @@ from functools import partial
 
 import pytest
 
-pytestmark = pytest.mark.postgresql_only("psycopg2 is a driver for PostgreSQL")
+pytestmark = [
+    pytest.mark.new_interpreter,
+    pytest.mark.postgresql_only("psycopg2 is a driver for PostgreSQL"),
+]
 
 ENQUEUE = ("shell", "-c", "from django_mqlite import enqueue; enqueue('jobs', {})")
 OTHERS = ("migrate --skip-checks", "runworker", "runreaper", "mqlite doctor", "mqlite stats")

@@ -172,6 +172,7 @@ def test_checks_doctor_and_commands_refuse_a_schema_without_a_trigger(queue, com
         call_command(command)
 
 
+@pytest.mark.new_interpreter
 def test_processes_do_not_start_on_a_schema_without_a_trigger(database):
     with database.other_program() as other:
         other.execute(DROP_TRIGGER)

@@ -192,6 +192,7 @@ def test_unclear_task_changes_nothing(operation, known):
 
 @pytest.mark.parametrize("is_analyzed", [False, True])
 @pytest.mark.not_on_libsql("counts SQLite's steps")
+@pytest.mark.usefixtures("new_tables")
 def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
     # The limits shrink with the table, which a planner would otherwise rightly scan.
     monkeypatch.setattr("django_mqlite.store.lookup.SAMPLE", 20)

@@ -178,6 +178,7 @@ def test_page_counts_only_the_messages_that_fit(operator, queue, monkeypatch):
 @pytest.mark.not_on_libsql("counts SQLite's steps")
 @pytest.mark.parametrize("is_distinct", [False, True])
 @pytest.mark.parametrize("action", [PURGE, DISCARD], ids=["dead letters", "active"])
+@pytest.mark.usefixtures("new_tables")
 def test_batch_reads_only_the_counted_messages(queue, action, is_distinct):
     def work_after_adding(count):
         ids = [m.pk for m in Message.objects.enqueue_many("jobs", [None] * count)]

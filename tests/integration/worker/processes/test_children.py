@@ -72,6 +72,7 @@ def test_receiver_returns_before_the_next_task_can_crash_its_child(database):
     assert worker.output.index("the receiver has returned") < worker.output.index("code -9")
 
 
+@pytest.mark.new_interpreter
 def test_term_ends_a_worker_whose_receiver_hangs(database, set_constants):
     names = ("KILL_AFTER", "EXIT_TIMEOUT")
     set_constants({f"worker.processes.supervisor.{name}": 0.1 for name in names})
@@ -137,6 +138,7 @@ def test_stuck_child_that_locks_the_file_does_not_wait_for_its_answers(
 
 
 @exhaustive
+@pytest.mark.new_interpreter
 def test_burst_whose_children_cannot_start_fails_at_once(database):
     worker = database.start("--burst", "--processes=2", "--max-memory=1")
 
@@ -244,6 +246,7 @@ def test_progress_that_a_child_has_throttled_is_written(database):
 
 
 @exhaustive
+@pytest.mark.new_interpreter
 def test_child_that_receives_term_finishes_its_handler_and_is_replaced(database):
     message = database.enqueue_waiting()
     worker = database.start(*ONE_CHILD)

@@ -212,6 +212,7 @@ def test_signal_thread_ends_while_a_handler_process_has_its_socket(monkeypatch):
 # Real processes
 
 
+@pytest.mark.new_interpreter
 def test_reaper_process_works_until_a_signal(database):
     reaper = database.run("runreaper")
     messages = [database.enqueue("jobs", delay=delay) for delay in (0.01, 0.2)]

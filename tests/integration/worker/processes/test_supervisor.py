@@ -128,6 +128,7 @@ def test_killed_child_is_replaced_and_its_message_released_at_once(database, bus
     assert database.registered() == 0
 
 
+@pytest.mark.new_interpreter
 def test_children_that_exit_at_start_are_given_up(database):
     constants = with_constants(processes__supervisor__MAX_FAILED_STARTS=3)
     worker = database.start(*TWO, MQLITE_TEST_DIE_YOUNG="1", **constants)

@@ -59,6 +59,7 @@ FLAVOURS = {
 
 
 @cross_product(flavour=FLAVOURS, start=["--threads=3", "--processes=2"])
+@pytest.mark.new_interpreter
 def test_processes_started_by_handlers_behave_as_anywhere(database, start, flavour):
     enqueue_flavour, expected = FLAVOURS[flavour]
     database.queue("default", lock_duration=HOUR)
