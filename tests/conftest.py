@@ -14,6 +14,7 @@ import pytest
 from django.apps import apps
 from hypothesis import settings
 
+from django_mqlite.queue.upkeep import sweep_window
 from django_mqlite.utils.engines import Engine
 from example_project.postgresql import find_binaries
 
@@ -140,6 +141,15 @@ def idle_celery_app():
         from celery import Celery  # noqa: PLC0415
 
         Celery(fixups=[], set_as_current=False, task_always_eager=True).set_default()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def slow_search_ms():
+    """Keep a busy machine from changing the reaper's statements; yield the real threshold."""
+    threshold = sweep_window.SLOW_MS
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sweep_window, "SLOW_MS", 60_000)
+        yield threshold
 
 
 @pytest.fixture

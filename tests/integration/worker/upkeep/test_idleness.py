@@ -13,7 +13,7 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring import alerts, observer
-from django_mqlite.queue.upkeep import copies, sweep_window
+from django_mqlite.queue.upkeep import copies
 from django_mqlite.queue.workers import LIVE_WITHIN_MS, register, registered_workers
 from django_mqlite.schedules import dispatcher
 from django_mqlite.utils.process_identity import ProcessIdentity
@@ -44,7 +44,6 @@ def run_for(queue, make_consumer, clock, monkeypatch):
     """Start a worker and let it become idle; return a function that runs it for some seconds."""
     for module in (alerts, observer, dispatcher, database_check, idleness, reaper, registry):
         monkeypatch.setattr(module, "time", consumer_module.time)
-    monkeypatch.setattr(sweep_window, "SLOW_MS", 60_000)  # the machine may be busy
     entry = registry.WorkerEntry(WorkerOptions(using="default", queues=("jobs",)))
     consumer = make_consumer(reaper=True, entry=entry)
     wait = poll_until_idle(consumer)

@@ -15,6 +15,13 @@ from tests.store.postgresql.old_transaction.workers import Worker
 TIMED = (consumer, pending_settles, scan_positions, queue_choice, reaper, sweep_timer, sweep_window)
 
 
+@pytest.fixture(autouse=True)
+def _real_threshold(slow_search_ms):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sweep_window, "SLOW_MS", slow_search_ms)
+        yield
+
+
 @pytest.fixture
 def old(queue, first, clock, monkeypatch):
     """A session with an old snapshot. The monotonic time of workers follows the clock."""
