@@ -22,7 +22,7 @@ MODULES = [
     "django_mqlite.apps", "django_mqlite.checks.registry", "django_mqlite.managers",
     "django_mqlite.monitoring.observer", "django_mqlite.task_facts",
 ]  # fmt: skip
-"""Slow imports that need no settings. The task backend is missing because its import enables it."""
+"""Slow imports that need no settings. Omit the task backend: importing it would enable it."""
 
 
 def serve(channel):

@@ -2,6 +2,7 @@
 
 argparse accepts any unique prefix of a flag, so a new flag can break a user's script.
 The release tests name each prefix that has to be added here.
+A command with an entry must call keep_abbreviations() after it has added its flags.
 """
 
 from argparse import ArgumentParser
