@@ -24,6 +24,7 @@ from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
 from .schedules.extension import SchedulesExtension
 from .sqlite3.introspection import adapt_introspection
+from .sqlite3.project import prepare_databases, watch_files
 from .store import VENDORS
 from .topics.match_counts import TopicsExtension
 from .transactions.ids import advance_ids
@@ -56,6 +57,8 @@ class MqliteConfig(AppConfig):
             register_extension(feature())
         connection_created.connect(track_cursors)
         connection_created.connect(adapt_introspection)
+        connection_created.connect(watch_files)
+        prepare_databases()
         pre_save.connect(keep_ids, sender=Message)
         for model in (Message, MetaEntry):
             pre_save.connect(note_loaded_row, sender=model)

@@ -454,5 +454,9 @@ class Retry(Restorable):
         super().__init__(message or "retry requested")
 
 
+class DatabaseInUse(MqliteError, PermissionError):
+    """Code tried to open or move the file of a SQLite database in a way that would lose commits."""
+
+
 class NotPossible(MqliteError):
     """Maintenance such as a backup is not possible; the message says why, and what to do."""

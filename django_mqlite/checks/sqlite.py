@@ -14,6 +14,8 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..sqlite3.driver import has_wal_reset_bug
+from ..sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
+from ..sqlite3.options import asks_for_wal
 from ..store.database.storage import SQLiteStorage
 from ..transactions.notifier import database_path
 from ..utils.engines import engine_of
@@ -71,6 +73,7 @@ def check_sqlite(**_: Any) -> list[CheckMessage]:
         *_check_timeout(connection),
         *_check_atomic_handlers(),
         *_check_directory(connection.alias),
+        *_check_mount(connection),
         *_check_aliases(connection.alias),
     ]
 
@@ -103,7 +106,7 @@ def check_journal_mode(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage
     """Warn unless the file is in WAL mode. check_database runs this if the tables are current."""
     with connection.cursor() as cursor:
         ((mode,),) = cursor.execute("PRAGMA journal_mode").fetchall()
-    if mode not in ("wal", "memory"):
+    if mode not in ("wal", "memory") and not _mounted_file(connection.alias):
         yield Warning(
             f"Database {connection.alias!r} is in journal mode {mode}: readers block the writer.",
             hint=USE_ENGINE,
@@ -212,6 +215,20 @@ def _check_directory(alias: str) -> Iterator[CheckMessage]:
         )
 
 
+def _mounted_file(alias: str) -> Path | None:
+    path = database_path(alias)
+    return path if path and system.is_mount_point(path.resolve()) else None
+
+
+def _check_mount(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    if path := _mounted_file(connection.alias):
+        yield Warning(
+            describe_mount(path, is_wal=asks_for_wal(connection.settings_dict["OPTIONS"])),
+            hint=MOUNT_THE_DIRECTORY,
+            id="mqlite.W049",
+        )
+
+
 def _check_aliases(alias: str) -> Iterator[CheckMessage]:
     file = database_path(alias)
     if file is None:
@@ -219,7 +236,16 @@ def _check_aliases(alias: str) -> Iterator[CheckMessage]:
     for other in connections.all():
         if other.alias == alias or other.vendor != "sqlite":
             continue
-        if _is_same(file, database_path(other.alias)):
+        if not _is_same(file, database_path(other.alias)):
+            continue
+        if other.Database is not connections[alias].Database:  # type: ignore[attr-defined]
+            yield Error(
+                f"Databases {alias!r} and {other.alias!r} open the same file ({file}) with "
+                "different SQLite libraries, which ignore each other's locks and lose commits.",
+                hint="Give both the same ENGINE.",
+                id="mqlite.E030",
+            )
+        else:
             yield Warning(
                 f"Databases {alias!r} and {other.alias!r} are the same file ({file}): a write "
                 "through one alias blocks on a transaction of the other until the timeout.",

@@ -10,11 +10,15 @@ from django.db.backends.sqlite3 import base
 from django.utils.asyncio import async_unsafe
 
 from ..utils.cursor_observers import is_unobserved
+from ..utils.platforms import system
 from .chunks import ReadsAhead
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
-from .options import PRAGMAS, TRANSACTION_MODE, with_defaults
+from .mounts import MountedFile, leave_wal_mode
+from .open_files import OpenFiles
+from .options import PRAGMAS, TRANSACTION_MODE, asks_for_wal, with_defaults
+from .paths import file_of
 from .schema import DatabaseSchemaEditor, broken_tables
 from .threads import close_with_thread
 
@@ -53,6 +57,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
         return {**params, "timeout": options["timeout"]}
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        files = OpenFiles(file_of(str(conn_params["database"])), Database)
+        files.check_other_connections()
+        if files.path and system.is_mount_point(files.path) and self._has_wal_by_default():
+            leave_wal_mode(files.path, conn_params["timeout"])
+            files, self._journal_mode = MountedFile(files.path, Database), None
         opened: list[Connection] = []
 
         def open_connection(*arguments: Any, **options: Any) -> Connection:
@@ -62,12 +71,16 @@ class DatabaseWrapper(base.DatabaseWrapper):
         try:
             # sqlite3.connect() only calls the factory, so Django's code can open pysqlite3's, too.
             connection = super().get_new_connection({**conn_params, "factory": open_connection})
+            connection.files = files
             self._prepare(connection)
         except BaseException:
             for connection in opened:  # opened before a failing init command
                 connection.close()
             raise
         return connection
+
+    def _has_wal_by_default(self) -> bool:
+        return self._journal_mode == "WAL" and not asks_for_wal(self.settings_dict["OPTIONS"])
 
     def _prepare(self, connection: Connection) -> None:
         connection.set_busy_timeout(0)  # overrides the init commands
@@ -84,7 +97,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
             except Database.OperationalError as error:
                 if getattr(error, "sqlite_errorcode", 0) & 0xFF != SQLITE_READONLY:
                     raise
+        connection.files.record(connection)  # the cursor does this after setting a mode
         return _journal_mode(connection, "PRAGMA journal_mode")
+
+    def is_usable(self) -> bool:
+        return self.connection is None or self.connection.files.are_usable()
 
     def create_cursor(self, name: str | None = None) -> Any:
         return self.connection.cursor(factory=ChunkedCursor if name else DjangoCursor)

@@ -13,17 +13,19 @@ cannot be retried in part, so they take their turn and then use SQLite's own wai
 out too, so threads that lock two databases in opposite order get an error instead of a deadlock.
 """
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from random import uniform
 from typing import Any, TypeVar
 from weakref import WeakSet
 
 from .driver import Database, compiled_limit
+from .open_files import MAY_BE_LOST, OpenFiles
 from .returning import ReturningCursor
-from .statements import CHECKPOINT, MAY_NOT_LOCK, NEUTRAL, WRITE
+from .statements import CHECKPOINT, MAY_NOT_LOCK, NEUTRAL, SETS_JOURNAL_MODE, WRITE, journal_mode_in
 from .writer_queue import CHECK_INTERVAL, writer_queue_for
 
 T = TypeVar("T")
@@ -49,11 +51,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def __init__(self, database: Any, *, timeout: float = 5.0, **options: Any) -> None:
         self.timeout = timeout
         self.writer_queue = writer_queue_for(database)
+        self.files = OpenFiles(None, Database)
         self.has_turn = False
         self.is_waiting = False
+        self.waiting_since = math.inf
         self.is_interrupted = False
         self.on_wait: Callable[[float], None] = lambda seconds: None
-        """A callback for each part of a wait for another writer."""
+        """A callback for each part of a wait for another writer. It can raise to end the wait."""
         self._usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
@@ -104,9 +108,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def commit(self) -> None:
         """Commit; without WAL this may have to wait for readers."""
         try:
+            self.files.check()
             self._retry_until(time.monotonic() + self.timeout, super().commit)
         finally:
             self.leave_if_ended()
+        self.files.check(MAY_BE_LOST)
 
     def rollback(self) -> None:
         try:
@@ -117,6 +123,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
     def close(self) -> None:
         """Roll back and close. Otherwise SQLite keeps the lock while a cursor has unread rows."""
         try:
+            self.files.forget()
             with suppress(Database.Error):  # it may be closed already
                 super().rollback()
             super().close()
@@ -183,14 +190,16 @@ class Connection(Database.Connection):  # type: ignore[misc]
             reader.read_ahead()
 
     def _run_in_turn(self, operation: Callable[[], T], *, timeout: float, once: bool = False) -> T:
-        deadline, keeps_turn = time.monotonic() + timeout, False
+        self.files.check()
+        self.waiting_since = time.monotonic()
+        deadline, keeps_turn = self.waiting_since + timeout, False
         self.is_waiting, self.is_interrupted = True, False
         try:
             self.has_turn = self.writer_queue.enter(self, deadline=deadline)
             if self.has_turn:
                 result = self._retry_until(0 if once else deadline, operation)
             elif once or self.is_interrupted:
-                raise _locked()
+                raise locked_error()
             else:
                 result = self._run_out_of_turn(operation)
             keeps_turn = self.in_transaction
@@ -200,9 +209,11 @@ class Connection(Database.Connection):  # type: ignore[misc]
             keeps_turn = self.has_turn and is_writer
             raise
         finally:
-            self.is_waiting = False
+            self.is_waiting, self.waiting_since = False, math.inf
             if not keeps_turn:
                 self._leave()
+        if not keeps_turn:
+            self.files.check(MAY_BE_LOST)
         return result
 
     def _run_out_of_turn(self, operation: Callable[[], T]) -> T:
@@ -212,7 +223,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
             result = operation()
         except Database.OperationalError as error:
             if "is locked" in str(error):  # with a shared cache, SQLite names a table
-                raise _locked() from None
+                raise locked_error() from None
             raise
         finally:
             self.set_busy_timeout(self._usual_busy_timeout)
@@ -267,6 +278,13 @@ class Cursor(ReturningCursor):
             return connection.run_as_writer(partial(self.run_to_end, run, sql, *parameters))
         if CHECKPOINT.match(sql):
             return connection.run_checkpoint(partial(run, sql, *parameters))
+        if SETS_JOURNAL_MODE.match(sql):
+            with connection.files.changing(connection):
+                return self._execute_outside(partial(self.run_to_end, run), sql, *parameters)
+        return self._execute_outside(run, sql, *parameters)
+
+    def _execute_outside(self, run: Callable[..., Any], sql: str, *parameters: Any) -> Any:
+        connection = self.connection
         try:
             result = run(sql, *parameters)
         except Database.OperationalError as error:
@@ -310,7 +328,9 @@ class Cursor(ReturningCursor):
             connection.leave_if_ended()
 
     def executescript(self, script: str) -> Any:
-        return self._run_once(partial(super().executescript, script))
+        connection = self.connection
+        with connection.files.changing(connection) if journal_mode_in(script) else nullcontext():
+            return self._run_once(partial(super().executescript, script))
 
     def _run_once(self, run: Callable[[], T]) -> T:
         def wait_inside() -> T:
@@ -346,8 +366,9 @@ def is_locked(error: BaseException) -> bool:
     return has_code and "SQL statements in progress" not in str(error)  # those are its own
 
 
-def _locked() -> Exception:
-    error: Exception = Database.OperationalError("database is locked")
+def locked_error(reason: str = "") -> Exception:
+    """Return the error that the driver raises when its wait for the write lock times out."""
+    error: Exception = Database.OperationalError(f"database is locked: {reason}".removesuffix(": "))
     error.sqlite_errorcode = SQLITE_BUSY  # type: ignore[attr-defined]
     error.sqlite_errorname = "SQLITE_BUSY"  # type: ignore[attr-defined]
     return error

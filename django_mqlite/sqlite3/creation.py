@@ -7,6 +7,7 @@ from typing import Any
 from django.db.backends.sqlite3 import creation
 
 from .driver import Database
+from .paths import RESULTS, SUFFIXES, WORKERS
 
 
 class DatabaseCreation(creation.DatabaseCreation):
@@ -34,7 +35,7 @@ class DatabaseCreation(creation.DatabaseCreation):
 
 
 def remove(database: str) -> None:
-    """Delete the file, and any WAL files left by a process that did not close it."""
-    for suffix in ("", "-wal", "-shm"):
+    """Delete the file, and those that SQLite and the notifiers have left beside it."""
+    for suffix in (*SUFFIXES, WORKERS, RESULTS):
         with suppress(FileNotFoundError):
             Path(f"{database}{suffix}").unlink()

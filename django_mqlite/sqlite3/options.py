@@ -8,6 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..timing import seconds_in
 from ..utils.validation import integer_from_text, suggestion
+from .statements import journal_mode_in
 
 DEFAULTS: Mapping[str, Any] = {
     "timeout": 5.0,
@@ -44,6 +45,8 @@ def with_defaults(options: Mapping[str, Any], where: str) -> dict[str, Any]:
         if name not in known:
             raise ImproperlyConfigured(f"{where} has no option {name!r}{suggestion(name, known)}")
     merged = {**DEFAULTS, **options}
+    if _initial_journal_mode(options):  # the default must not undo it
+        merged["journal_mode"] = options.get("journal_mode")
     for name, choices in CHOICES.items():
         merged[name] = _choice(merged[name], choices, f"{where}[{name!r}]")
     merged["timeout"] = _timeout(merged["timeout"], f"{where}['timeout']")
@@ -54,6 +57,15 @@ def with_defaults(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     limit = merged["journal_size_limit"] = integer_from_text(merged["journal_size_limit"])
     _check_limit(limit, f"{where}['journal_size_limit']")
     return merged
+
+
+def asks_for_wal(options: Mapping[str, Any]) -> bool:
+    """Return whether the OPTIONS of any engine choose WAL mode explicitly."""
+    return str(options.get("journal_mode") or _initial_journal_mode(options)).upper() == "WAL"
+
+
+def _initial_journal_mode(options: Mapping[str, Any]) -> str | None:
+    return journal_mode_in(str(options.get("init_command", "")))
 
 
 def _choice(value: Any, choices: tuple[str, ...], where: str) -> str | None:

@@ -40,5 +40,14 @@ CHECKPOINT = _beginning_with(
 )
 """These checkpoints take the write lock and wait for readers, but only with SQLite's own wait."""
 
+SETS_JOURNAL_MODE = _beginning_with(rf"""{_PRAGMA} journal_mode \s* [=(] [\s'"]* (\w+)""")
+"""This may create or delete the WAL. The group is the mode."""
+
 MAY_NOT_LOCK = re.compile(r"\b(TEMP(ORARY)?|IF\s+(NOT\s+)?EXISTS)\b", re.IGNORECASE)
 """A write with these words may create the connection's first temporary table, or do nothing."""
+
+
+def journal_mode_in(script: str) -> str | None:
+    """Return the last journal mode that the statements set, in upper case."""
+    matches = filter(None, map(SETS_JOURNAL_MODE.match, reversed(script.split(";"))))
+    return next((match[1].upper() for match in matches), None)

@@ -156,3 +156,9 @@ def test_numbers_may_be_text():
     options = with_defaults({"timeout": "2.5", "journal_size_limit": "1024"}, "OPTIONS")
 
     assert (options["timeout"], options["journal_size_limit"]) == (2.5, 1024)
+
+
+def test_journal_mode_of_the_init_command_replaces_the_default(open_database):
+    engine = open_database(init_command="PRAGMA cache_size = -123; PRAGMA journal_mode=TRUNCATE")
+
+    assert pragma(engine, "journal_mode") == "truncate"

@@ -110,3 +110,11 @@ def test_second_alias_of_the_file_is_warned_of(form, tmp_path, monkeypatch):
 def test_alias_of_another_database_is_not_warned_of(name, tmp_path):
     with engines.database("second", name if ":" in name else tmp_path / name):
         assert warnings() == []
+
+
+@pytest.mark.django_db
+def test_second_alias_with_another_sqlite_library_is_an_error():
+    with engines.database("second", connection.settings_dict["NAME"]) as second:
+        second.Database = object()
+
+        assert "mqlite.E030" in [check.id for check in run_checks(tags=["mqlite"])]

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from threading import Thread
 from typing import Any
+from unittest import mock
 
 from django.db import connections
 
@@ -36,6 +37,11 @@ def database(alias: str, name: object, **options: Any) -> Iterator[Any]:
             wrapper.connection.close()  # Django keeps one in memory open, and its data with it
         del connections[alias]
         del connections.settings[alias]
+
+
+def as_another_program() -> Any:
+    """Let the block open and move the files of a database that is in use."""
+    return mock.patch("django_mqlite.sqlite3.file_access.EVENTS", ())
 
 
 def execute(connection: Any, sql: str, params: Any = None) -> list[tuple]:

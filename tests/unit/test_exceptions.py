@@ -65,6 +65,7 @@ SAMPLES = [
     exceptions.LimitKeyRefused("jobs"),
     exceptions.DuplicateConflict("jobs", "key", 7),
     exceptions.NameConflict("jobs", "a topic"),
+    exceptions.DatabaseInUse("The database is in use."),
     exceptions.NotPossible("The disk is too small."),
     exceptions.QueueNotDeletable("jobs", "it has work"),
     exceptions.TopicNotFound("orders", ["order"]),

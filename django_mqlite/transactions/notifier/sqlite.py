@@ -13,7 +13,7 @@ from pathlib import Path
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...sqlite3.paths import file_of
+from ...sqlite3.paths import RESULTS, WORKERS, file_of
 from ...utils.platforms import system
 
 SLOW_POLL = 0.25
@@ -35,9 +35,6 @@ def sidecar(path: Path, suffix: str) -> Path:
     """Return the path of a file beside the real database file, as SQLite names its own."""
     real = path.resolve()
     return real.with_name(f"{real.name}{suffix}")
-
-
-WORKERS, RESULTS = "-doorbell", "-results-doorbell"
 
 
 def notifier_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:

@@ -7,6 +7,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -164,6 +165,14 @@ def file_system_of(directory: Path) -> str:
     }
     ancestors = [directory, *directory.parents]
     return next((mounted[path] for path in ancestors if path in mounted), "")
+
+
+@lru_cache(maxsize=64)
+def is_mount_point(path: Path) -> bool:
+    """Return whether the resolved path is mounted. os.path.ismount() misses bind mounts."""
+    with suppress(OSError):  # a sandbox may hide the list
+        return any(mount.mountpoint == str(path) for mount in psutil.disk_partitions(all=True))
+    return False
 
 
 def max_open_files() -> float:

@@ -252,6 +252,10 @@ def file_system_of(directory: Path) -> str:
     return "smb" if is_remote else ""
 
 
+def is_mount_point(path: Path) -> bool:
+    return False  # containers cannot mount single files
+
+
 def max_open_files() -> float:
     return 512  # the limit of select()
 

@@ -8,6 +8,7 @@ from threading import Event, Thread
 
 from django.db import Error, connections
 
+from ...sqlite3.open_files import Identity, identity
 from ...sqlite3.paths import absolute_name
 from ...store import for_connection
 from ...transactions.notifier import database_path, sidecar
@@ -21,24 +22,28 @@ CHECK_INTERVAL = 1.0
 
 SIDECARS = ("-wal", "-shm")
 
-Identity = tuple[int, int]
-
 
 @contextmanager
-def watched(using: str, shutdown: Shutdown, *, parent_may_end: bool = False) -> Iterator[None]:
+def watched(
+    using: str,
+    shutdown: Shutdown,
+    *,
+    parent_may_end: bool = False,
+    on_check: Callable[[], None] = lambda: None,
+) -> Iterator[None]:
     """Exit the process if one of the database files is replaced, or if its parent has ended.
 
     It exits immediately in the first case: SQLite keeps using the files it has open, so writes
     after that would be lost although they were acknowledged. It shuts down in the second, because
     its shell can no longer stop it. A separate thread checks, because the others may be waiting
-    for a lock.
+    for a lock. It also calls `on_check` each time.
     """
     make_names_absolute()
     path = database_path(using)
     files = DatabaseFiles(using, path) if path and system.CAN_REPLACE_OPEN_FILES else None
     is_orphan = (lambda: False) if parent_may_end else system.watch_parent()
     finished = Event()
-    arguments = (files, is_orphan, finished, shutdown)
+    arguments = (files, is_orphan, on_check, finished, shutdown)
     thread = Thread(target=_watch, args=arguments, name="mqlite-watchdog", daemon=True)
     thread.start()
     try:
@@ -59,11 +64,13 @@ def make_names_absolute() -> None:
 def _watch(
     files: "DatabaseFiles | None",
     is_orphan: Callable[[], bool],
+    on_check: Callable[[], None],
     finished: Event,
     shutdown: Shutdown,
 ) -> None:
     orphans = Orphans() if os.getpid() == 1 else None
     while not finished.wait(CHECK_INTERVAL):
+        on_check()
         if orphans is not None:
             orphans.collect()
         if is_orphan() and not shutdown.requested:
@@ -100,20 +107,12 @@ class DatabaseFiles:
     def gone(self) -> Path | None:
         """Return the first file that was replaced or removed. A missing file may still appear."""
         for path, original in self._seen.items():
-            current = _identity(path)
+            current = identity(path)
             if original is None:
                 self._seen[path] = current
             elif current != original:
                 return path
         return None
-
-
-def _identity(path: Path) -> Identity | None:
-    try:
-        facts = path.stat()
-    except OSError:
-        return None
-    return facts.st_dev, facts.st_ino
 
 
 class Orphans:

@@ -100,6 +100,20 @@ def test_documented_tests_pass_in_pytest_with_the_plugin(project):
     assert "1 passed" in output
 
 
+def test_documented_tests_pass_in_parallel_pytest_and_tox(project, monkeypatch):
+    monkeypatch.setenv("TOX_PARALLEL_ENV", "py311")
+    (project / "with_engine.py").write_text(
+        "from settings import *\nDATABASES['default']['ENGINE'] = 'django_mqlite.sqlite3'"
+    )
+    options = ("-q", "-p", "no:cacheprovider", "-n", "2", "--reuse-db", "--ds=with_engine")
+    before = set(project.rglob("*sqlite3*"))
+
+    output = run(project, "pytest", *options, "shop/test_with_pytest.py")
+
+    assert "1 passed" in output
+    assert set(project.rglob("*sqlite3*")) == before
+
+
 ENQUEUE = """
 import django
 

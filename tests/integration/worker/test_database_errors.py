@@ -131,7 +131,8 @@ def test_replaced_or_removed_file_is_gone(files, tmp_path, take_away, suffix):
     beside.mkdir()
     assert files.gone() is None
 
-    take_away(path, beside)
+    with engines.as_another_program():
+        take_away(path, beside)
 
     assert files.gone() == path
 

@@ -70,9 +70,8 @@ def work_too_long(message: Message) -> None:
 
 @handler("opens")
 def open_the_database(message: Message) -> None:
-    """Open the file without SQLite: closing it drops the locks of the whole process."""
-    with Path(connection.settings_dict["NAME"]).open("rb") as file:
-        file.read(1)
+    """Open the file as a C library would: closing it drops the locks of the whole process."""
+    os.close(ctypes.CDLL(None).open(os.fsencode(connection.settings_dict["NAME"]), os.O_RDONLY))
 
 
 @handler("wanders")

@@ -1,0 +1,112 @@
+"""The files that this process's connections have open, which must stay in place.
+
+In WAL mode, SQLite does not notice that a file was deleted or replaced. It keeps committing to the
+one that it has open, which no other process can read.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from weakref import ReferenceType, ref
+
+from ..utils.platforms import system
+from .paths import SUFFIXES
+
+Identity = tuple[int, int]
+
+NOT_WRITTEN = "This connection can no longer write"
+MAY_BE_LOST = "This connection's last commit may be lost"
+NOT_OPENED = "No connection can be opened until the process's others are closed"
+
+_in_use: set[ReferenceType["OpenFiles"]] = set()
+"""Not a WeakSet, whose iteration fails if another thread adds to it."""
+
+
+def identity(path: Any) -> Identity | None:
+    """Return a file's device and inode, without opening it; None if there is no such file."""
+    try:
+        facts = os.stat(path)  # noqa: PTH116 - a Path would triple the time
+    except (OSError, ValueError):
+        return None
+    return facts.st_dev, facts.st_ino
+
+
+def has_commits_in_wal(path: Path) -> bool:
+    try:
+        return Path(f"{path}-wal").stat().st_size > 0
+    except OSError:
+        return False
+
+
+def files_in_use() -> list["OpenFiles"]:
+    """Return the files of each connection that is in WAL mode."""
+    return [files for reference in _in_use.copy() if (files := reference())]
+
+
+class OpenFiles:
+    """The database, -wal and -shm files of one connection."""
+
+    def __init__(self, path: Path | None, driver: Any) -> None:
+        """Watch nothing until `record()`. `driver` is the connection's sqlite3 module."""
+        self.path = path and path.resolve()
+        self.driver = driver
+        self.is_wal = False
+        self._identities: dict[str, Identity | None] = {}
+
+    def __contains__(self, file: Identity | None) -> bool:
+        return file is not None and file in self._identities.values()
+
+    def record(self, connection: Any) -> None:
+        """Note the files of a connection that is new, or has changed its journal mode."""
+        if self.path is None:
+            return
+        connection.execute("PRAGMA schema_version").fetchall()  # the first read creates the files
+        self.is_wal = connection.execute("PRAGMA main.journal_mode").fetchall()[0][0] == "wal"
+        if self.is_wal:
+            names = [f"{self.path}{suffix}" for suffix in SUFFIXES]
+            self._identities = {name: identity(name) for name in names}
+            _in_use.add(ref(self, _in_use.discard))
+
+    @contextmanager
+    def changing(self, connection: Any) -> Iterator[None]:
+        """Let the block change the connection's journal mode, and with it the files."""
+        self.check()
+        self.forget()
+        try:
+            yield
+        finally:
+            self.record(connection)
+
+    def forget(self) -> None:
+        """Stop watching. Call this before closing, because the last connection deletes the WAL."""
+        self._identities = {}
+        _in_use.discard(ref(self))
+
+    def check(self, consequence: str = NOT_WRITTEN) -> None:
+        """Raise the driver's OperationalError if a file has changed."""
+        recorded = self._identities
+        for name, original in recorded.items() if system.CAN_REPLACE_OPEN_FILES else ():
+            if identity(name) != original and self._identities is recorded:  # not closed meanwhile
+                raise self.driver.OperationalError(
+                    f"{name} was replaced or removed while the database was open. {consequence}; "
+                    "restart the process. Use `manage.py mqlite backup` for backups, and stop all "
+                    "processes before a restore."
+                )
+
+    def are_usable(self) -> bool:
+        try:
+            self.check()
+        except self.driver.Error:
+            return False
+        return True
+
+    def check_other_connections(self) -> None:
+        """Raise if a new connection would mix old and new files, which corrupts the database.
+
+        SQLite gives all connections of a process the -shm file that the first one has opened.
+        """
+        other = next((files for files in files_in_use() if files.path == self.path), None)
+        if other and any(identity(f"{self.path}{suffix}") in other for suffix in SUFFIXES):
+            OpenFiles.check(other, NOT_OPENED)  # a subclass would query another thread's connection

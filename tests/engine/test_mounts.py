@@ -1,0 +1,102 @@
+"""Containers that mount only the database file, as real mount namespaces."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from django_mqlite.conf import sqlite_options
+from tests.support.launchers import skip_without_containers
+from tests.support.small_site import Sites
+
+MOUNT = 'mount --bind "$0" "$1" && shift && exec "$@"'
+MODE = "query('PRAGMA journal_mode')[0][0]"
+WAL = {"journal_mode": "WAL"}
+"""The options with which the engine behaves as it did up to 0.5.0."""
+
+
+@pytest.fixture
+def host(tmp_path):
+    """The file on the host, where `migrate` has put it into WAL mode."""
+    with closing(sqlite3.connect(tmp_path / "db")) as connection:
+        connection.executescript("PRAGMA journal_mode = WAL; CREATE TABLE orders (a)")
+    return tmp_path / "db"
+
+
+@pytest.fixture
+def start(subprocesses, host, tmp_path):
+    """Start a process in the container of this name."""
+    skip_without_containers()
+
+    def start(container, **database):
+        path = tmp_path / f"the {container}" / "db"
+        path.parent.mkdir(exist_ok=True)
+        path.touch()
+        launcher = ["unshare", "--map-root-user", "--mount", "sh", "-c", MOUNT, host, path]
+        return sites.start(path, launcher=launcher, **database)
+
+    with Sites() as sites:
+        yield start
+
+
+def kill(site):
+    """Kill the process, and return its log."""
+    site.process.kill()
+    return site.process.communicate()[1]
+
+
+def orders_in(path):
+    with closing(sqlite3.connect(path)) as connection:
+        return len(connection.execute("SELECT * FROM orders").fetchall())
+
+
+def test_two_containers_keep_all_orders_and_warn_once(start, host):
+    web, worker = start("web"), start("worker")
+
+    for _ in range(5):
+        web("save(), connection.close()")
+        worker("save()")
+
+    assert "cannot use WAL mode" in web("checks()['mqlite.W049']")
+    assert [kill(site).count("mount that directory") for site in (web, worker)] == [1, 1]
+    assert orders_in(host) == 10
+
+
+def test_upgraded_container_starts_and_keeps_its_wal(start, host):
+    old, new = start("web", OPTIONS=WAL), start("web")
+    assert old("save()") == "1"
+    assert new(f"save(), {MODE}, connection.close()") == "(2, 'wal', None)"
+    kill(old)
+
+    assert new(f"save(), {MODE}") == "(3, 'delete')"
+    assert orders_in(host) == 3
+
+
+def test_container_does_not_write_beside_the_wal_of_the_host(start, host):
+    web = start("web", OPTIONS={"timeout": 0.05})
+    assert web("save()") == "1"
+
+    with closing(sqlite3.connect(host)) as command:
+        command.executescript("PRAGMA journal_mode = WAL; INSERT INTO orders VALUES (2)")
+        for _ in range(3):
+            assert "mount that directory" in web("save()")
+            web("connection.close()")
+
+    assert web("save()") == "3"
+    assert orders_in(host) == 3
+
+
+def test_project_that_sets_wal_mode_with_a_query_keeps_it(start):
+    first, second = start("web"), start("web")
+
+    assert first("query('PRAGMA journal_mode = WAL')") == "[('wal',)]"
+
+    assert (second(f"save(), {MODE}"), first("save()")) == ("(1, 'wal')", "2")
+
+
+def test_sqlite_options_on_a_mounted_file_are_warned_of(start):
+    web = start("web", ENGINE="django.db.backends.sqlite3", OPTIONS=sqlite_options())
+
+    assert "commits are lost" in web("checks()['mqlite.W049']")
+    assert web("save()") == "1"
+    assert "commits are lost" in kill(web)
