@@ -33,7 +33,7 @@ from ...utils.formatting import queue_labels
 from .. import database_errors
 from ..running.cleanup import clean_up_connections, close_old_connections
 from ..running.context import SyncThread
-from ..running.handler_connections import has_open_transaction
+from ..running.handler_connections import has_open_transaction, report_stalled_writers
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
 from ..running.receivers import is_completion_observed
@@ -261,6 +261,7 @@ class ChildRunner:
 
     def _beat(self) -> None:
         self._channel.send(protocol.Heartbeat(self._pool.stacks()))
+        report_stalled_writers()
         self._pool.relieve(gives_back=False)
         if any(map(has_unwritten, self._pool.running)) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(

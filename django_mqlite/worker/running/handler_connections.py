@@ -4,6 +4,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import chain
 from threading import get_ident
 from weakref import WeakSet
 
@@ -16,7 +17,6 @@ from django.dispatch import receiver
 
 from ...conf import get_settings
 from ...logs import current_message
-from ...sqlite3.connection import Connection
 from ...store.base.connection_state import state_of
 from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
@@ -24,12 +24,7 @@ from ...utils.engines import engine_of
 from .cancellation import cancel_query, current_activity
 from .reuse_fallback import or_give_up
 from .sqlite_calls import calls_of, track_calls
-
-WRITE_LOCK_TIMEOUT = 600.0
-"""Seconds that a handler waits for the write lock of the queue's SQLite database.
-
-The project's timeout suits requests. With it, one long transaction would fail every other task
-that writes. There is a limit because a handler can deadlock with itself on two connections."""
+from .write_lock import report_stalls, wait_longer
 
 _threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
 """For each thread of handlers, the alias of the queue's database and the thread's connections."""
@@ -83,11 +78,7 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
         track_calls(connection)
     opened.add(connection)
     if is_file and connection.alias == using:
-        seconds = max(WRITE_LOCK_TIMEOUT, connection.settings_dict["OPTIONS"].get("timeout") or 0)
-        if isinstance(driver := connection.connection, Connection):
-            driver.timeout, driver.on_wait = seconds, _exclude_wait
-        else:
-            driver.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
+        wait_longer(connection)
 
 
 def _raise_interruption() -> None:
@@ -100,15 +91,11 @@ def _raise_interruption() -> None:
         activity.delivery.raise_interruption()
 
 
-def _exclude_wait(seconds: float) -> None:
-    """Extend the timeout by the time that the handler has waited for SQLite's write lock.
-
-    A second thread of a synchronous handler does not extend it. That thread may be waiting for the
-    handler's own transaction, and the timeout has to end such a deadlock.
-    """
-    activity = current_activity.get()
-    if activity is not None and activity.delivery.thread in (None, get_ident()):
-        activity.delivery.exclude_wait(seconds)
+def report_stalled_writers() -> None:
+    """Let waiting handlers know if one of this process has stalled. Call it once a second."""
+    with suppress(Exception):  # a thread may open or close a connection
+        opened = [context_connections, *(own for _, own in _threads.values())]
+        report_stalls(chain.from_iterable(opened))
 
 
 def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:
