@@ -7,9 +7,8 @@ from codecs import lookup
 from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
-from inspect import currentframe
 from io import TextIOWrapper
-from traceback import format_exception, walk_stack
+from traceback import format_exception
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -154,11 +153,6 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
 
 _TASK_FILTERS = [_escape_traceback, _escape_arguments]
 _LOGGING_GLOBALS = vars(logging)
-
-
-def is_in_log_handler() -> bool:
-    """Return whether the logging module has called the running code."""
-    return any(frame.f_globals is _LOGGING_GLOBALS for frame, _ in walk_stack(currentframe()))
 
 
 def _is_silent_console(handler: logging.Handler) -> bool:

@@ -66,12 +66,12 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
         def open_connection(*arguments: Any, **options: Any) -> Connection:
             opened.append(Connection(*arguments, **options))
+            opened[-1].files = files
             return opened[-1]
 
         try:
             # sqlite3.connect() only calls the factory, so Django's code can open pysqlite3's, too.
             connection = super().get_new_connection({**conn_params, "factory": open_connection})
-            connection.files = files
             self._prepare(connection)
         except BaseException:
             for connection in opened:  # opened before a failing init command

@@ -18,7 +18,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...exceptions import LockLost
-from ...logs import is_in_log_handler, log_name
+from ...logs import log_name
 from ...store import for_connection
 from ...transactions import write_transaction
 from ...transactions.django_internals import check_before_next_query
@@ -111,8 +111,6 @@ def _repeat(message: "Message", query: Callable[[], T], find: Callable[[], T | N
         except Error as error:
             if not is_outage(str(message._state.db), error):
                 raise
-            if "database is locked" in str(error) and is_in_log_handler():
-                raise  # SQLite's writer may be waiting to log
             without_files = 0 if can_open_files() else without_files + 1
             if without_files >= MAX_ATTEMPTS_WITHOUT_FILES:
                 raise

@@ -15,6 +15,7 @@ from .context import DeliveryContexts
 from .event_loop import EventLoop
 from .executor import Executor
 from .late_transactions import ending_late_transactions
+from .log_handlers import postponing_log_records
 from .sqlite_calls import calls_row_by_row
 from .sqlite_cursors import tracked_cursors
 from .thread_pool import Parent, ThreadPool
@@ -70,6 +71,7 @@ def local_pool(
         stack.callback(lambda: pool.is_busy and end_subprocesses())
         stack.enter_context(tracked_cursors())
         stack.enter_context(calls_row_by_row())
+        stack.enter_context(postponing_log_records(using))
         stack.enter_context(ending_late_transactions(pool, shutdown, options.shutdown_timeout))
         yield pool
 

@@ -3,7 +3,7 @@
 The project's timeout suits requests. With it, one long transaction would fail every other task that
 writes, so handlers wait much longer. But a waiting handler may hold a lock of the project's that
 the writer needs, and such a deadlock also blocks the site's writes. The project's timeout therefore
-still applies inside a log handler, which always holds a lock, and while the writer is stalled.
+still applies while the writer is stalled.
 """
 
 import time
@@ -16,7 +16,6 @@ from typing import Any
 
 from django.db import OperationalError
 
-from ...logs import is_in_log_handler
 from ...sqlite3.connection import Connection, is_busy, locked_error
 from ...sqlite3.paths import STALLED
 from ...sqlite3.statements import WRITE
@@ -29,6 +28,11 @@ WRITE_LOCK_TIMEOUT = 600.0
 
 STALLED_AFTER = 20.0
 """Seconds without a query after which a handler that holds the write lock is stalled."""
+
+STALLED_WRITER = (
+    f"a task has held the write lock for {STALLED_AFTER:g} s without a query, and may be waiting "
+    "for a lock that this one holds. Acquire locks and do slow work outside of atomic()."
+)
 
 REPORT_LIFETIME = 3.0
 """Seconds until a report expires. It is renewed each second, unless its process was killed."""
@@ -59,8 +63,8 @@ def _on_wait(connection: Any, timeout: float, seconds: float) -> None:
     if activity is not None and activity.delivery.thread in (None, get_ident()):
         activity.delivery.exclude_wait(seconds)
     waited = time.monotonic() - connection.connection.waiting_since
-    if waited >= timeout and (reason := _reason_to_give_up(connection)):
-        raise locked_error(reason)
+    if waited >= timeout and _is_writer_stalled(connection):
+        raise locked_error(STALLED_WRITER)
 
 
 def _retry_write(
@@ -81,8 +85,8 @@ def _retry_write(
                 waited = time.monotonic() - started  # none, if the transaction has already read
                 if not (is_busy(error.__cause__ or error) and RETRY_INTERVAL <= waited < longest):
                     raise
-                if waited >= timeout and (reason := _reason_to_give_up(connection)):
-                    raise OperationalError(f"{error}: {reason}") from error.__cause__
+                if waited >= timeout and _is_writer_stalled(connection):
+                    raise OperationalError(f"{error}: {STALLED_WRITER}") from error.__cause__
     finally:
         _set_busy_timeout(connection, longest)
 
@@ -96,21 +100,11 @@ def _set_busy_timeout(connection: Any, seconds: float) -> None:
         connection.connection.execute(f"PRAGMA busy_timeout = {int(seconds * 1_000)}").fetchall()
 
 
-def _reason_to_give_up(connection: Any) -> str | None:
-    if is_in_log_handler():
-        return (
-            "a log handler cannot wait longer, because the writer may be waiting to log. Put log "
-            "handlers that save rows behind a QueueHandler."
-        )
+def _is_writer_stalled(connection: Any) -> bool:
     with suppress(OSError):
-        report = notifier_path(connection, STALLED)
-        if report and abs(time.time() - report.stat().st_mtime) < REPORT_LIFETIME:
-            return (
-                f"a task has held the write lock for {STALLED_AFTER:g} s without a query, and may "
-                "be waiting for a lock that this one holds. Acquire locks and do slow work outside "
-                "of atomic()."
-            )
-    return None
+        if report := notifier_path(connection, STALLED):
+            return abs(time.time() - report.stat().st_mtime) < REPORT_LIFETIME
+    return False
 
 
 _reports: set[Path] = set()

@@ -22,8 +22,6 @@ def save(text):
 class SavesRows(logging.Handler):
     def emit(self, record):
         (record.directory / "locked").touch()
-        if record.renewed:
-            record.renewed.renew()
         save(record.msg)
 
 
@@ -40,9 +38,8 @@ def file_lock(directory):
 
 
 def save_with_lock(context, way, directory, text):
-    if way in ("log", "renew"):
-        renewed = way == "renew" and context.message
-        logger.warning(text, extra={"directory": directory, "renewed": renewed})
+    if way == "log":
+        logger.warning(text, extra={"directory": directory})
         return
     with file_lock(directory):
         if way == "progress":

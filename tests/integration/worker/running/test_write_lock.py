@@ -1,6 +1,8 @@
 """A task waits long for SQLite's write lock, except where that may be a deadlock."""
 
+import logging
 import os
+from contextvars import ContextVar
 from threading import Event
 
 import pytest
@@ -9,6 +11,7 @@ from django.db import connections, transaction
 from django_mqlite.conf import sqlite_options
 from django_mqlite.worker.running import write_lock
 from django_mqlite.worker.running.handler_connections import handler_thread, report_stalled_writers
+from django_mqlite.worker.running.log_handlers import postponing_log_records
 from tests.support import engines
 from tests.support.engines import Running, execute
 from tests.support.waiting import PATIENCE, wait_until
@@ -18,21 +21,20 @@ ENGINES = {"django_mqlite.sqlite3": dict, "django.db.backends.sqlite3": sqlite_o
 
 
 @pytest.mark.parametrize(
-    ("way", "pool", "stalled_after", "reason"),
+    ("way", "pool", "retries"),
     [
-        ("log", ["--threads=2"], 3_600, "QueueHandler"),
-        ("renew", ["--threads=2"], 3_600, "QueueHandler"),
-        ("file", ["--threads=2"], 0.5, "without a query"),
-        ("progress", ["--threads=1", "--processes=2"], 0.5, "without a query"),
+        ("log", ["--threads=2"], 0),
+        ("file", ["--threads=2"], 1),
+        ("progress", ["--threads=1", "--processes=2"], 1),
     ],
 )
-def test_deadlock_with_a_lock_of_the_project_costs_one_attempt(
-    database, settings, set_constants, way, pool, stalled_after, reason
+def test_tasks_that_lock_in_opposite_order_save_each_row_once(
+    database, settings, set_constants, way, pool, retries
 ):
     from tests.support.worker_app import deadlocks  # noqa: PLC0415 - Windows has no fcntl
 
     settings.DATABASE_ROUTERS = [WorkerRouter()]
-    set_constants({"worker.running.write_lock.STALLED_AFTER": stalled_after})
+    set_constants({"worker.running.write_lock.STALLED_AFTER": 0.5 if retries else 3_600})
     for task in (deadlocks.inside, deadlocks.outside):
         task.enqueue(way, str(database.beside))
 
@@ -41,8 +43,9 @@ def test_deadlock_with_a_lock_of_the_project_costs_one_attempt(
     )
 
     database.wait_empty()
-    assert database.rows("SELECT queue FROM worker_app_effect") == [("inside",), ("outside",)]
-    assert reason in worker.output
+    rows = database.rows("SELECT queue FROM worker_app_effect")
+    assert sorted(rows) == [("inside",), ("outside",)]
+    assert ("without a query" in worker.output) == bool(retries)
 
 
 @pytest.fixture(params=ENGINES)
@@ -65,9 +68,9 @@ def write():
 
 
 def test_handler_outlasts_a_slow_transaction_despite_an_old_report(shop, tmp_path, monkeypatch):
-    has_decided, decide = Event(), write_lock._reason_to_give_up
+    has_decided, decide = Event(), write_lock._is_writer_stalled
     monkeypatch.setattr(
-        write_lock, "_reason_to_give_up", lambda connection: decide(connection) or has_decided.set()
+        write_lock, "_is_writer_stalled", lambda connection: decide(connection) or has_decided.set()
     )
     (tmp_path / "db-stalled").touch()
     os.utime(tmp_path / "db-stalled", (0, 0))
@@ -91,3 +94,32 @@ def test_handler_gives_up_while_another_is_stalled(shop, tmp_path, monkeypatch):
 
     assert "database is locked: a task has held" in str(waiter.end())
     assert not (tmp_path / "db-stalled").exists()
+
+
+def test_records_for_a_busy_log_handler_keep_their_order_and_context(shop, capsys):
+    customer, is_busy = ContextVar("customer", default="nobody"), Event()
+
+    class SavesRows(logging.Handler):
+        def emit(self, record):
+            is_busy.set()
+            text = f"{record.getMessage()} for {customer.get()}"
+            execute(connections["shop"], "INSERT INTO t VALUES (%s)", [text])
+
+    handler = SavesRows()
+    handler.addFilter(lambda record: record.msg != "filtered")
+
+    def log(text, *args):
+        handler.handle(logging.makeLogRecord({"msg": text, "args": args}))
+
+    with postponing_log_records("shop"):
+        with transaction.atomic("shop"):
+            waiter = Running(handler_thread("shop")(log), "outside")
+            assert is_busy.wait(PATIENCE)
+            customer.set("Ada")
+            for record in (["first"], ["filtered"], ["%d", "broken"], ["second"]):
+                log(*record)
+        assert waiter.end() is None
+
+    rows = [text for (text,) in execute(shop, "SELECT * FROM t")]
+    assert rows == ["outside for nobody", "first for Ada", "second for Ada"]
+    assert "TypeError" in capsys.readouterr().err
