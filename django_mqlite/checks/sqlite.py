@@ -14,7 +14,7 @@ from django.db.utils import OperationalError
 
 from ..conf import get_settings
 from ..sqlite3.driver import has_wal_reset_bug
-from ..sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
+from ..sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount, was_mounted
 from ..sqlite3.options import asks_for_wal
 from ..store.database.storage import SQLiteStorage
 from ..transactions.notifier import database_path
@@ -53,6 +53,10 @@ INSTALL_SQLITE = (
     'install the extra `sqlite` (pip install "path/to/clone[sqlite]"), which provides a current '
     "SQLite for the ENGINE 'django_mqlite.sqlite3' on x86-64 Linux and Windows, and on "
     "Apple silicon. The extra has no effect on free-threaded Python"
+)
+AFTER_MOUNT = (
+    "A container has mounted the file without its directory. Once none does, set "
+    "OPTIONS['journal_mode'] to 'WAL'."
 )
 USE_ENGINE = (
     "Set ENGINE to 'django_mqlite.sqlite3'. With Django's own engine, set OPTIONS to "
@@ -109,7 +113,7 @@ def check_journal_mode(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage
     if mode not in ("wal", "memory") and not _mounted_file(connection.alias):
         yield Warning(
             f"Database {connection.alias!r} is in journal mode {mode}: readers block the writer.",
-            hint=USE_ENGINE,
+            hint=AFTER_MOUNT if was_mounted(connection.connection) else USE_ENGINE,
             id="mqlite.W003",
         )
 

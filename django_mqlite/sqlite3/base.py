@@ -15,7 +15,7 @@ from .chunks import ReadsAhead
 from .connection import Connection, Cursor
 from .creation import DatabaseCreation
 from .driver import Database
-from .mounts import MountedFile, leave_wal_mode
+from .mounts import leave_wal_mode, was_mounted
 from .open_files import OpenFiles
 from .options import PRAGMAS, TRANSACTION_MODE, asks_for_wal, with_defaults
 from .paths import file_of
@@ -61,7 +61,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         files.check_other_connections()
         if files.path and system.is_mount_point(files.path) and self._has_wal_by_default():
             leave_wal_mode(files.path, conn_params["timeout"])
-            files, self._journal_mode = MountedFile(files.path, Database), None
+            self._journal_mode = None
         opened: list[Connection] = []
 
         def open_connection(*arguments: Any, **options: Any) -> Connection:
@@ -91,7 +91,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def _enter_journal_mode(self, connection: Connection) -> str:
         """Set the journal mode and return the actual one; a read-only file keeps its own."""
-        if self._journal_mode is not None:
+        if self._journal_mode and not (self._has_wal_by_default() and was_mounted(connection)):
             try:
                 return _journal_mode(connection, f"PRAGMA journal_mode = {self._journal_mode}")
             except Database.OperationalError as error:

@@ -25,7 +25,15 @@ from weakref import WeakSet
 from .driver import Database, compiled_limit
 from .open_files import MAY_BE_LOST, OpenFiles
 from .returning import ReturningCursor
-from .statements import CHECKPOINT, MAY_NOT_LOCK, NEUTRAL, SETS_JOURNAL_MODE, WRITE, journal_mode_in
+from .statements import (
+    CHECKPOINT,
+    COMMIT,
+    MAY_NOT_LOCK,
+    NEUTRAL,
+    SETS_JOURNAL_MODE,
+    WRITE,
+    journal_mode_in,
+)
 from .writer_queue import CHECK_INTERVAL, writer_queue_for
 
 T = TypeVar("T")
@@ -67,11 +75,13 @@ class Connection(Database.Connection):  # type: ignore[misc]
         """The cursors that can read ahead; see chunks.py."""
         super().__init__(database, timeout=0, **options)
 
-    def __exit__(self, *error: object) -> Any:
+    def __exit__(self, *error: object) -> None:
         try:
-            return super().__exit__(*error)
+            super().__exit__(*error)
         finally:
             self.leave_if_ended()
+        if error[0] is None:
+            self.files.check(MAY_BE_LOST)
 
     if not hasattr(Database.Connection, "getlimit"):  # missing in pysqlite3 0.6, used by Django
 
@@ -272,6 +282,8 @@ class Cursor(ReturningCursor):
     def execute(self, sql: str, *parameters: Any) -> Any:
         connection, self._returned = self.connection, None
         if connection.in_transaction:
+            if COMMIT.match(sql):
+                connection.files.check()
             return self._execute_inside(sql, *parameters)
         run = super().execute
         if WRITE.match(sql):

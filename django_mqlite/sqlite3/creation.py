@@ -36,6 +36,6 @@ class DatabaseCreation(creation.DatabaseCreation):
 
 def remove(database: str) -> None:
     """Delete the file, and those that SQLite and the notifiers have left beside it."""
-    for suffix in (*SUFFIXES, WORKERS, RESULTS):
+    for suffix in (WORKERS, RESULTS, *reversed(SUFFIXES)):  # a file with a WAL is protected
         with suppress(FileNotFoundError):
             Path(f"{database}{suffix}").unlink()

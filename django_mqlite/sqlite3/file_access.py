@@ -5,22 +5,30 @@ locks on it, so the next program that closes its connection deletes the WAL. A s
 in the process has the same effect.
 """
 
+import gc
 import os
+import subprocess
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from sqlite3 import dbapi2 as bundled
 from typing import Any
 
 from ..exceptions import DatabaseInUse
-from .open_files import files_in_use, has_commits_in_wal, identity
+from .open_files import files_in_use, identity
 from .paths import file_of
 
-EVENTS = frozenset({"open", "os.rename", "sqlite3.connect"})
+EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect"})
 
-_configured: dict[str, dict[Path, Any]] = {}
-"""The real paths of the project's databases with their sqlite3 modules, by file name."""
+RECOVER = (
+    "import sqlite3, sys; db = sqlite3.connect(sys.argv[1]); "
+    "db.execute('PRAGMA schema_version').fetchall(); db.close()"
+)
+"""If a killed process has left a WAL, this moves its commits into the file and deletes it."""
+
+_configured: dict[str, set[Path]] = {}
+"""The real paths of the project's databases, by file name."""
 
 
 @cache
@@ -29,20 +37,32 @@ def protect_open_databases() -> None:
     sys.addaudithook(_audit)
 
 
-def protect(path: Path, driver: Any) -> None:
+def protect(path: Path) -> None:
     """Also protect this database while only other processes are using it."""
     real = path.resolve()
     for name in (path.name, real.name):
-        _configured.setdefault(name, {})[real] = driver
+        _configured.setdefault(name, set()).add(real)
     protect_open_databases()
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
     if event in EVENTS:  # Python calls the hook even for id(), so other events must be cheap
-        check = _check_connect if event == "sqlite3.connect" else _check_open
-        for name in arguments[: 2 if event == "os.rename" else 1]:
-            if isinstance(name, str | bytes | os.PathLike):
-                check(os.fsdecode(name))
+        _check(event, arguments)
+
+
+def _check(event: str, arguments: tuple[Any, ...]) -> None:
+    match event, [os.fsdecode(a) if isinstance(a, bytes | os.PathLike) else a for a in arguments]:
+        case "open", [str(name), _, int(flags)]:
+            _check_own_connections(name)
+            _check_wal(name, changes_file=bool(flags & (os.O_WRONLY | os.O_RDWR)))
+        case "os.rename", [str(source), str(target), -1, -1]:  # -1: no `dir_fd`
+            for name in (source, target):
+                _check_own_connections(name)
+                _check_wal(name, changes_file=True)
+        case "os.remove", [str(name), -1]:
+            _check_wal(name, changes_file=True)
+        case "sqlite3.connect", [str(name)]:
+            _check_connect(name)
 
 
 def _check_connect(name: str) -> None:
@@ -57,28 +77,45 @@ def _check_connect(name: str) -> None:
         )
 
 
-def _check_open(name: str) -> None:
-    if _is_open_here(name) or _is_open_elsewhere(name):
-        raise DatabaseInUse(
-            f"{name} belongs to a SQLite database that is in use in WAL mode, so reading, writing "
-            "or moving it as a file would lose commits. For a backup, run `manage.py mqlite backup "
-            "PATH`. Otherwise, first close every connection, including those of other processes."
-        )
+def _check_own_connections(name: str) -> None:
+    if _is_open(name):
+        gc.collect()  # on Django's engine, this closes the connections of threads that have ended
+        if _is_open(name):
+            raise _in_use(name)
 
 
-def _is_open_here(name: str) -> bool:
+def _is_open(name: str) -> bool:
     in_use = files_in_use()
     file = identity(name) if in_use else None
     return any(file in files for files in in_use)
 
 
-def _is_open_elsewhere(name: str) -> bool:
+def _check_wal(name: str, *, changes_file: bool) -> None:
+    """Refuse to read a file that lacks commits, and to change one that any process has open."""
     databases = _configured.get(os.path.basename(name))  # noqa: PTH119 - a Path is slow
     if not databases or (path := Path(name).resolve()) not in databases:
-        return False
-    if has_commits_in_wal(path) and path.exists():
-        # A killed process may have left the WAL. If so, closing moves its commits into the file.
-        driver = databases[path]
-        with suppress(driver.Error), closing(driver.connect(path)) as connection:
-            connection.execute("PRAGMA schema_version").fetchall()
-    return has_commits_in_wal(path)
+        return
+    harmful_size = 0 if changes_file else 1
+    if _wal_size(path) >= harmful_size and path.exists():
+        # In another process, because only there does SQLite see all of this one's locks.
+        with suppress(OSError, subprocess.TimeoutExpired):
+            command = [sys.executable, "-I", "-S", "-c", RECOVER, str(path)]
+            subprocess.run(command, capture_output=True, timeout=60, check=False)  # noqa: S603
+    if _wal_size(path) >= harmful_size:
+        raise _in_use(name)
+
+
+def _wal_size(path: Path) -> int:
+    try:
+        return Path(f"{path}-wal").stat().st_size
+    except OSError:
+        return -1
+
+
+def _in_use(name: str) -> DatabaseInUse:
+    return DatabaseInUse(
+        f"{name} belongs to a SQLite database that is in use in WAL mode, so handling it as a "
+        "plain file would lose commits. For a backup, run `manage.py mqlite backup PATH`. To "
+        "replace or delete the database, first close the connections of all processes, and then "
+        "delete any -wal file that remains."
+    )

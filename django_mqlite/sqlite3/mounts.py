@@ -5,23 +5,33 @@ Each such container has its own -wal file, so in WAL mode they overwrite each ot
 
 import os
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 from random import uniform
 from typing import Any
-from weakref import proxy
 
 from ..utils.foreign_code import get_logger
 from .driver import Database
-from .open_files import NOT_WRITTEN, OpenFiles, has_commits_in_wal
 
 logger = get_logger("django_mqlite")
 
+MOUNTED = int.from_bytes(b"mqlm")
+"""The application id of a file that was mounted. It keeps processes on the host out of WAL mode."""
+
 MOUNT_THE_DIRECTORY = (
-    "Stop all processes, move the file into a directory of its own, and mount that directory."
+    "Stop all processes, move the file into a directory of its own, mount that directory, and set "
+    "OPTIONS['journal_mode'] to 'WAL' if you use the package's engine."
 )
+
+
+def was_mounted(connection: Any) -> bool:
+    """Return whether a container has taken the file of the driver's connection out of WAL mode."""
+    return _application_id(connection) == MOUNTED
+
+
+def _application_id(connection: Any) -> int:
+    return int(connection.execute("PRAGMA application_id").fetchall()[0][0])
 
 
 def describe_mount(path: Path, *, is_wal: bool) -> str:
@@ -52,10 +62,12 @@ def leave_wal_mode(path: Path, timeout: float) -> None:
                 # With this mode, SQLite creates no WAL unless it has the only connection.
                 connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()
                 connection.execute("PRAGMA journal_mode = DELETE").fetchall()
+                if _application_id(connection) == 0:
+                    connection.execute(f"PRAGMA application_id = {MOUNTED}")
         except Database.OperationalError as error:
             if "database is locked" not in str(error):
                 raise
-            if has_commits_in_wal(path) and Path(f"{path}-shm").exists():
+            if Path(f"{path}-wal").exists() and Path(f"{path}-shm").exists():
                 return
             if time.monotonic() >= deadline:
                 raise Database.OperationalError(
@@ -65,42 +77,3 @@ def leave_wal_mode(path: Path, timeout: float) -> None:
             time.sleep(uniform(0.001, 0.005))
         else:
             return
-
-
-class MountedFile(OpenFiles):
-    """The files of a connection that must not follow a program on the host into WAL mode."""
-
-    path: Path
-    _connection: Any = None
-
-    def record(self, connection: Any) -> None:
-        super().record(connection)
-        shares_wal = self.is_wal and has_commits_in_wal(self.path)
-        self._connection = None if shares_wal else proxy(connection)
-
-    @contextmanager
-    def changing(self, connection: Any) -> Iterator[None]:
-        """Let the project choose WAL mode itself. A commit shows that to its other processes."""
-        with super().changing(connection):
-            self._connection = None
-            yield
-            is_wal = connection.execute("PRAGMA journal_mode").fetchall() == [("wal",)]
-            if is_wal and not has_commits_in_wal(self.path):
-                ((version,),) = connection.execute("PRAGMA user_version").fetchall()
-                connection.execute(f"PRAGMA user_version = {version}")
-
-    def check(self, consequence: str = NOT_WRITTEN) -> None:
-        super().check(consequence)
-        if self._connection is not None and self._has_entered_wal_mode():
-            raise Database.OperationalError(
-                f"A program outside this container has put the mounted file {self.path} into WAL "
-                f"mode. {consequence}. {MOUNT_THE_DIRECTORY}"
-            )
-
-    def _has_entered_wal_mode(self) -> bool:
-        cursor = self._connection.cursor(Database.Cursor)
-        with suppress(Database.OperationalError):  # the file is locked, so it is not in WAL mode
-            if not self._connection.in_transaction:
-                cursor.execute("PRAGMA schema_version").fetchall()  # only a read updates the mode
-            return bool(cursor.execute("PRAGMA journal_mode").fetchall() == [("wal",)])
-        return False

@@ -4,9 +4,9 @@ In WAL mode, SQLite does not notice that a file was deleted or replaced. It keep
 one that it has open, which no other process can read.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from os import stat  # a project's tests may patch os.stat
 from pathlib import Path
 from typing import Any
 from weakref import ReferenceType, ref
@@ -25,19 +25,12 @@ _in_use: set[ReferenceType["OpenFiles"]] = set()
 
 
 def identity(path: Any) -> Identity | None:
-    """Return a file's device and inode, without opening it; None if there is no such file."""
+    """Return a file's device and inode, without opening it; None if it is missing or has none."""
     try:
-        facts = os.stat(path)  # noqa: PTH116 - a Path would triple the time
+        facts = stat(path)  # noqa: PTH116 - a Path would triple the time
     except (OSError, ValueError):
         return None
-    return facts.st_dev, facts.st_ino
-
-
-def has_commits_in_wal(path: Path) -> bool:
-    try:
-        return Path(f"{path}-wal").stat().st_size > 0
-    except OSError:
-        return False
+    return (facts.st_dev, facts.st_ino) if facts.st_ino else None
 
 
 def files_in_use() -> list["OpenFiles"]:
@@ -109,4 +102,4 @@ class OpenFiles:
         """
         other = next((files for files in files_in_use() if files.path == self.path), None)
         if other and any(identity(f"{self.path}{suffix}") in other for suffix in SUFFIXES):
-            OpenFiles.check(other, NOT_OPENED)  # a subclass would query another thread's connection
+            other.check(NOT_OPENED)

@@ -1,10 +1,11 @@
 """Prepare the project's SQLite databases: those of the engine, and others in WAL mode."""
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from django.db import connections
+from django.db.backends.sqlite3.base import DatabaseWrapper
 
 from ..utils.platforms import system
 from .file_access import protect, protect_open_databases
@@ -12,83 +13,95 @@ from .mounts import warn_of_mount
 from .open_files import MAY_BE_LOST, OpenFiles
 from .options import asks_for_wal
 from .paths import file_of
-from .statements import SETS_JOURNAL_MODE, WRITE
+from .statements import COMMIT, SETS_JOURNAL_MODE, WRITE
 
 ENGINE = "django_mqlite.sqlite3"
 
 
 def prepare_databases() -> None:
     """Protect the files before this process connects, and keep test databases in memory."""
-    for alias, settings in connections.settings.items():
+    for settings in connections.settings.values():
         has_engine = settings["ENGINE"] == ENGINE
         if has_engine:
             # Django's default, but pytest-django assumes it only for the name of Django's engine.
             settings["TEST"]["NAME"] = settings["TEST"]["NAME"] or ":memory:"
         may_use_wal = has_engine or asks_for_wal(settings["OPTIONS"])
         if may_use_wal and (path := file_of(str(settings["NAME"]))):
-            protect(path, connections[alias].Database)  # type: ignore[attr-defined]
+            protect(path)
 
 
 def watch_files(connection: Any, **_: Any) -> None:
     """Protect the files of a new connection. A receiver of connection_created."""
+    if connection.vendor != "sqlite":
+        return
     files = getattr(connection.connection, "files", None)
     if files is None and asks_for_wal(connection.settings_dict["OPTIONS"]):
-        watches = (call for call in connection.execute_wrappers if isinstance(call, FileWatch))
-        files = (next(watches, None) or FileWatch(connection)).start()
+        connection.__class__ = _watching(connection.__class__)
+        connection.start_watching()
+        files = connection.files
     if files is not None and files.path is not None:
         protect_open_databases()
         if system.is_mount_point(files.path):
             warn_of_mount(files.path, is_wal=files.is_wal)
 
 
-class FileWatch:
-    """The engine's checks of open files, for a connection of Django's engine or a subclass."""
+class WatchesFiles(DatabaseWrapper):
+    """The engine's checks of open files, for Django's engine or a subclass of it."""
 
-    def __init__(self, connection: Any) -> None:
-        self._connection = connection
-        self._files = OpenFiles(None, connection.Database)
-        connection.execute_wrappers.insert(0, self)  # a temporary wrapper removes the last one
-        connection.commit = partial(self._write, connection.commit)
-        connection.close = partial(self._close, connection.close)
-        connection.is_usable = self._is_usable
-        connection.creation.clone_test_db = partial(self._clone, connection.creation.clone_test_db)
+    files = OpenFiles(None, DatabaseWrapper.Database)
 
-    def start(self) -> OpenFiles:
-        connection = self._connection
-        self._files = OpenFiles(file_of(str(connection.settings_dict["NAME"])), connection.Database)
+    def start_watching(self) -> None:
+        if _execute not in self.execute_wrappers:
+            self.execute_wrappers.insert(0, _execute)  # a temporary wrapper removes the last one
+            vars(self.creation)["clone_test_db"] = partial(_clone_test_db, self.creation)
+        self.files = OpenFiles(file_of(str(self.settings_dict["NAME"])), self.Database)
         try:
-            self._files.check_other_connections()
-            self._files.record(connection.connection)
+            self.files.check_other_connections()
+            self.files.record(self.connection)
         except BaseException:
-            connection.close()
+            self.close()
             raise
-        return self._files
 
-    def __call__(self, execute: Callable[..., Any], sql: str, *arguments: Any) -> Any:
-        if self._connection.autocommit and WRITE.match(sql):
-            return self._write(partial(execute, sql, *arguments))
-        if SETS_JOURNAL_MODE.match(sql):
-            driver = self._connection.connection
-            with self._connection.wrap_database_errors, self._files.changing(driver):
-                driver.execute(sql).fetchall()  # the files change only once its row has been read
-        return execute(sql, *arguments)
-
-    def _write(self, write: Callable[[], Any]) -> Any:
-        with self._connection.wrap_database_errors:
-            self._files.check()
+    def run_write(self, write: Callable[[], Any]) -> Any:
+        with self.wrap_database_errors:
+            self.files.check()
         result = write()
-        with self._connection.wrap_database_errors:
-            self._files.check(MAY_BE_LOST)
+        with self.wrap_database_errors:
+            self.files.check(MAY_BE_LOST)
         return result
 
-    def _is_usable(self) -> bool:
-        return self._files.are_usable()
+    def commit(self) -> None:
+        self.run_write(super().commit)
 
-    def _close(self, close: Callable[[], None]) -> None:
-        self._connection.validate_thread_sharing()
-        self._files.forget()
-        close()
+    def is_usable(self) -> bool:
+        return self.files.are_usable() and super().is_usable()
 
-    def _clone(self, clone: Callable[..., None], *arguments: Any, **options: Any) -> None:
-        self._connection.close()  # for parallel tests, Django copies the file without its WAL
-        clone(*arguments, **options)
+    def close(self) -> None:
+        self.validate_thread_sharing()
+        self.files.forget()
+        super().close()
+
+
+@cache
+def _watching(engine: type) -> type:
+    """Return a subclass of the project's database wrapper that also watches its files."""
+    if issubclass(engine, WatchesFiles):
+        return engine
+    return type(engine.__name__, (WatchesFiles, engine), {"__module__": engine.__module__})
+
+
+def _execute(
+    execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
+) -> Any:
+    wrapper = context["connection"]
+    if (wrapper.autocommit and WRITE.match(sql)) or COMMIT.match(sql):
+        return wrapper.run_write(partial(execute, sql, params, many, context))
+    if SETS_JOURNAL_MODE.match(sql):
+        with wrapper.wrap_database_errors, wrapper.files.changing(wrapper.connection):
+            wrapper.connection.execute(sql).fetchall()  # the files change once its row is read
+    return execute(sql, params, many, context)
+
+
+def _clone_test_db(creation: Any, *arguments: Any, **options: Any) -> None:
+    creation.connection.close()  # for parallel tests, Django copies the file without its WAL
+    type(creation).clone_test_db(creation, *arguments, **options)

@@ -32,6 +32,8 @@ WRITE = _beginning_with(
 )
 """These need the write lock, so they wait for their turn first."""
 
+COMMIT = _beginning_with(r"(?: COMMIT | END ) \b")
+
 NEUTRAL = _beginning_with(r"(?: SAVEPOINT | RELEASE | ROLLBACK | PRAGMA ) \b")
 """These neither read nor write, so a transaction that has executed nothing else can still wait."""
 

@@ -5,7 +5,9 @@ from contextlib import closing
 
 import pytest
 
+from django_mqlite.checks.sqlite import check_journal_mode
 from django_mqlite.conf import sqlite_options
+from tests.support.engines import execute
 from tests.support.launchers import skip_without_containers
 from tests.support.small_site import Sites
 
@@ -72,18 +74,19 @@ def test_upgraded_container_starts_and_keeps_its_wal(start, host):
     assert orders_in(host) == 3
 
 
-def test_container_does_not_write_beside_the_wal_of_the_host(start, host):
-    web = start("web", OPTIONS={"timeout": 0.05})
-    assert web("save()") == "1"
+def test_container_waits_for_the_host_to_leave_wal_mode_for_good(start, host, open_database):
+    web, command = start("web", OPTIONS={"timeout": 0.05}), open_database(name=host)
+    execute(command, "INSERT INTO orders VALUES (2)")
+    for _ in range(2):
+        assert "mount that directory" in web("save()")
+    command.close()
 
-    with closing(sqlite3.connect(host)) as command:
-        command.executescript("PRAGMA journal_mode = WAL; INSERT INTO orders VALUES (2)")
-        for _ in range(3):
-            assert "mount that directory" in web("save()")
-            web("connection.close()")
+    assert web("save()") == "2"
+    execute(command, "INSERT INTO orders VALUES (2)")
 
-    assert web("save()") == "3"
-    assert orders_in(host) == 3
+    assert (web("save()"), orders_in(host)) == ("4", 4)
+    assert "has mounted" in next(check_journal_mode(command)).hint
+    assert execute(open_database("moved", host, **WAL), "PRAGMA journal_mode") == [("wal",)]
 
 
 def test_project_that_sets_wal_mode_with_a_query_keeps_it(start):

@@ -1,5 +1,6 @@
 """The files of a database in WAL mode, on the engine and on Django's own with sqlite_options()."""
 
+import copy
 import os
 import shutil
 import tarfile
@@ -99,15 +100,17 @@ def test_closed_database_can_be_copied_and_restored(shop, path, tmp_path):
     assert execute(shop, "SELECT * FROM t") == [(1,)]
 
 
-def test_connection_of_an_ended_thread_does_not_prevent_a_copy(engine):
-    engine.close()
-    thread = Thread(target=lambda: save(connections["engine"]))
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_connection_of_an_ended_thread_does_not_prevent_a_copy(shop, path):
+    shop.close()
+    thread = Thread(target=lambda: save(connections["shop"]))
     thread.start()
     thread.join()
 
-    assert Path(engine.settings_dict["NAME"]).read_bytes().startswith(b"SQLite format 3")
+    assert path.read_bytes().startswith(b"SQLite format 3")
 
 
+@pytest.mark.usefixtures("subprocesses")
 def test_copy_that_would_miss_commits_of_another_program_is_refused(shop, path, tmp_path):
     shop.close()
 
@@ -117,6 +120,31 @@ def test_copy_that_would_miss_commits_of_another_program_is_refused(shop, path, 
             shutil.copy(path, tmp_path / "backup")
 
 
+@pytest.mark.usefixtures("subprocesses")
+def test_restore_under_a_program_that_has_only_read_is_refused(shop, path):
+    shop.close()
+
+    with closing(shop.Database.connect(path)) as other:
+        other.execute("SELECT * FROM t").fetchall()
+        with pytest.raises(DatabaseInUse):
+            path.write_bytes(b"")
+        with pytest.raises(DatabaseInUse):
+            path.unlink()
+
+    assert rows_in(path) == 1
+
+
+def test_copied_connection_commits_its_own_transaction(shop, path):
+    with closing(copy.copy(shop)) as second:
+        second.connect()
+        second.set_autocommit(False)
+        save(second)
+        second.commit()
+
+    assert rows_in(path) == 2
+
+
+@pytest.mark.usefixtures("subprocesses")
 def test_copy_after_a_crash_has_the_commits_of_the_wal(shop, path, tmp_path):
     with as_another_program():
         crashed = {file: file.read_bytes() for file in (path, Path(f"{path}-wal"))}
@@ -162,7 +190,8 @@ def test_clone_for_parallel_tests_has_the_commits_of_the_wal(shop, tmp_path):
 @pytest.mark.parametrize("suffix", ["", "-wal", "-shm"])
 @pytest.mark.parametrize("write", [save, save_atomically, save_many])
 def test_connection_whose_file_was_removed_cannot_write(shop, path, suffix, write):
-    Path(f"{path}{suffix}").unlink()
+    with as_another_program():
+        Path(f"{path}{suffix}").unlink()
 
     with pytest.raises(OperationalError, match=f"shop.sqlite3{suffix} was replaced or removed"):
         write(shop)
@@ -197,6 +226,16 @@ def test_new_connection_does_not_mix_a_new_wal_with_the_old_index(shop, path):
     Path(f"{path}-wal").unlink()
 
     assert "No connection can be opened" in str(Running(lambda: save(connections["shop"])).end())
+
+
+@posix_only
+def test_commit_statement_is_refused_once_the_wal_is_removed(shop, path):
+    execute(shop, "BEGIN IMMEDIATE")
+    save(shop)
+    Path(f"{path}-wal").unlink()
+
+    with pytest.raises(OperationalError, match="can no longer write"):
+        execute(shop, "COMMIT")
 
 
 @posix_only

@@ -146,7 +146,7 @@ def _wrapper(outer: BaseDatabaseWrapper) -> _Shared:
     kind = _Nested if outer.in_atomic_block or isinstance(outer, _Nested) else _Shared
     cls: type[_Shared] = type(kind.__name__, (kind, engine), {"engine": engine})
     wrapper = cls(outer.settings_dict, outer.alias)
-    shared = ("connection", "transaction_mode", "isolation_level", "execute_wrappers")
+    shared = ("connection", "transaction_mode", "isolation_level", "execute_wrappers", "files")
     # The last one numbers the server-side cursors, whose names must differ from the caller's.
     for name in (*shared, "queries_log", "force_debug_cursor", "_named_cursor_idx"):
         if hasattr(outer, name):
