@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 else:
 
     class TypedTask(Generic[P, R_co]):
-        __slots__ = ()
+        """A base without slots, so that a task has a `__dict__` for the mocks of its methods."""
 
 
 class Draft:

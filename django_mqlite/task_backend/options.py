@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import FrozenInstanceError, dataclass, fields, replace
 from datetime import datetime, timedelta
+from inspect import ismethod
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, get_args
 
 from asgiref.sync import sync_to_async
@@ -15,6 +16,7 @@ from ..message.former_names import register_former_paths
 from ..timing import Duration, milliseconds, moment
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
+from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text, suggestion
 from .calls import CallOptions, Draft, TypedTask
 from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
@@ -121,12 +123,22 @@ def task_options(  # noqa: PLR0913 - the options of a task
     def set_options(function: F) -> F:
         if isinstance(function, Task):
             raise TypeError("Write @task_options(…) below @task, directly above the function.")
+        if ismethod(function):
+            raise method_error(function)
         setattr(function, _ATTRIBUTE, options)
         if options.former_names:
             _register(function, options.former_names)
         return function
 
     return set_options
+
+
+def method_error(method: Callable[..., Any]) -> Exception:
+    """Return the error for a task whose function is defined in a class."""
+    return InvalidTask(
+        f"{method.__qualname__}() is a method, but a task must be a function at the top level of "
+        "a module. Define a function that calls the method, and make that the task."
+    )
 
 
 def add_options(function: Callable[..., Any], options: Mapping[str, Any]) -> None:
@@ -260,6 +272,26 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
         return await sync_to_async(self.enqueue_many, thread_sensitive=True)(drafts)
 
 
+def _replace_method(task: MqliteTask, name: str, value: object) -> None:
+    """Let a test replace a method of one task. The options stay frozen, because they are cached."""
+    _restore_method(task, name)
+    if value != getattr(task, name):  # monkeypatch undoes a patch by assigning the bound method
+        vars(task)[name] = value
+
+
+def _restore_method(task: MqliteTask, name: str) -> None:
+    if not callable(getattr(type(task), name, None)):
+        raise FrozenInstanceError(
+            f"{name!r} of a task cannot be changed: using() returns a copy with other options, and "
+            "a test can patch methods such as enqueue()."
+        )
+    vars(task).pop(name, None)
+
+
+if not TYPE_CHECKING:  # a frozen dataclass cannot define these in its body
+    MqliteTask.__setattr__, MqliteTask.__delattr__ = _replace_method, _restore_method
+
+
 def _run_after(value: datetime | Duration) -> datetime | None:
     if isinstance(value, datetime):
         return value
@@ -268,7 +300,7 @@ def _run_after(value: datetime | Duration) -> datetime | None:
             f"run_after={safe_repr(value)} looks like a timestamp, but a number means seconds from "
             "now: pass a datetime"
         )
-    return moment(timing.now_ms() + milliseconds(value, "run_after"))
+    return project_time(moment(timing.now_ms() + milliseconds(value, "run_after")))
 
 
 def options_of(task: AnyTask) -> TaskOptions:
