@@ -16,6 +16,7 @@ from ..timing import epoch_ms
 from ..types import State
 from ..utils.error_text import stored_failures
 from ..utils.formatting import escape_bidi
+from ..utils.local_time import aware_time
 from ..utils.validation import checked_text
 from .tokens import ProgressToken
 
@@ -86,7 +87,7 @@ def _find_call(result: Any) -> Message | None:
                 "{% mqlite_progress %}, or give each call its own message_id."
             )
     else:
-        origin = result.task.queue_name, result.enqueued_at
+        origin = result.task.queue_name, result.enqueued_at and aware_time(result.enqueued_at)
         calls = [c for c in _calls_with_id(result.id) if (c.queue, c.enqueued_at) == origin]
     return max(calls, key=lambda call: call.pk, default=None)
 

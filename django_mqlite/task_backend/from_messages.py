@@ -21,6 +21,7 @@ from ..message import FROM_OUTSIDE, ORIGIN
 from ..message.former_names import current_path
 from ..message.typed_json import plain_value
 from ..task_facts import CallFacts, TaskFacts, task_facts
+from ..utils.local_time import project_time
 from .compat import (
     AnyTask,
     InvalidTask,
@@ -215,7 +216,7 @@ def _framework_options(message: "Message", call: CallFacts) -> dict[str, Any]:
         "backend": call.backend,
         "queue_name": message.queue,
         "priority": message.priority,
-        "run_after": call.run_after,
+        "run_after": project_time(call.run_after),
     }
 
 
@@ -237,7 +238,7 @@ def new_result(message: "Message", task: AnyTask, backend: str) -> MqliteTaskRes
         task=task,
         id=message.message_id or "",
         status=TaskResultStatus.READY,
-        enqueued_at=message.enqueued_at,
+        enqueued_at=project_time(message.enqueued_at),
         started_at=None,
         last_attempted_at=None,
         finished_at=None,
@@ -276,10 +277,10 @@ def result_from(facts: TaskFacts, task: AnyTask) -> MqliteTaskResult:
         task=task,
         id=facts.id,
         status=TaskResultStatus[facts.status],
-        enqueued_at=facts.enqueued_at,
-        started_at=facts.started_at,
-        last_attempted_at=facts.last_attempted_at,
-        finished_at=facts.finished_at,
+        enqueued_at=project_time(facts.enqueued_at),
+        started_at=project_time(facts.started_at),
+        last_attempted_at=project_time(facts.last_attempted_at),
+        finished_at=project_time(facts.finished_at),
         args=_SET_LATER,
         kwargs=_SET_LATER,
         backend=facts.backend,

@@ -48,6 +48,8 @@ class Waiting:
         self.worker: InlineWorker | None = None
         self.message: Message | None = None
         self._deadline = time.monotonic() + (math.inf if self.timeout is None else self.timeout)
+        self._pauses_left = math.inf if self.timeout is None else self.timeout
+        """The seconds left for pauses. The deadline never comes if freezegun stops monotonic()."""
         self._is_in_test_case = False
 
     @async_unsafe("wait() would block the event loop: use `await result.await_finished()`.")
@@ -106,11 +108,12 @@ class Waiting:
                 return 0
             waits = (_due_in(message, since=started) for message in messages)
             due_in = min((wait for wait in waits if wait is not None), default=None)
-            left = self._deadline - time.monotonic()
+            left = min(self._deadline - time.monotonic(), self._pauses_left)
             is_due_in_time = due_in is not None and due_in <= left
             advance = getattr(timing.clock_in_use(), "advance", None)  # of a FakeClock
             if not (due_in and is_due_in_time and advance):
                 release_pooled_connections()
+                self._pauses_left -= INLINE_PAUSE
                 can_change = is_due_in_time or not self._is_in_test_case
                 return max(0, min(left, INLINE_PAUSE)) if can_change else 0
             advance(due_in)

@@ -9,6 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from . import sqlite
+from .clocks import follows_server
 
 ANSWER_TIMEOUT = 10
 """Seconds that a service waits for a reply, so that it can still renew a lease afterwards."""
@@ -44,7 +45,7 @@ def _estimated_time(connection: Any) -> int:
 
 def _unless_test_clock(now: int) -> int:
     clock = timing.clock_in_use()
-    return now if isinstance(clock, timing.SystemClock) else clock.now_ms()
+    return now if follows_server(clock) else clock.now_ms()
 
 
 @contextmanager
@@ -54,7 +55,7 @@ def service_connection(connection: Any, lock_timeout: float) -> Iterator[None]:
     usual = connection.max_timeout
     connection.limit_timeout(ANSWER_TIMEOUT)
     try:
-        if isinstance(clock, timing.SystemClock) and server.clock is not clock:
+        if follows_server(clock) and server.clock is not clock:
             clock.offset_ms, server.clock = server.clock.offset_ms, clock
             with suppress(Error), connection.cursor() as cursor:  # the loop reports an outage
                 cursor.execute("SELECT 1")

@@ -28,6 +28,7 @@ from ..store.database.transactions import (
     set_time,
 )
 from ..utils.cursor_observers import is_unobserved
+from .clocks import follows_server
 from .conflicts import TransactionConflict
 from .reused_cursor import ReusedCursor
 
@@ -93,7 +94,7 @@ class OneStatement:
             connection.close_if_health_check_failed()
             if is_unobserved(connection) and not connection.allow_thread_sharing:
                 self._state.direct_execute = self._execute
-        return connection, 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
+        return connection, 0 if follows_server(clock) else clock.now_ms()
 
     def _execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         connection, driver = self._connection, self._connection.connection
@@ -143,10 +144,10 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
     clock = timing.clock_in_use()
     if is_outermost and (lock_timeout := state_of(connection).lock_timeout) is not None:
         limit = partial(limit_waits, connection, lock=lock_timeout, idle=ANSWER_TIMEOUT)
-        if isinstance(clock, timing.SystemClock):
+        if follows_server(clock):
             return clock.follow(limit)
         limit()
-    if not isinstance(clock, timing.SystemClock):
+    if not follows_server(clock):
         return set_time(connection, clock.now_ms())
     return sample_time(connection) if is_outermost else set_time(connection, None)
 
@@ -192,7 +193,7 @@ def limited_end(connection: "Connection") -> Iterator[int]:
     limit_silence(driver, ATOMIC_END_TIMEOUT)
     try:
         now = limit_idle(connection, idle=ANSWER_TIMEOUT)
-        yield now if isinstance(clock, timing.SystemClock) else set_time(connection, clock.now_ms())
+        yield now if follows_server(clock) else set_time(connection, clock.now_ms())
     finally:
         vars(driver).pop("wait", None)
 
@@ -217,7 +218,7 @@ def _prepare_service(connection: "Connection", **_: Any) -> None:
         return
     limit_silence(connection.connection)
     clock = timing.clock_in_use()
-    if isinstance(clock, timing.SystemClock):
+    if follows_server(clock):
         with suppress(Error):  # the loop reports the error of its next statement
             clock.follow(partial(sample_time, connection))
 

@@ -5,11 +5,10 @@ from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
-from django.utils import timezone
-
 from ... import timing
 from ...task_backend.values import decoded
 from ...transactions import write_transaction
+from ...utils.local_time import aware_time
 from ..journal import Journal, repeatable
 from ..store import EVENT, Row
 from .inbox import mark_read, oldest_event
@@ -36,7 +35,7 @@ def deadline_of(limit: timing.Duration | datetime | None, kind: str) -> Deadline
     if limit is None and kind != "sleep":
         return lambda now: 0
     if isinstance(limit, datetime):
-        at = timing.epoch_ms(limit if timezone.is_aware(limit) else timezone.make_aware(limit))
+        at = timing.epoch_ms(aware_time(limit))
         return lambda now: min(max(at, 1), now + timing.MAX_DURATION_MS)
     seconds = limit.total_seconds() if isinstance(limit, timedelta) else limit
     if isinstance(seconds, int | float) and seconds < 0:

@@ -126,7 +126,6 @@ class Travelled:
 @pytest.mark.rule("8.4")
 @pytest.mark.parametrize("offset", [0, -9, 14])
 @pytest.mark.parametrize("tool", [Frozen, Travelled])
-@pytest.mark.sqlite_only("on PostgreSQL, the server has the clock")
 def test_frozen_clock_of_a_test_tool_is_used(tool, offset, use_tz, zone, make_queue):
     make_queue("jobs")
     with tool(offset) as move:

@@ -291,3 +291,9 @@ def test_async_view_must_render_the_bar_in_a_thread(make_queue):
         return await sync_to_async(render)(result)
 
     assert 'data-status="waiting"' in async_to_sync(view)()
+
+
+def test_bar_finds_a_result_with_naive_times(tasks_queue, settings):
+    settings.USE_TZ, settings.TIME_ZONE = False, "America/Chicago"
+
+    assert poll(url_of(echo.enqueue(7))) == "waiting"
