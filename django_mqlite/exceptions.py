@@ -306,7 +306,8 @@ class NothingHasRun(MqliteError):
         kind = type(returned).__name__
         super().__init__(
             f"the function returned a {kind} whose body has not run: iterate over a generator or "
-            "await a coroutine before the function returns"
+            "await a coroutine before the function returns; a decorator of an async function needs "
+            "an `async def` wrapper"
         )
 
 

@@ -93,7 +93,9 @@ class NewMessage(NamedTuple):
     """A validated message that is not stored yet. Times and durations are in milliseconds.
 
     If `ttl_ms` or `max_delivery_count` is 0, only the queue's limit applies. If `debounce_max_ms`
-    is not 0, the message is debounced by `delay_ms`.
+    is not 0, the message is debounced by `delay_ms`. `former_keys` are not stored: they are the
+    unique keys that an earlier version may have given the same call, one per line. They are a text
+    because Django's query log quotes every field, even one that a statement does not use.
     """
 
     queue: str
@@ -113,6 +115,7 @@ class NewMessage(NamedTuple):
     unique_key: str | None = None
     limit_key: str | None = None
     debounce_max_ms: int = 0
+    former_keys: str = ""
 
     def visible_from(self, now: int) -> int:
         """Return the delivery time of a message that is enqueued at `now`."""

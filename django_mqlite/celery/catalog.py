@@ -33,7 +33,7 @@ def known_tasks() -> Iterator[KnownTask]:
                 path=name,
                 queue=queue_of(task) or app.conf.task_default_queue,
                 function=task.run,
-                signature=signature,
+                parameters=signature.parameters,
                 typed_arguments=False,
                 schedulable=False,
                 prepare=partial(_prepare, task, signature),

@@ -85,6 +85,8 @@ def check_has_run(returned: object) -> None:
     """Raise NothingHasRun if a handler returned a generator or an awaitable instead of a result."""
     if returned is None:
         return
+    if inspect.iscoroutine(returned) and inspect.getcoroutinestate(returned) == "CORO_CREATED":
+        returned.close()  # or Python warns about it later, during an unrelated task
     if inspect.isawaitable(returned) or isinstance(returned, Generator | AsyncGenerator):
         raise NothingHasRun(returned)
 

@@ -5,7 +5,7 @@ Such a name comes from outside the code, so it is looked up here and never impor
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from inspect import Signature
+from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..message import TASK
@@ -35,7 +35,7 @@ class KnownTask:
     queue: str
     content_type: str = TASK
     function: Callable[..., Any]
-    signature: Signature
+    parameters: Mapping[str, Parameter]
     """The parameters that a caller fills, without the context."""
     typed_arguments: bool
     """True if the task's backend accepts dates, decimals, model instances and so on."""

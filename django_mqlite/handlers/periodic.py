@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from inspect import unwrap
 from typing import Any, Never, TypeVar, Unpack
 
 from django.core.exceptions import ImproperlyConfigured
@@ -44,7 +45,7 @@ class Periodic:
         queues = [
             queue
             for queue, handler in get_handlers().items()
-            if handler.function is self.target and self.options.get("queue", queue) == queue
+            if _wraps(handler.function, self.target) and self.options.get("queue", queue) == queue
         ]
         if len(queues) != 1:
             raise ImproperlyConfigured(
@@ -63,7 +64,12 @@ def _path_of_task(target: Any) -> str | None:
         found = import_string(path)
     except ImportError:
         return None
-    return path if getattr(found, "func", None) is target else None
+    return path if _wraps(getattr(found, "func", None), target) else None
+
+
+def _wraps(function: Any, target: Any) -> bool:
+    """Return whether the function is the target, with or without further decorators."""
+    return unwrap(function, stop=lambda wrapper: wrapper is target) is target
 
 
 _declared: dict[str, Periodic] = {}

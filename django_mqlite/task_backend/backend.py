@@ -4,9 +4,8 @@ import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
-from datetime import datetime
 from functools import cached_property, partial
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, ismethod
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
@@ -15,8 +14,8 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import connections
+from django.db.transaction import Atomic
 from django.dispatch import receiver
-from django.utils import timezone
 
 from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
@@ -31,10 +30,12 @@ from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
+from ..utils.local_time import aware_time
+from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
 from ..utils.validation import checked_text, suggestion_sentence
 from .calls import Call, Draft
 from .checks import check_backend, check_installed
-from .codec import call_key, check_pattern, encoded_call, is_pattern
+from .codec import encoded_call
 from .compat import (
     AnyTask,
     BaseTaskBackend,
@@ -47,12 +48,14 @@ from .compat import (
 )
 from .eager import run_when_committed, when_committed
 from .from_messages import new_result, new_result_id, readable_result, registered_task
+from .keys import check_pattern, formatted_key, hashed_keys, is_pattern
 from .options import (
     MqliteTask,
     TaskOptions,
     check_consistent,
     checked_options,
     encode_options,
+    method_error,
     options_of,
 )
 from .results import MqliteTaskResult
@@ -155,6 +158,8 @@ class MqliteBackend(BaseTaskBackend):
             self._valid[id(task.func)] = task
 
     def _validate(self, task: AnyTask) -> None:
+        if ismethod(task.func):
+            raise method_error(task.func)
         self._apply_rules_of_framework(task)
         if is_generator_function(task.func):
             raise InvalidTask(
@@ -188,7 +193,10 @@ class MqliteBackend(BaseTaskBackend):
         try:
             super(MqliteBackend, backend).validate_task(task)
         except FrameworkInvalidTask as error:
-            raise InvalidTask(*error.args) from None
+            invalid = InvalidTask(*error.args)
+            if "<locals>" in getattr(task.func, "__qualname__", ""):
+                invalid.add_note("A decorator below @task must use functools.wraps().")
+            raise invalid from None
 
     def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:  # type: ignore[override]
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
@@ -261,12 +269,13 @@ class MqliteBackend(BaseTaskBackend):
         if drafter is None or task is not last:
             self.validate_task(task)
             _check_importable(task)
+            _check_wrappers(task)
             _ = self.eager  # an invalid value raises before anything is written
             options = options_of(task)
             template = self._template(task, options)
             patterns = _patterns(task, options)
             drafter = partial(_message_of_call, task, patterns, self.conversion, template)
-            if task.run_after is None:  # a naive time depends on the active time zone
+            if task.run_after is None:  # a naive time depends on the time zone
                 self._drafters[task.func] = task, drafter
         return drafter
 
@@ -287,7 +296,7 @@ class MqliteBackend(BaseTaskBackend):
             unique_key=task.module_path if options.debounce else None,  # each call replaces it
             debounce=options.debounce,
             debounce_max=options.debounce_max,
-            visible_at=None if task.run_after is None else _aware(task.run_after),
+            visible_at=None if task.run_after is None else aware_time(task.run_after),
             properties=self._properties(task, options),
         )
 
@@ -299,7 +308,7 @@ class MqliteBackend(BaseTaskBackend):
         if options.message_id is not None:  # the id is unique only in this queue
             properties["first_queue"] = task.queue_name
         if task.run_after is not None:
-            properties["run_after"] = _aware(task.run_after).isoformat()
+            properties["run_after"] = aware_time(task.run_after).isoformat()
         if options.timeout is not None:
             properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
         encoded = encode_options(task)
@@ -370,7 +379,10 @@ def _message_of_call(
     message = template._replace(body=body, message_id=template.message_id or new_result_id())
     keys: dict[str, Any] = {}
     for option, pattern in patterns.items():
-        key = call_key(task, option, pattern, (args, kwargs), conversion)
+        if pattern is True:
+            key, keys["former_keys"] = hashed_keys(task, (args, kwargs), conversion)
+        else:
+            key = formatted_key(task, option, pattern, (args, kwargs), conversion)
         field = KEY_FIELDS.get(option, option)
         keys[field] = checked_text(key, field)
     return message._replace(**keys) if keys else message
@@ -413,6 +425,8 @@ def _check_importable(task: AnyTask) -> None:
             f"{task.name}() is defined in __main__, which a worker cannot import: "
             "move it to a module of an app."
         )
+    if "." in task.func.__qualname__:
+        raise method_error(task.func)
     try:
         registered = registered_task(task.module_path)
     except UnknownTask as error:
@@ -420,6 +434,19 @@ def _check_importable(task: AnyTask) -> None:
     if registered.func is not task.func:
         raise InvalidTask(
             f"{task.module_path!r} is a different task, which a worker would run instead."
+        )
+
+
+def _check_wrappers(task: AnyTask) -> None:
+    """Refuse a wrapper that is known not to run an async function.
+
+    Since Python 3.15 the wrapper of atomic() is async, but it raises in every attempt.
+    """
+    is_async = iscoroutinefunction(without_transparent_wrappers(task.func))
+    if is_async and (not iscoroutinefunction(task.func) or is_wrapped_in(task.func, Atomic)):
+        raise InvalidTask(
+            f"{task.name}() is async, but its decorator is not, so none of its code would run. "
+            "Remove `async`, or use a decorator that supports async functions."
         )
 
 
@@ -453,8 +480,3 @@ def without_conflicts(stored: "Iterable[Message | DuplicateConflict]") -> "Itera
         if isinstance(message, DuplicateConflict):
             raise message
         yield message
-
-
-def _aware(at: datetime) -> datetime:
-    """Return `at` as an aware datetime; naive times are in the project's time zone."""
-    return at if timezone.is_aware(at) else timezone.make_aware(at)

@@ -7,7 +7,7 @@ from typing import Any
 
 from ..handlers.discovery import task_modules
 from ..handlers.known_tasks import Enqueue, KnownTask
-from ..utils.foreign_code import signature_of
+from ..utils.signatures import parameter_lists
 from .compat import InvalidTask
 from .options import MqliteTask, options_of
 
@@ -35,14 +35,12 @@ def _as_defined(task: MqliteTask) -> MqliteTask | None:
 
 
 def _described(task: MqliteTask) -> KnownTask:
-    signature = signature_of(task.func)
-    parameters = list(signature.parameters.values())[1 if task.takes_context else 0 :]
     backend: Any = task.get_backend()
     return KnownTask(
         path=task.module_path,
         queue=task.queue_name,
         function=task.func,
-        signature=signature.replace(parameters=parameters),
+        parameters=parameter_lists(task.func, task.takes_context)[0],
         typed_arguments=backend.conversion.typed,
         schedulable=bool(options_of(task).schedulable),
         prepare=partial(_prepare, task),

@@ -12,9 +12,9 @@ from ..handlers.discovery import handlers_can_be_read
 from ..message.former_names import all_paths
 from ..utils.validation import checked_name, suggestion_sentence
 from .catalog import defined_tasks
-from .codec import is_pattern
 from .compat import InvalidTask
 from .from_messages import registered_task
+from .keys import is_pattern
 from .options import MqliteTask, check_consistent, options_of
 
 

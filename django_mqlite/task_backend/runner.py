@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, unwrap
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
@@ -17,10 +17,10 @@ from django.db.transaction import atomic
 from django.dispatch import receiver
 
 from ..conf import get_settings
-from ..exceptions import DeadLettered, Discarded
+from ..exceptions import DeadLettered, Discarded, NothingHasRun
 from ..extensions import extensions, workflow_extensions
 from ..extensions.tasks import add_scheduled_for
-from ..handlers import Handler, check_has_run
+from ..handlers import Handler, check_has_run, is_generator_function
 from ..handlers.retries import postpone, retry_policy
 from ..logs import framework_prints_traceback
 from ..message import TASK, encode_json, timeout_ms_of
@@ -179,12 +179,17 @@ _last_handlers: dict[object, tuple[AnyTask, object, Handler]] = {}
 
 
 def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
+    retries = retry_policy(options.retry_on, options.give_up_on, options.backoff)
+    inner = unwrap(task.func)
+    if inner is not task.func and (iscoroutinefunction(inner) or is_generator_function(inner)):
+        # Only a call shows whether the wrapper runs the function, and a retry would show the same.
+        retries = replace(retries, give_up_on=(*retries.give_up_on, NothingHasRun))
     return Handler(
         queue=queue,
         function=run_async if iscoroutinefunction(task.func) else run,
         atomic=bool(options.atomic),
         timeout_ms=None if options.timeout is None else milliseconds(options.timeout, "timeout"),
-        retries=retry_policy(options.retry_on, options.give_up_on, options.backoff),
+        retries=retries,
     )
 
 

@@ -93,7 +93,8 @@ def _check_function(function: Any, options: dict[str, Any]) -> None:
     if isinstance(function, Task) or not inspect.isfunction(function):
         raise TypeError("Write @workflow directly above a function, in place of @task.")
     parameters = list(inspect.signature(function).parameters.values())
-    if inspect.iscoroutinefunction(function) or is_generator_function(function):
+    is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
+    if is_async or is_generator_function(function):
         problem = "must be a plain function, without async or yield; its children may be async"
     elif not parameters or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
         problem = "needs `flow` as its first parameter"

@@ -65,7 +65,7 @@ def test_known_tasks_are_the_registered_ones_without_celerys_own(app, task):
     assert "celery.starmap" in app.tasks
     assert not [name for name in known if name.startswith("celery.")]
     assert known["send mail"].queue == "mail"
-    assert list(known["send mail"].signature.parameters) == ["user", "copies"]
+    assert list(known["send mail"].parameters) == ["user", "copies"]
     assert not known["send mail"].schedulable
 
 

@@ -55,7 +55,7 @@ class KeyMask:
         if is_celery:
             self._body = self._celery_calls(body, secrets, is_message=True)
         elif task is not None and isinstance(body, dict):
-            self._body = self._call(body, parameters_of(task, TASK), secrets)
+            self._body = self._call(body, task, TASK, secrets)
         secrets += self._values_of_keys(body)
         leaves = (item for _, item in walk(secrets) if type(item) in (str, int, float))
         texts = (text for text in map(str, leaves) if len(text) >= MIN_SECRET_LENGTH)
@@ -91,7 +91,8 @@ class KeyMask:
     def _call(
         self,
         call: dict[str, Any],
-        parameters: Sequence[Parameter],
+        task: str,
+        content_type: str,
         secrets: list[object],
         *,
         is_partial: bool = False,
@@ -99,11 +100,12 @@ class KeyMask:
         """Move the positional arguments whose name is masked or unknown to `secrets`."""
         if not isinstance(args := call.get("args"), list):
             return call
-        names = _argument_names(parameters, len(args))
-        hidden = {i for i, name in enumerate(names) if self._key.search(name)}
-        if is_partial and hidden:
-            hidden = set(range(max(hidden) + 1))
-        hidden |= set(range(len(names), len(args)))
+        hidden: set[int] = set()
+        for parameters in parameters_of(task, content_type, len(args)):
+            names = _argument_names(parameters, len(args))
+            masked = [i for i, name in enumerate(names) if self._key.search(name)]
+            hidden.update(range(max(masked) + 1) if is_partial and masked else masked)
+            hidden.update(range(len(names), len(args)))
         secrets += [item for i, item in enumerate(args) if i in hidden]
         return {**call, "args": [MASK if i in hidden else item for i, item in enumerate(args)]}
 
@@ -117,9 +119,7 @@ class KeyMask:
         task = named.get("task") if isinstance(named, dict) else None
         if is_message or isinstance(task, str):
             is_partial = not (is_message or value.get("immutable"))
-            value = self._call(
-                value, parameters_of(str(task), CELERY), secrets, is_partial=is_partial
-            )
+            value = self._call(value, str(task), CELERY, secrets, is_partial=is_partial)
         if task in CELERY_MAPS and isinstance(kwargs := value.get("kwargs"), dict):
             secrets.append(kwargs.get("it"))
             value = {**value, "kwargs": {**kwargs, "it": MASK}}

@@ -37,7 +37,7 @@ class RunForm(forms.Form):
 
     def __init__(self, data: Any, *, task: KnownTask) -> None:
         super().__init__(data)
-        self.parameters = task.signature.parameters
+        self.parameters = task.parameters
         for name, parameter in self.parameters.items():
             self.fields[name] = argument_field(task, parameter)
 

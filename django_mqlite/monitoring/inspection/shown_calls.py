@@ -19,6 +19,7 @@ from ...message.former_names import current_path
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
 from ...utils.foreign_code import signature_of
+from ...utils.signatures import has_room_for, parameter_lists
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -51,7 +52,8 @@ def format_call(message: "Message", shown_body: str | bytes | None) -> str:
     task = message.subject or ""
     try:
         call = plain_value(json.loads(shown_body or ""))
-        names = _prefixes(parameters_of(task, message.content_type), len(call["args"]))
+        count = len(call["args"])
+        names = _prefixes(parameters_of(task, message.content_type, count)[0], count)
         arguments = [f"{name}{value!r}" for name, value in zip(names, call["args"], strict=True)]
         arguments += [f"{name}={value!r}" for name, value in call["kwargs"].items()]
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
@@ -65,21 +67,24 @@ def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
     return names if len(names) == count else [""] * count
 
 
-def parameters_of(name: str, content_type: str | None) -> list[Parameter]:
-    """Return the parameters that a task's caller fills; none if this process lacks the task.
+def parameters_of(name: str, content_type: str | None, count: int) -> list[list[Parameter]]:
+    """Return each list of parameters that `count` positional arguments of a task may fill.
 
+    There are several if the task has decorators, and an empty one if this process lacks the task.
     The name comes from a message, so it must not choose a module to import.
     """
     if content_type == CELERY:
         extension = extension_for(CELERY)
         with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
             if extension and (signature := extension.signature_named(name)):
-                return list(signature.parameters.values())
-        return []
+                return [list(signature.parameters.values())]
+        return [[]]
     task_modules()
     for path in (name, current_path(name)):
         module, _dot, attribute = path.rpartition(".")
         task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
         with suppress(AttributeError, TypeError, ValueError):
-            return list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
-    return []
+            lists = parameter_lists(task.func, task.takes_context)
+            innermost = list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
+            return [*(list(p.values()) for p in lists if has_room_for(p, count)), innermost]
+    return [[]]

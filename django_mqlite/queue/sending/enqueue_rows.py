@@ -49,7 +49,7 @@ def store_in_one_statement(
     """
     check_size(connection, message)
     store = for_connection(connection)
-    needs_holder = message.debounce_max_ms or _key_without_models(message)
+    needs_holder = message.debounce_max_ms or message.former_keys or _key_without_models(message)
     stored = None if needs_holder else store.enqueue.enqueue(message, now=now)
     if stored is None:
         store.enqueue.check_rules(message.queue, [message])
@@ -120,6 +120,9 @@ def _replace_or_store(
     """
     debounce = for_connection(connection).debounce
     holders = _holders(connection, [message], now=now)
+    for holder in holders.values():
+        if holder.unique_key in _former_keys(message):  # stay in its series, which keeps the order
+            message = message._replace(unique_key=holder.unique_key)
     debounce.lock_group(message)
     for holder in holders.values():
         if _may_replace(holder, message) and (
@@ -212,12 +215,22 @@ def _holders(
         return {}
     queue = messages[0].queue
     keys.update(filter(None, map(_key_without_models, messages)))
+    keys.update(*map(_former_keys, messages))
     rows = for_connection(connection).duplicates.holders(queue, sorted(keys))
     expired = [row.id for row in rows if 0 < row.expires_at <= now and row.state != State.LOCKED]
     if expired:
         end_expired(connection.alias, queue, expired)
     by_key = {str(row.unique_key): row for row in rows if row.id not in expired}
     return {str(m.unique_key): holder for m in messages if (holder := _holder_of(m, by_key))}
+
+
+def _former_keys(message: NewMessage) -> list[str]:
+    """Return the former keys, with any suffix that middleware has added to the unique key.
+
+    Without the suffix, all these keys have the same length.
+    """
+    key, former_keys = message.unique_key, message.former_keys.splitlines()
+    return [former + key[len(former) :] for former in former_keys] if key else []
 
 
 def _key_without_models(message: NewMessage) -> str | None:
@@ -229,14 +242,15 @@ def _key_without_models(message: NewMessage) -> str | None:
 
 
 def _holder_of(message: NewMessage, by_key: dict[str, MessageRow]) -> MessageRow | None:
-    """Return the message with the key, or a call of version 0.2.0 that refers to its models."""
+    """Return the message with the key or a former one, or a call of 0.2.0 with its models."""
     if message.unique_key is None:
         return None
     key, labels = split_models(message.unique_key)
     older = by_key.get(key)
     if older and not all(f'"{label}"'.encode() in bytes(older.body) for label in labels):
         older = None
-    return by_key.get(message.unique_key, older)
+    keys = (message.unique_key, *_former_keys(message))
+    return next((by_key[key] for key in keys if key in by_key), older)
 
 
 def _store_or_conflict(

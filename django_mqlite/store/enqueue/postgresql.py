@@ -28,7 +28,7 @@ DRAFT_COLUMNS = (
     "body",
 )
 
-FIELDS = [name for name in NewMessage._fields if name != "debounce_max_ms"]
+FIELDS = [name for name in NewMessage._fields if name not in ("debounce_max_ms", "former_keys")]
 
 ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated"))
 

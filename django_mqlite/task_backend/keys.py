@@ -1,0 +1,196 @@
+"""The keys that `unique`, `limit_key` and `group_id` derive from the arguments of a call."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from inspect import Parameter
+from itertools import takewhile
+from string import Formatter
+from typing import Any
+
+from django.apps import apps
+
+from ..message.former_names import original_path
+from ..message.task_properties import key_with_models
+from ..utils.signatures import (
+    POSITIONAL,
+    has_room_for,
+    parameter_lists,
+    positional_names,
+    without_transparent_wrappers,
+)
+from .codec import bind_call, call_digest, own_signature
+from .compat import AnyTask, InvalidTask
+from .value_types import MODEL
+from .values import Conversion, Encoder
+
+Arguments = tuple[Sequence[Any], Mapping[str, Any]]
+"""Values by position and by name."""
+
+FORMAT_ERRORS = (LookupError, AttributeError, TypeError, ValueError)
+
+
+def hashed_keys(task: AnyTask, call: Arguments, conversion: Conversion) -> tuple[str, str]:
+    """Return the key of `unique=True`, and the `former_keys` of its message.
+
+    The key is the task's path and a hash of the arguments, with as many as possible by position.
+    Up to version 0.5.0, those in a wrapper's `**kwargs` stayed there.
+    """
+    path = original_path(task.module_path)
+    key, *former = (f"{path}:{call_digest(*form, conversion)}" for form in _spellings(task, call))
+    return key, "\n".join(former)
+
+
+def _spellings(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
+    """Yield the forms in which a wrapper can get the call, the one with the fewest names first."""
+    bound = bind_call(task.func, *call, takes_context=task.takes_context)
+    args, kwargs = list(bound.args[int(task.takes_context) :]), bound.kwargs
+    names = {
+        index: p.name
+        for index, p in enumerate(parameter_lists(task.func, task.takes_context)[0].values())
+        if p.kind == p.POSITIONAL_OR_KEYWORD and p.name not in bound.signature.parameters
+    }
+    while (name := names.get(len(args))) and name in kwargs:
+        args.append(kwargs.pop(name))
+    yield args, kwargs
+    while (name := names.get(len(args) - 1)) and name not in kwargs:
+        args, kwargs = args[:-1], {**kwargs, name: args[-1]}
+        yield args, kwargs
+
+
+def formatted_key(
+    task: AnyTask, option: str, pattern: str, call: Arguments, conversion: Conversion
+) -> str:
+    """Return the key that a format string gives to a call. Raises InvalidTask if it does not fit.
+
+    The outermost signature goes first, because stored keys such as "{args[0]}" depend on it.
+    """
+    try:
+        return _formatted(option, pattern, _own_arguments(task, call), conversion)
+    except FORMAT_ERRORS as error:
+        cause = error
+    keys = set()
+    for arguments in _wrapped_arguments(task, call):
+        with suppress(*FORMAT_ERRORS):
+            keys.add(_formatted(option, pattern, arguments, conversion))
+    if len(keys) == 1:
+        return keys.pop()
+    problem = (
+        "its decorator may add arguments, so their positions are ambiguous. Pass them by name, or "
+        "set `__signature__` on the decorator's wrapper."
+        if keys
+        else f"{type(cause).__name__}: {cause}"
+    )
+    raise InvalidTask(
+        f"{option}={pattern!r} does not fit this call of {task.name}(): {problem}"
+    ) from cause
+
+
+def _own_arguments(task: AnyTask, call: Arguments) -> Arguments:
+    """Return the arguments of the outermost function, with its defaults."""
+    bound = bind_call(task.func, *call, takes_context=task.takes_context)
+    bound.apply_defaults()
+    first = int(task.takes_context)
+    return bound.args[first:], {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
+
+
+def _wrapped_arguments(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
+    """Yield the arguments, with defaults, for each list of parameters that the call fits."""
+    args, kwargs = call
+    lists = parameter_lists(task.func, task.takes_context)
+    for parameters in lists:
+        names = positional_names(parameters)
+        values = dict(zip(names, args, strict=False))
+        filled = values.keys() | (lists[0].keys() - parameters.keys())
+        if filled & kwargs.keys() or not has_room_for(parameters, len(args)):
+            continue
+        values |= kwargs
+        for name, parameter in parameters.items():
+            if parameter.kind == Parameter.VAR_POSITIONAL:
+                values[name] = tuple(args[len(names) :])
+            elif parameter.kind == Parameter.VAR_KEYWORD:
+                values[name] = {k: v for k, v in kwargs.items() if k not in parameters}
+            elif parameter.default is not Parameter.empty:
+                values.setdefault(name, parameter.default)
+        later = takewhile(values.__contains__, names[len(args) :])
+        yield [*args, *(values[name] for name in later)], values
+
+
+def _formatted(option: str, pattern: str, arguments: Arguments, conversion: Conversion) -> str:
+    formatter = _PlainFormatter(conversion)
+    render = formatter.format if conversion.typed else str.format
+    key = render(pattern, *arguments[0], **arguments[1])
+    # Sharing any other key only delays a call, and plain messages must be able to spell it.
+    return key_with_models(key, formatter.models) if option == "unique" else key
+
+
+class _PlainFormatter(Formatter):
+    """Format values as they are stored: str() of two model instances may be the same."""
+
+    def __init__(self, conversion: Conversion) -> None:
+        self._conversion = conversion
+        self.models: list[str] = []
+        """The model of each instance that was formatted as its primary key."""
+
+    def format_field(self, value: Any, format_spec: str) -> Any:
+        if not format_spec:
+            with suppress(TypeError):  # a default or an attribute, which need not be storable
+                encoder = Encoder(self._conversion, "the key")
+                value = encoder.plain(value)
+                self.models += [
+                    _model_label(*detail) for _, name, detail in encoder.notes if name == MODEL.name
+                ]
+        return format(value, format_spec)
+
+
+def _model_label(label: str, alias: str | None) -> str:
+    """Return a label that a model shares with its proxies, but not across databases."""
+    model = apps.get_model(label)
+    label = (model._meta.concrete_model or model)._meta.label
+    return f"{label}@{alias}" if alias else label
+
+
+def check_pattern(task: AnyTask, option: str, pattern: str) -> None:
+    """Raise InvalidTask if the option is not a format string for arguments of the task."""
+    signature = own_signature(without_transparent_wrappers(task.func))
+    parameters = list(signature.parameters.values())
+    if task.takes_context and parameters and parameters[0].kind in POSITIONAL:
+        del parameters[0]
+    kinds = {parameter.kind for parameter in parameters}
+    outermost = list(own_signature(task.func).parameters)[int(task.takes_context) :]
+    names = {
+        *outermost,
+        *(p.name for p in parameters),
+        *parameter_lists(task.func, task.takes_context)[0],
+    }
+    count = sum(parameter.kind in POSITIONAL for parameter in parameters)
+    for index, name in enumerate(_arguments_of(option, pattern)):
+        number = str(index) if name == "" else name
+        if number.isdecimal():
+            is_known = int(number) < count or Parameter.VAR_POSITIONAL in kinds
+        else:
+            is_known = name in names or Parameter.VAR_KEYWORD in kinds
+        if not is_known:
+            raise InvalidTask(
+                f"{option}={pattern!r} refers to {{{number}}}, which is not an argument of "
+                f"{task.func.__qualname__}{signature}"
+            )
+
+
+def is_pattern(task: AnyTask, text: str) -> bool:
+    """Return whether the text is a format string with fields, which are arguments of the task."""
+    try:
+        check_pattern(task, "", text)
+    except InvalidTask:
+        return False
+    names = _arguments_of("", text)
+    return bool(names) and all(re.fullmatch(r"\w*", name) for name in names)
+
+
+def _arguments_of(option: str, pattern: str) -> list[str]:
+    """Return the names and numbers of the arguments in a format string; "" for "{}"."""
+    try:
+        fields = [field for _, field, _, _ in Formatter().parse(pattern) if field is not None]
+    except ValueError as error:
+        raise InvalidTask(f"{option}={pattern!r} is not a format string: {error}") from error
+    return [re.split(r"[.\[]", field, maxsplit=1)[0] for field in fields]

@@ -1,0 +1,106 @@
+"""The parameters of a function that has decorators.
+
+A wrapper that takes `*args` or `**kwargs` may pass them on, add some or remove some, and nothing
+shows which. So the function below it can name a call's arguments, but cannot prove a call wrong.
+"""
+
+import inspect
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncContextDecorator, ContextDecorator
+from functools import lru_cache
+from inspect import Parameter
+from typing import Any
+
+from django.views.decorators.debug import sensitive_variables
+
+from .foreign_code import signature_of
+
+POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+Parameters = dict[str, Parameter]
+
+
+def _example() -> None: ...
+async def _async_example() -> None: ...
+
+
+_TRANSPARENT_WRAPPERS = (
+    ContextDecorator()(_example).__code__,  # atomic(), override() and every @contextmanager
+    ContextDecorator()(_async_example).__code__,  # another wrapper since Python 3.15
+    AsyncContextDecorator()(_async_example).__code__,
+    sensitive_variables()(_example).__code__,
+)
+"""The wrappers that pass on their arguments unchanged. Those of one decorator share their code."""
+
+
+def without_transparent_wrappers(function: Callable[..., Any]) -> Any:
+    """Return the outermost function that may use or change the arguments of a call."""
+    return inspect.unwrap(function, stop=_has_own_parameters)
+
+
+def _has_own_parameters(wrapper: object) -> bool:
+    is_transparent = getattr(wrapper, "__code__", None) in _TRANSPARENT_WRAPPERS
+    return not is_transparent or hasattr(wrapper, "__signature__")
+
+
+def is_wrapped_in(function: Any, manager_class: type) -> bool:
+    """Return whether one of the outer, transparent wrappers enters such a context manager."""
+    while not _has_own_parameters(function):
+        if any(isinstance(cell.cell_contents, manager_class) for cell in function.__closure__):
+            return True
+        function = function.__wrapped__
+    return False
+
+
+@lru_cache(maxsize=1_024)
+def parameter_lists(function: Any, takes_context: bool) -> Sequence[Parameters]:
+    """Return the lists of parameters that a caller may be filling, without the context.
+
+    The first applies if no wrapper adds an argument. The others lack the leading parameters that a
+    wrapper may fill, as in `function(connection, *args)`.
+    """
+    function = without_transparent_wrappers(function)
+    own = list(signature_of(function, follow_wrapped=False).parameters.values())
+    if takes_context and own and own[0].kind in POSITIONAL:
+        del own[0]
+    forwards = hasattr(function, "__wrapped__") and any(p.kind in VARIADIC for p in own)
+    if not forwards or hasattr(function, "__signature__"):
+        return [{p.name: p for p in own}]
+    lists: dict[tuple[str, ...], Parameters] = {}
+    for wrapped in parameter_lists(function.__wrapped__, takes_context):
+        for merged in _merged(own, wrapped):
+            lists.setdefault(tuple(merged), merged)
+    return list(lists.values())
+
+
+def _merged(own: list[Parameter], wrapped: Parameters) -> Iterator[Parameters]:
+    """Replace a wrapper's `*args` and `**kwargs` with the parameters that they can reach."""
+    named = {p.name: p for p in own if p.kind not in VARIADIC}
+    kinds = {p.kind for p in own}
+    others = [p for p in wrapped.values() if p.name not in named]
+    if Parameter.VAR_POSITIONAL not in kinds:
+        others = _restricted(others, Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD)
+    elif Parameter.VAR_KEYWORD not in kinds:
+        others = _restricted(others, Parameter.POSITIONAL_ONLY, Parameter.VAR_POSITIONAL)
+    for filled in range(sum(p.kind in POSITIONAL for p in others) + 1):
+        merged = [*named.values(), *others[filled:]]
+        merged.sort(key=lambda p: max(p.kind, Parameter.POSITIONAL_OR_KEYWORD))
+        yield {p.name: p for p in merged}
+
+
+def _restricted(parameters: list[Parameter], kind: Any, variadic: Any) -> list[Parameter]:
+    """Return the parameters that can be filled only by position, or only by name."""
+    changed = (p.replace(kind=kind) if p.kind == p.POSITIONAL_OR_KEYWORD else p for p in parameters)
+    return [p for p in changed if p.kind in (kind, variadic)]
+
+
+def positional_names(parameters: Parameters) -> list[str]:
+    """Return the names of the parameters that positional arguments fill, in order."""
+    return [name for name, p in parameters.items() if p.kind in POSITIONAL]
+
+
+def has_room_for(parameters: Parameters, count: int) -> bool:
+    """Return whether the parameters take this many positional arguments."""
+    has_no_limit = any(p.kind == p.VAR_POSITIONAL for p in parameters.values())
+    return has_no_limit or count <= len(positional_names(parameters))
