@@ -22,6 +22,7 @@ from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import overwrite
 from tests.support.subsets import short_and_long
+from tests.support.systems import posix_only
 
 from . import calls
 
@@ -104,6 +105,7 @@ def test_result_has_the_task_with_its_options(tasks_queue, run_once):
     assert calls.fail.get_result(result.id).task == task
 
 
+@posix_only  # on Windows, TIME_ZONE does not change the local time
 def test_naive_run_after_is_in_the_projects_zone_without_use_tz(tasks_queue, settings):
     settings.USE_TZ = False
     settings.TIME_ZONE = "Europe/Berlin"
