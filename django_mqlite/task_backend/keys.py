@@ -70,14 +70,15 @@ def formatted_key(
     except FORMAT_ERRORS as error:
         cause = error
     keys = set()
-    for arguments in _wrapped_arguments(task, call):
-        with suppress(*FORMAT_ERRORS):
-            keys.add(_formatted(option, pattern, arguments, conversion))
+    for passed in (call, *_shortened_calls(task, call)):
+        for arguments in _wrapped_arguments(task, passed):
+            with suppress(*FORMAT_ERRORS):
+                keys.add(_formatted(option, pattern, arguments, conversion))
     if len(keys) == 1:
         return keys.pop()
     problem = (
-        "its decorator may add arguments, so their positions are ambiguous. Pass them by name, or "
-        "set `__signature__` on the decorator's wrapper."
+        "its decorator may add or remove arguments, so their positions are ambiguous. Pass them by "
+        "name, or set `__signature__` on the decorator's wrapper."
         if keys
         else f"{type(cause).__name__}: {cause}"
     )
@@ -92,6 +93,20 @@ def _own_arguments(task: AnyTask, call: Arguments) -> Arguments:
     bound.apply_defaults()
     first = int(task.takes_context)
     return bound.args[first:], {**bound.kwargs, **dict(list(bound.arguments.items())[first:])}
+
+
+def _shortened_calls(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
+    """Yield the complete calls that remain if a wrapper removes leading items of its `*args`."""
+    args, kwargs = call
+    parameters, *others = parameter_lists(task.func, task.takes_context)
+    named = len(positional_names(others[-1]) if others else args)  # the wrappers' own parameters
+    for end in range(named + 1, len(args)):
+        rest = [*args[:named], *args[end:]]
+        unfilled = positional_names(parameters)[len(rest) :]
+        if all(
+            name in kwargs or parameters[name].default is not Parameter.empty for name in unfilled
+        ):
+            yield rest, kwargs
 
 
 def _wrapped_arguments(task: AnyTask, call: Arguments) -> Iterator[Arguments]:

@@ -44,6 +44,10 @@ def takes_first(function):
     return wraps(function)(lambda tenant, *args, **kwargs: function(*args, **kwargs))
 
 
+def drops_first(function):
+    return wraps(function)(lambda *args, **kwargs: function(*args[1:], **kwargs))
+
+
 def takes_keyword(function):
     @wraps(function)
     def wrapper(*args, **kwargs):
@@ -145,6 +149,7 @@ def test_wrong_calls_and_patterns_are_refused(define, decorator):
         (adds_first, lambda client, order_id: order_id, Draft(7)),
         (adds_keyword, lambda order_id, client: order_id, Draft(7)),
         (takes_first, lambda order_id: order_id, Draft("acme", 7)),
+        (drops_first, lambda order_id: order_id, Draft("acme", 7)),
         (takes_keyword, lambda order_id: order_id, Draft(7, tenant="acme")),
     ],
 )
@@ -161,6 +166,16 @@ def test_key_is_never_guessed_from_an_ambiguous_position(define):
     with pytest.raises(InvalidTask, match="Pass them by name"):
         ship.enqueue(7, "urgent")
     ship.enqueue(order_id=7, note="urgent")
+
+    assert stored("unique_key") == ["order-7"]
+
+
+def test_argument_that_a_wrapper_may_remove_does_not_become_the_key(define):
+    ship = define(drops_first, lambda order_id, note="": None, unique="order-{order_id}")
+
+    with pytest.raises(InvalidTask, match="Pass them by name"):
+        ship.enqueue("acme", 7)
+    ship.enqueue("acme", order_id=7)
 
     assert stored("unique_key") == ["order-7"]
 
