@@ -10,10 +10,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from contextvars import Context
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
+from django.core.cache import CacheHandler
 from django.db import OperationalError, connections
 from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.db.utils import DatabaseErrorWrapper
@@ -45,6 +47,17 @@ def test_asgiref_context_to_thread_executor_chooses_the_thread():
 
     with ThreadPoolExecutor(1, thread_name_prefix="chosen") as executor:
         assert Context().run(run, executor).startswith("chosen")
+
+
+# worker/running/cache_clients.py
+
+
+def test_caches_keeps_its_clients_as_attributes_of_connections():
+    caches = CacheHandler()
+    assert "_connections" in vars(caches)
+    caches._connections = storage = SimpleNamespace()
+
+    assert caches["default"] is storage.default is caches["default"]
 
 
 # worker/running/cleanup.py

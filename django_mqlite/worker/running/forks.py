@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 
 from ...types import HandlerResult
 from .cancellation import interruptible, track
-from .surroundings import with_thread_caches
 
 T = TypeVar("T")
 
@@ -128,8 +127,6 @@ class _GuardedThreads(ThreadPoolExecutor):
     """The threads of asyncio.to_thread(), in which a forked process would wait forever."""
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> "Future[T]":
-        call = super().submit(
-            end_forked_children, interruptible(with_thread_caches), fn, *args, **kwargs
-        )
+        call = super().submit(end_forked_children, interruptible(fn), *args, **kwargs)
         track(call)
         return call

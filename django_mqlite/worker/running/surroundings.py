@@ -5,28 +5,19 @@ the values of other threads, and each copy would open its own connections to the
 """
 
 import decimal
-import math
 import sys
-import time
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import Context, ContextVar, copy_context
 from copy import copy
-from dataclasses import dataclass
-from functools import partial
 from threading import local
 from typing import Any, TypeVar
 
 from django import urls
-from django.core.cache import caches, close_caches
 from django.utils import timezone, translation
 
+from .cache_clients import CacheClients
+
 T = TypeVar("T")
-
-STALE_AFTER = 1.0
-"""Seconds without use after which a server or a firewall may have dropped a cache connection."""
-
-_thread_caches = local()
 
 
 def isolated_context() -> Context:
@@ -52,42 +43,6 @@ def _copy(context: Context, mutable: dict[ContextVar[Any], Any]) -> Context:
     return context
 
 
-def with_thread_caches(function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
-    """Call the function. If asyncio.to_thread() has bound it to a context, give that context this
-    thread's cache clients, because each call would open its own otherwise."""
-    context = getattr(function.func, "__self__", None) if type(function) is partial else None
-    if isinstance(context, Context):
-        for alias in caches:
-            with suppress(Exception):  # a broken backend fails only the tasks that use it
-                context.run(caches.__setitem__, alias, _thread_cache(alias))
-    return function(*args, **kwargs)
-
-
-def _thread_cache(alias: str) -> Any:
-    if alias not in (clients := vars(_thread_caches)):
-        clients[alias] = caches.create_connection(alias)
-    return clients[alias]
-
-
-@dataclass(slots=True)
-class _Template:
-    """A context with cache clients, which one delivery at a time copies."""
-
-    context: Context
-    stale_at: float = math.inf
-
-
-_template: ContextVar[_Template] = ContextVar("mqlite_template")
-
-
-class _Idle(local):
-    """A thread's unused templates. The event loop needs one for each concurrent delivery, because
-    their calls run in different threads, and memcached's clients are not thread-safe."""
-
-    def __init__(self) -> None:
-        self.templates: list[_Template] = []
-
-
 class Surroundings:
     """The context of the thread that creates this, for deliveries in any thread."""
 
@@ -96,25 +51,19 @@ class Surroundings:
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
         self._script_prefix, self._urlconf = urls.get_script_prefix(), urls.get_urlconf()
-        self._idle = _Idle()
+        self._of_thread, self._caches = local(), CacheClients()
 
     def new_context(self) -> Context:
         """Return a context for one delivery in this thread. The delivery ends with leave()."""
-        idle = self._idle.templates
-        template = idle.pop() if idle else self._context.copy().run(self._new_template)
-        if time.monotonic() >= template.stale_at:
-            with suppress(Exception):  # each backend has its own errors
-                template.context.run(close_caches)
-        return _copy(template.context, self._mutable)
+        if not hasattr(self._of_thread, "template"):
+            self._of_thread.template = self._context.copy().run(self._new_template)
+        context = _copy(self._of_thread.template, self._mutable)
+        context.run(self._caches.enter)
+        return context
 
     def leave(self, *, has_failed: bool = False) -> None:
-        """Pass the current context's cache clients on to a later delivery.
-
-        After a failure, they are closed first, because an interrupted call leaves a reply unread.
-        """
-        template = _template.get()
-        template.stale_at = 0 if has_failed else time.monotonic() + STALE_AFTER
-        self._idle.templates.append(template)
+        """Pass the current context's cache clients on to a later delivery."""
+        self._caches.leave(has_failed=has_failed)
 
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call the function in a new context."""
@@ -124,7 +73,7 @@ class Surroundings:
         finally:
             context.run(self.leave)
 
-    def _new_template(self) -> _Template:
+    def _new_template(self) -> Context:
         if self._language:
             translation.activate(self._language)
         else:
@@ -132,9 +81,4 @@ class Surroundings:
         timezone.activate(self._time_zone)
         urls.set_script_prefix(self._script_prefix)
         urls.set_urlconf(self._urlconf)
-        for alias in caches:
-            with suppress(Exception):  # a broken backend fails only the tasks that use it
-                caches[alias] = caches.create_connection(alias)
-        template = _Template(copy_context())
-        template.context.run(_template.set, template)
-        return template
+        return copy_context()
