@@ -1,16 +1,18 @@
 """The app config: registers checks, log receivers, and the steps before and after migrate."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
+from django.conf import settings
 from django.core.management.base import CommandError
-from django.db import connections, router
+from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.backends.signals import connection_created
 from django.db.migrations import Migration
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
+from django.dispatch import Signal
 from django.utils.translation import gettext_lazy as _
 
 from .extensions import optional_apps, register_extension
@@ -22,16 +24,19 @@ from .queue.delivery.failure_logs import connect_logging
 from .queue.upkeep.copies import note_loaded_row, record_first_fingerprint
 from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
+from .routers import record_startup_alias
 from .schedules.extension import SchedulesExtension
 from .sqlite3.introspection import adapt_introspection
 from .sqlite3.project import prepare_databases, watch_files
 from .store import VENDORS
 from .topics.match_counts import TopicsExtension
+from .transactions.django_internals import is_test_run
 from .transactions.ids import advance_ids
+from .transactions.migrate_runs import migrate_runs, unmigrated_names
 from .transactions.pools import track_cursors
 from .transactions.schema_check import (
+    has_current_tables,
     migrating,
-    needs_migration,
     package_migrations,
     start_migrating,
     upgrade_if_migrating,
@@ -66,10 +71,35 @@ class MqliteConfig(AppConfig):
         pre_migrate.connect(create_schema_without_migrations, sender=self)
         pre_migrate.connect(prepare_upgrade, sender=self)
         pre_migrate.connect(begin_migrating, sender=self)
-        post_migrate.connect(end_migrating, sender=self)
+        _connect_first(pre_migrate, begin_run)
         # flush sends post_migrate as well, so tests that truncate keep their queues.
-        post_migrate.connect(sync_queues, sender=self)
-        post_migrate.connect(check_fingerprint_and_ids, sender=self)
+        _connect_first(post_migrate, prepare_queues)
+        if not is_test_run():  # a test that changes INSTALLED_APPS calls ready() again
+            for alias, database in settings.DATABASES.items():
+                unmigrated_names[alias] = database.get("NAME")
+        record_startup_alias()
+
+
+def _connect_first(signal: Signal, receiver: Callable[..., None]) -> None:
+    """Connect a receiver ahead of those of earlier apps; see tests/private_apis."""
+    signal.disconnect(receiver)
+    signal.connect(receiver)
+    signal.receivers.insert(0, signal.receivers.pop())
+
+
+def _senders() -> list[AppConfig]:
+    """Return the apps for which `migrate` sends each signal, or [] if a test hides this one."""
+    configs = apps.get_app_configs() if apps.is_installed(MqliteConfig.name) else ()
+    return [config for config in configs if config.models_module is not None]
+
+
+def begin_run(sender: object, *, using: str = DEFAULT_DB_ALIAS, **_: Any) -> None:
+    """Record that `migrate` is running, until the last receiver of post_migrate has returned."""
+    if sender in _senders()[:1]:
+        migrate_runs[connections[using]] = "migrations"
+        unmigrated_names.pop(using, None)
+        post_migrate.disconnect(end_run)
+        post_migrate.connect(end_run)
 
 
 def create_schema_without_migrations(*, using: str, **_: Any) -> None:
@@ -135,35 +165,37 @@ def begin_migrating(*, using: str, **_: Any) -> None:
         upgrade_if_migrating()
 
 
-def end_migrating(*, using: str, **_: Any) -> None:
-    """Undo begin_migrating()."""
-    migrating.discard(connections[using])
+def prepare_queues(sender: object, *, using: str = DEFAULT_DB_ALIAS, **options: Any) -> None:
+    """Make the queue ready before any other receiver of post_migrate can use it."""
+    if sender not in _senders()[:1]:
+        return
+    if (connection := connections[using]) in migrate_runs:
+        migrate_runs[connection] = "post_migrate"
+    # After `migrate shop`, the tables may be old. They are then upgraded if a receiver uses them.
+    if has_current_tables(connection):
+        migrating.discard(connection)
+        sync_queues(using=using, **options)
+        if "plan" in options:  # flush has no plan
+            record_first_fingerprint(using)
+            advance_ids(connection)
+
+
+def end_run(sender: object, *, using: str = DEFAULT_DB_ALIAS, **_: Any) -> None:
+    """Undo begin_run() and begin_migrating()."""
+    if sender in _senders()[-1:]:
+        migrate_runs.pop(connections[using], None)
+        migrating.discard(connections[using])
 
 
 def sync_queues(*, using: str, verbosity: int = 0, **options: Any) -> None:
-    """Store the queues that settings declare, if the database has their current table.
+    """Store the queues that settings declare.
 
     Print those whose options change, because the `migrate` of older code changes them back.
     """
     from .models import Queue  # noqa: PLC0415 - the registry is ready only now
 
-    if not _has_current_tables(using):
-        return
     queues = Queue.objects.db_manager(using)
     existing = set(queues.values_list("name", flat=True))
     changed = [name for name in queues.sync() if name in existing]
     if changed and verbosity and (stdout := options.get("stdout")):
         stdout.write(f"  Changed the options of these queues: {', '.join(changed)}\n")
-
-
-def check_fingerprint_and_ids(*, using: str, **options: Any) -> None:
-    """Record the fingerprint of a database that has none, and advance a sequence that is behind."""
-    if "plan" in options and _has_current_tables(using):  # flush has no plan
-        record_first_fingerprint(using)
-        advance_ids(connections[using])
-
-
-def _has_current_tables(using: str) -> bool:
-    connection = connections[using]
-    has_tables = "mqlite_queues" in connection.introspection.table_names()
-    return has_tables and not needs_migration(connection)

@@ -1,16 +1,31 @@
 """The database that has the queue's tables, and a router that gives them their own."""
 
+from contextlib import suppress
+from contextvars import Context
+from threading import Thread
 from typing import Any
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.db import router
+from django.core.signals import setting_changed
+from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.models import Model
+from django.db.utils import ConnectionRouter
+from django.dispatch import receiver
 
 from .conf import InvalidSettings, get_settings
 from .extensions import optional_apps
 
 APP_LABEL = "django_mqlite"
+
+PIN_DATABASE = (
+    "Keep the queue in one database: set MQLITE['DATABASE'] to its alias, and list "
+    "'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS. If you run `runworker "
+    "--database` for each database instead, set MQLITE['WORKERS_PER_DATABASE'] to True."
+)
+
+_startup_aliases: dict[tuple[type, ...], str] = {}
+"""The routers' choice at startup, by their classes, because an app's ready() may add a router."""
 
 
 class MqliteRouter:
@@ -52,3 +67,50 @@ def queue_alias() -> str:
             if mistake.startswith("MQLITE['DATABASE']"):
                 raise ImproperlyConfigured(mistake) from error
     return router.db_for_write(apps.get_model(APP_LABEL, "Message"))
+
+
+def record_startup_alias() -> None:
+    """Record the routers' choice before a request or a command can select a tenant."""
+    _record_choice(ConnectionRouter())  # Django's own would ignore later changes of the setting
+
+
+def _record_choice(routers: ConnectionRouter) -> None:
+    with suppress(Exception):  # a router may require a tenant, which mqlite.E028 reports
+        alias = routers.db_for_write(apps.get_model(APP_LABEL, "Message"))
+        _startup_aliases[tuple(map(type, routers.routers))] = alias
+
+
+def workers_alias() -> str | None:
+    """Return the database of a worker without --database, or None if the routers fail there."""
+    classes = tuple(map(type, router.routers))
+    if classes not in _startup_aliases:
+        # The caller's tenant is in neither a new thread nor an empty context.
+        thread = Thread(target=Context().run, args=(_record_choice, router))
+        thread.start()
+        thread.join()
+    return _startup_aliases.get(classes)
+
+
+@receiver(setting_changed)
+def _forget_startup_aliases(*, setting: str, **_: Any) -> None:
+    if setting in ("DATABASE_ROUTERS", "MQLITE"):
+        _startup_aliases.clear()
+
+
+def undecided_aliases() -> list[str]:
+    """Return the databases besides the default one that a router may choose for the queue later.
+
+    There are none if the project has chosen a database for the queue.
+    """
+    writers = [entry for entry in router.routers if hasattr(entry, "db_for_write")]
+    is_own = [isinstance(entry, MqliteRouter) for entry in writers]
+    is_fixed = all(is_own) or (is_own[0] and get_settings().database)
+    if is_fixed or workers_alias() != DEFAULT_DB_ALIAS:
+        return []
+    return [
+        alias
+        for alias, database in connections.settings.items()
+        if alias != DEFAULT_DB_ALIAS
+        and not database.get("TEST", {}).get("MIRROR")  # a replica
+        and router.allow_migrate_model(alias, apps.get_model(APP_LABEL, "Message"))
+    ]

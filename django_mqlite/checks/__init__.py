@@ -52,12 +52,23 @@ def settings_are_valid() -> bool:
     return True
 
 
+def routing_error() -> Exception | None:
+    """Return the error with which the routers fail to choose the queue's database, or None."""
+    try:
+        alias = queue_alias()
+    except Exception as error:  # noqa: BLE001 - the project's routers may raise anything
+        return error
+    return None if alias in connections else LookupError(f"{alias} is not in DATABASES")
+
+
 def checked_connection(*vendors: str) -> BaseDatabaseWrapper | None:
-    """Return the connection to check; None if MQLITE is invalid or it is not of these vendors.
+    """Return the connection to check; None if it is unknown or not of these vendors.
 
     Without `vendors`, every vendor is accepted.
     """
     if not settings_are_valid():
+        return None
+    if not _checked.get() and routing_error():
         return None
     connection = connections[_checked.get() or queue_alias()]
     return connection if not vendors or connection.vendor in vendors else None

@@ -25,9 +25,9 @@ from ..message import new_message
 from ..recurrence import Schedule
 from ..recurrence.cron import Cron
 from ..recurrence.cron_spellings import surprises
-from ..routers import APP_LABEL, queue_alias
+from ..routers import APP_LABEL, PIN_DATABASE, queue_alias, undecided_aliases
 from ..store import VENDORS
-from . import checked_connection, settings_are_valid
+from . import checked_connection, routing_error, settings_are_valid
 
 
 def check_settings(**_: Any) -> list[CheckMessage]:
@@ -58,6 +58,8 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
                 id="mqlite.E002",
             )
         ]
+    if routing_error():
+        return []
     configured, alias = get_settings().database, queue_alias()
     if configured in (None, alias):
         return [warning for label in optional_apps() for warning in _check_routing(label)]
@@ -66,6 +68,26 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
             f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",
             hint="Add 'django_mqlite.routers.MqliteRouter' at the start of DATABASE_ROUTERS.",
             id="mqlite.W005",
+        )
+    ]
+
+
+def check_routers(**_: Any) -> list[CheckMessage]:
+    """Check that the routers choose the same database for a worker as for a request."""
+    if not settings_are_valid() or get_settings().workers_per_database:
+        return []
+    if error := routing_error():
+        text = f"DATABASE_ROUTERS cannot choose the queue's database at startup: {error!r}."
+        return [Error(text, hint=PIN_DATABASE, id="mqlite.E028")]
+    if not (others := undecided_aliases()):
+        return []
+    return [
+        Warning(
+            "Workers use database 'default', but DATABASE_ROUTERS also allow the queue's tables "
+            f"in others, such as {others[0]!r}. If a router chooses one of those, for example "
+            "for a tenant, enqueueing fails.",
+            hint=PIN_DATABASE,
+            id="mqlite.W048",
         )
     ]
 

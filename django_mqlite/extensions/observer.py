@@ -66,3 +66,8 @@ class Observer(Protocol):
 
     def runs_lost(self, released: Sequence[Released]) -> None:
         """Receive the messages that were released because their worker is dead or silent."""
+
+    # Called by any process
+
+    def last_stop(self) -> int:
+        """Return the time at which a worker last stopped as requested, or 0."""

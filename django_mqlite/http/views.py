@@ -19,6 +19,7 @@ from django.http import HttpRequest, HttpResponse, RawPostDataException
 from django.views.decorators.csrf import csrf_exempt
 
 from ..queue.waiting import wait_for_task
+from ..routers import workers_alias
 from ..transactions.pools import release_pooled_connections
 from .broker import Broker, Reply, record_request
 from .dispatch import Dispatch
@@ -60,7 +61,7 @@ for _alias in connections:
 
 @cache
 def _broker() -> Broker:
-    return Broker.configured()
+    return Broker.configured(using=workers_alias())  # not that of the first request's tenant
 
 
 @cache

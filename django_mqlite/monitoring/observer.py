@@ -213,6 +213,9 @@ class WorkerMonitor(Observer):
         if counters := checked_counters(parse_object(text)):
             keep_counters(connection, counters, now=now)
 
+    def last_stop(self) -> int:
+        return health_store(connections[self._using]).last_stop()
+
     def runs_lost(self, released: Sequence[Released]) -> None:
         record_lost_runs(self._using, released)
 

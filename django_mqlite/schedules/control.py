@@ -13,6 +13,7 @@ from django.db.models import Q
 from ..exceptions import ScheduleExists, ScheduleNotFound
 from ..extensions.tasks import get_known_tasks
 from ..handlers.periodic import all_schedules, import_errors
+from ..queue.sending.destination import prepare_destination
 from ..queue.support.base import M, Operations, require_queue
 from ..queue.support.batches import optional_limit
 from ..queue.support.decorator import async_twin, operation
@@ -87,6 +88,7 @@ class ScheduleOperations(Operations[M]):
         if name in all_schedules():
             raise ScheduleExists(name, is_declared=True)
         schedule, stored, queue = checked_schedule(name, merged({}, options))
+        prepare_destination(self)
         context = context_for(schedule, queue)
         with write_transaction(self.database) as (connection, now):
             require_queue(connection, queue)

@@ -10,6 +10,7 @@ from django.db import connections
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
+from ..queue.sending.destination import prepare_destination
 from ..queue.sending.enqueue import instance_of
 from ..queue.sending.enqueue_rows import Enqueued, store_many
 from ..queue.support.decorator import operation
@@ -86,6 +87,7 @@ class StoredDrafts:
 @operation(retries=True)
 def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage]) -> StoredDrafts:
     """Store the messages in one transaction, queue by queue; keep their order."""
+    prepare_destination(manager)
     with write_transaction(manager.database) as (_, now):
         return insert_drafts(manager, drafts, now=now)
 

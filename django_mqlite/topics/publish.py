@@ -6,6 +6,7 @@ from typing import Any, TypeVar, Unpack
 
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..message import MessageOptions
+from ..queue.sending.destination import prepare_destination
 from ..queue.sending.enqueue import EnqueueOperations, checked_message, instance_of, new_messages_of
 from ..queue.sending.enqueue_rows import size_of, store_one, store_one_or_conflict
 from ..queue.support.base import MessageT
@@ -36,6 +37,7 @@ class PublishOperations(EnqueueOperations[MessageT]):
         if options.get("message_id") is None:
             options["message_id"] = token_hex(16)
         message = checked_message(topic, data, options, current_trace(), self._runs_middleware)
+        prepare_destination(self)
         (copies,) = self._store_copies(topic, [message], Publication([message]), store_one)
         notify_after_commit(self.connection)
         return [instance_of(self.model, self.database, new, result) for new, result in copies]
@@ -56,6 +58,7 @@ class PublishOperations(EnqueueOperations[MessageT]):
         topic = checked_text(topic, "topic")
         messages = new_messages_of(topic, items, common, middleware=self._runs_middleware)
         publication = items if isinstance(items, Publication) else Publication(messages)
+        prepare_destination(self)
         copies = self._store_copies(topic, messages, publication, store_one_or_conflict)
         notify_after_commit(self.connection)
         using = self.database

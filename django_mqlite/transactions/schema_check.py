@@ -25,6 +25,7 @@ from ..migrations._vendor_sql import (
 from ..store import VENDORS, for_connection
 from ..store.base.rows import Fact
 from ..store.base.rules import SCHEMA
+from .migrate_runs import migrate_phase, require_tables
 
 _known: set[tuple[str, str]] = set()
 
@@ -57,6 +58,8 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
     if file in _known:
         return
     store = for_connection(connection)
+    if migrate_phase():
+        require_tables(connection)
     upgrade_if_migrating()
     check_migrated(connection)
     file_schema = store.schema.schema_token()
@@ -113,6 +116,12 @@ def needs_migration(connection: BaseDatabaseWrapper) -> bool:
     connection.ensure_connection()
     with connection.wrap_database_errors:
         return for_connection(connection).schema.is_outdated()
+
+
+def has_current_tables(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the database has the queue's tables, and they need no upgrade."""
+    tables = connection.introspection.table_names() if connection.vendor in VENDORS else ()
+    return "mqlite_queues" in tables and not needs_migration(connection)
 
 
 def check_migrated(connection: BaseDatabaseWrapper) -> None:

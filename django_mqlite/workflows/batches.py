@@ -11,6 +11,7 @@ from django.db import connections
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..queue.delivery.under_lease import retrying
+from ..queue.sending.destination import prepare_destination
 from ..queue.support.decorator import operation
 from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
@@ -109,6 +110,7 @@ def batch(calls: Iterable[Call], *, then: Call[R_co] | None = None) -> MqliteTas
             f"batch(then=…) cannot be unique, because another call of {then.task.name}() would "
             "keep the members from being stored: use .using(unique=False), or a unique workflow."
         )
+    prepare_destination(Message.objects)
     message = _store(Message.objects.database, draft, members)
     if not message.duplicate:
         members.announce()

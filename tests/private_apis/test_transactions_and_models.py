@@ -8,6 +8,7 @@ import pytest
 from django.db import connection, connections, models, transaction
 from django.db.backends.sqlite3 import base, creation
 from django.db.migrations import RunSQL
+from django.dispatch import Signal
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
@@ -163,3 +164,16 @@ def test_save_table_gets_raw_first_and_the_database_fifth():
     names = list(inspect.signature(models.Model._save_table).parameters)
 
     assert (names[1], names[5]) == ("raw", "using")
+
+
+# apps.py
+
+
+def test_signal_calls_the_list_receivers_in_order():
+    signal = Signal()
+    signal.connect(lambda **_: "first", weak=False)
+    signal.connect(lambda **_: "second", weak=False)
+
+    signal.receivers.insert(0, signal.receivers.pop())
+
+    assert [answer for _, answer in signal.send(None)] == ["second", "first"]

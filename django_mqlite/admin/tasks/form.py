@@ -19,6 +19,7 @@ from django.views.decorators.debug import sensitive_post_parameters
 
 from ...handlers.known_tasks import KnownTask
 from ...models import Message
+from ...queue.sending.destination import prepare_destination
 from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
 from ..base import log
@@ -134,6 +135,7 @@ def _run(
     """
     enqueue = task.prepare(call["args"], call["kwargs"], {})
     logged = f"Ran {task.path} (form {_fingerprint(request)})."
+    prepare_destination(Message.objects)
     database = Message.objects.database
     with write_transaction(database), transaction.atomic(router.db_for_write(LogEntry)):
         if (id := _logged_message(request, logged)) is not None:

@@ -14,6 +14,7 @@ from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...models import Message
 from ...queue.sending.enqueue import new_messages_of
 from ...queue.support.base import require_queue
+from ...transactions.migrate_runs import migrate_phase
 from ...transactions.schema_check import migrating, needs_migration
 from ...utils.validation import checked_text
 from .. import envelope
@@ -113,6 +114,8 @@ def _awaits_migration() -> bool:
 
     An error in an app's ready() or in an early migration would keep it from ever creating them.
     """
+    if migrate_phase() == "post_migrate":
+        return False  # no further signal may follow, and the task would be lost
     connection = connections[Message.objects.database]
     if connection not in migrating and sys.argv[1:2] != ["migrate"]:
         return False

@@ -1,7 +1,7 @@
 """The health of the queues: the findings of the rules, and figures for a monitoring system."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ... import timing
 from ...queue.support.base import get_model
@@ -10,7 +10,7 @@ from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
 from ...types import QueueOverview, TaskWarning, WorkerRecord
 from ..statistics.queues import bounded_stats, overviews_of
-from .rules import ALARMS, RULES, SETUP, Finding, Problem, examine
+from .rules import ALARMS, ELSEWHERE, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
 SILENT_AFTER_MS = 3_600_000
@@ -74,7 +74,9 @@ def health(using: str, *, max_age_ms: int | None = None) -> Health:
     """Return the findings and the figures of all queues. Reads only."""
     survey = Survey(using, max_age_ms=max_age_ms)
     overviews = overviews_of(using, bounded_stats(using), survey.live)
-    return health_of(survey, overviews, survey.gone)
+    result = health_of(survey, overviews, survey.gone)
+    elsewhere = examine(survey, (rule for rule in RULES if rule.kind == ELSEWHERE))
+    return replace(result, findings=(*result.findings, *elsewhere))
 
 
 def health_of(
@@ -87,8 +89,9 @@ def health_of(
     polls = [now - worker.seen_at for worker in survey.live if worker.queues]
     counts = [overview.stats.counts for overview in overviews]
     survey.may_have_waiting = any(count["scheduled"] or count["deferred"] for count in counts)
+    rules = (rule for rule in RULES if rule.kind not in (SETUP, ELSEWHERE))
     return Health(
-        findings=tuple(examine(survey, (rule for rule in RULES if rule.kind != SETUP))),
+        findings=tuple(examine(survey, rules)),
         oldest_due_age=(now - min(due_since)) / 1000 if due_since else None,
         last_poll_age=min(polls) / 1000 if polls else None,
         live_workers=len(polls),

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext_lazy as _
 
-from . import calls, failures, project, queues, schedules
+from . import calls, failures, other_databases, project, queues, schedules
 from .survey import Survey, Symptom
 
 FATAL = "fatal"
@@ -21,6 +21,8 @@ SLOW = "slow"
 """A judgment: a warning after the maximum age, and a problem after the queue's `health_max_age`."""
 HINT, SETUP = "hint", "setup"
 """Never problems: a warning about a call, and one that only `doctor` shows."""
+ELSEWHERE = "elsewhere"
+"""A warning about another database. Only the commands `health` and `doctor` connect to those."""
 
 QUEUE, TASK, SCHEDULE, PROJECT = "queue {queue}", "task {queue} {task}", "schedule {schedule}", ""
 """The scopes, as templates of Problem.key. Workers of different releases must agree on them."""
@@ -89,6 +91,8 @@ RULES = (
     Rule("unknown_task", HINT, TASK, partial(calls.warnings, code="unknown_task")),
     Rule("unused_event", HINT, TASK, partial(calls.warnings, code="unused_event")),
 
+    Rule("other_database", ELSEWHERE, PROJECT, other_databases.stranded_work),
+
     Rule("no_alert_mail", SETUP, PROJECT, project.no_alert_mail),
     Rule("free_pages", SETUP, PROJECT, project.free_pages),
     Rule("low_disk_space", SETUP, PROJECT, project.small_disk),
@@ -98,7 +102,7 @@ RULES = (
 )
 # fmt: on
 
-ALARMS = tuple(rule for rule in RULES if rule.kind not in (HINT, SETUP))
+ALARMS = tuple(rule for rule in RULES if rule.kind not in (HINT, SETUP, ELSEWHERE))
 SCOPES = {rule.code: rule.scope for rule in RULES}
 
 

@@ -19,6 +19,7 @@ from ...utils.validation import checked_text, suggestion
 from ..support.base import MessageT, Operations, duplicate_of, from_rows, from_stored
 from ..support.decorator import async_twin, operation
 from ..support.message_ids import sequence_number
+from .destination import prepare_destination
 from .enqueue_rows import (
     Duplicate,
     size_of,
@@ -54,6 +55,7 @@ class EnqueueOperations(Operations[MessageT]):
         anything is written.
         """
         new = checked_message(queue, data, options, current_trace(), self._runs_middleware)
+        prepare_destination(self)
         return self._store_one(new)
 
     aenqueue = async_twin(enqueue)
@@ -88,6 +90,7 @@ class EnqueueOperations(Operations[MessageT]):
         """
         queue = checked_text(queue, "queue")
         new_messages = new_messages_of(queue, items, common, middleware=self._runs_middleware)
+        prepare_destination(self)
         stored = self._store_many(queue, new_messages)
         notify_after_commit(self.connection)
         using = self.database

@@ -1,0 +1,159 @@
+"""With a router that follows the current tenant, work is stored for a worker or refused."""
+
+from io import StringIO
+from threading import local
+from types import SimpleNamespace
+
+import pytest
+from django.core.checks import run_checks
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
+from django.db import connections
+
+from django_mqlite import enqueue, enqueue_many, publish, routers, task, timing
+from django_mqlite.http import views
+from django_mqlite.models import Message, Queue, Schedule, Subscription
+from django_mqlite.queue.workers import registered_workers
+from django_mqlite.task_backend import Call, enqueue_tasks
+from django_mqlite.workflows import batch
+from tests.support.waiting import wait_until
+from tests.support.workers import ALIAS as TENANT
+
+
+@task
+def welcome(): ...
+
+
+class TenantRouter:
+    def __init__(self):
+        self.state = local()
+
+    def db_for_write(self, model, **hints):
+        return getattr(self.state, "tenant", None)
+
+    db_for_read = db_for_write
+
+
+@pytest.fixture(autouse=True)
+def router(tasks_queue, database, settings):
+    Queue.objects.db_manager(TENANT).create_queue("default")
+    for alias in ("default", TENANT):
+        Subscription.objects.db_manager(alias).subscribe("orders", "stock")
+    settings.DATABASE_ROUTERS = [router := TenantRouter()]
+    return router
+
+
+def pin(settings):
+    settings.DATABASE_ROUTERS = [routers.MqliteRouter(), *settings.DATABASE_ROUTERS]
+    settings.MQLITE = {"DATABASE": "default"}
+
+
+def counts():
+    return [Message.objects.using(alias).count() for alias in ("default", TENANT)]
+
+
+def reported():
+    return {message.id for message in run_checks(tags=["mqlite"])} & {"mqlite.E028", "mqlite.W048"}
+
+
+def output_of(command):
+    call_command("mqlite", command, stdout=(output := StringIO()))
+    return output.getvalue()
+
+
+SENDERS = (
+    welcome.enqueue,
+    lambda: enqueue_many("default", [1]),
+    lambda: publish("orders", 1),
+    lambda: Message.objects.publish_many("orders", [1]),
+    lambda: enqueue_tasks([Call(welcome)]),
+    lambda: batch([], then=Call(welcome)),
+    lambda: Schedule.objects.create_schedule("nightly", queue="default", every=60),
+)
+
+
+def test_tenants_work_is_refused_until_the_queue_has_one_database(router, settings):
+    router.state.tenant = TENANT
+
+    for send in SENDERS:
+        with pytest.raises(ImproperlyConfigured, match="MqliteRouter"):
+            send()
+    pin(settings)
+    for send in SENDERS:
+        send()
+
+    assert counts() == [6, 0]
+
+
+def test_tenant_in_a_global_is_refused(router, settings):
+    router.state = SimpleNamespace()
+    settings.INSTALLED_APPS = [*settings.INSTALLED_APPS]  # starts the apps again
+    router.state.tenant = TENANT
+
+    with pytest.raises(ImproperlyConfigured, match="MqliteRouter"):
+        welcome.enqueue()
+
+
+def test_deliberate_choice_is_accepted(router, settings):
+    router.state.tenant = TENANT
+
+    enqueue("default", 1, using=TENANT)
+    settings.MQLITE = {"WORKERS_PER_DATABASE": True}
+    welcome.enqueue()
+
+    assert counts() == [0, 2]
+    assert not reported()
+
+
+def test_database_is_accepted_for_an_hour_after_its_worker(router, database, shared_clock):
+    database.queue("jobs")
+    worker = database.start()
+    wait_until(lambda: registered_workers(TENANT), "the worker to register")
+    router.state.tenant = TENANT
+
+    publish("orders", 1)
+    shared_clock.set(timing.now_ms() + 7_200_000)
+    worker.terminate()
+    assert worker.exit_code() == 0
+    publish("orders", 2)
+    shared_clock.set(timing.now_ms() + 7_200_000)
+
+    with pytest.raises(ImproperlyConfigured, match="WORKERS_PER_DATABASE"):
+        publish("orders", 3)
+
+
+def test_mounted_broker_ignores_the_tenant_of_its_first_request(router):
+    router.state.tenant = TENANT
+
+    assert views._broker.__wrapped__().using == "default"
+
+
+def test_check_warns_only_if_the_database_can_vary(router, settings, monkeypatch):
+    assert reported() == {"mqlite.W048"}
+    with monkeypatch.context() as patch:
+        patch.setitem(connections.settings[TENANT], "TEST", {"MIRROR": "default"})
+        assert not reported()
+    router.allow_migrate = lambda db, app_label, **hints: db == "default"
+    assert not reported()
+    del router.allow_migrate
+    pin(settings)
+    assert not reported()
+
+
+def test_router_that_requires_a_tenant_fails_the_check(router, settings):
+    router.db_for_write = lambda model, **hints: router.state.tenant
+
+    assert reported() == {"mqlite.E028"}
+    pin(settings)
+    assert not reported()
+
+
+def test_health_and_doctor_find_work_in_a_database_without_workers(settings):
+    advice = f"--database {TENANT}"
+    assert advice not in output_of("health")
+
+    enqueue("default", 1, using=TENANT)
+
+    assert advice in output_of("health")
+    pin(settings)
+    assert advice in output_of("doctor")
