@@ -1,47 +1,55 @@
 """Keep a thread that holds SQLite's write lock from waiting for a log handler.
 
 A log handler that saves rows waits for the write lock while it holds its own lock, so the two
-threads would deadlock. Instead, the writer leaves its record to the thread that uses the handler.
+threads would deadlock. Instead, the writer emits its record once its transaction has ended.
 """
 
 import logging
-from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from contextvars import Context, copy_context
+from contextlib import contextmanager, suppress
+from contextvars import copy_context
+from copy import copy
+from functools import partial
+from threading import get_ident
 from typing import Any
 
 from django.db import connections
-
-from .cancellation import current_activity
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 HANDLER_TIMEOUT = 0.02
 """Seconds that a writer waits for a log handler. One that prints is nearly always free by then."""
 
-_postponed: dict[int, deque[tuple[Context, logging.LogRecord]]] = {}
-"""The records by the id of their handler, which need not be hashable."""
+_postponed: dict[int, dict[int, list[Callable[[], None]]]] = {}
+"""The calls that emit records, by the ids of their thread and their handler."""
 
 
 @contextmanager
 def postponing_log_records(using: str) -> Iterator[None]:
     """Apply the rule to all log handlers during the block, if the database is SQLite."""
     handler_class: Any = logging.Handler
-    original: Callable[..., Any] = handler_class.handle
+    wrapper_class: Any = BaseDatabaseWrapper
+    originals = handle, set_autocommit = handler_class.handle, wrapper_class.set_autocommit
 
-    def handle(self: logging.Handler, record: logging.LogRecord) -> Any:
+    def handle_or_postpone(self: logging.Handler, record: logging.LogRecord) -> Any:
         if self.lock is not None and _is_writer():
             return _handle_as_writer(self, record)
+        return handle(self, record)
+
+    def set_autocommit_and_emit(*arguments: Any, **options: Any) -> None:
+        """Use the last call of atomic(), because on_commit() would lose records in a rollback."""
         try:
-            return original(self, record)
+            set_autocommit(*arguments, **options)
         finally:
-            _emit_postponed(self)
+            if get_ident() in _postponed and not _is_writer():
+                _emit_postponed()
 
     if connections[using].vendor == "sqlite":
-        handler_class.handle = handle
+        handler_class.handle = handle_or_postpone
+        wrapper_class.set_autocommit = set_autocommit_and_emit
     try:
         yield
     finally:
-        handler_class.handle = original
+        handler_class.handle, wrapper_class.set_autocommit = originals
 
 
 def _is_writer() -> bool:
@@ -55,36 +63,36 @@ def _handle_as_writer(handler: Any, record: logging.LogRecord) -> Any:
     if not (passed := handler.filter(record)):
         return passed
     record = passed if isinstance(passed, logging.LogRecord) else record
-    is_free = handler.lock.acquire(timeout=0 if _postponed.get(id(handler)) else HANDLER_TIMEOUT)
-    if is_free or not _postpone(handler, record):
+    has_earlier = id(handler) in _postponed.get(get_ident(), ())
+    if not has_earlier and handler.lock.acquire(timeout=HANDLER_TIMEOUT):
         try:
             handler.emit(record)
         finally:
             handler.lock.release()
+    else:
+        emit = partial(copy_context().run, _emit, handler, _frozen(record))
+        _postponed.setdefault(get_ident(), {}).setdefault(id(handler), []).append(emit)
     return passed
 
 
-def _postpone(handler: Any, record: logging.LogRecord) -> bool:
-    """Leave the record to the lock's owner. If there is none, acquire the lock and return False."""
-    entry, waiting = (copy_context(), record), _postponed.setdefault(id(handler), deque())
-    waiting.append(entry)
-    if not handler.lock.acquire(blocking=False):
-        return True
-    if waiting and waiting[-1] is entry:
-        waiting.pop()
-        return False
-    handler.lock.release()
-    return True
+def _frozen(record: logging.LogRecord) -> logging.LogRecord:
+    """Return a copy with the finished text, because its arguments may change."""
+    record = copy(record)
+    if record.args:
+        with suppress(Exception):  # the handler reports it
+            record.msg, record.args = record.getMessage(), ()
+    return record
 
 
-def _emit_postponed(handler: Any) -> None:
-    while waiting := _postponed.get(id(handler)):
-        with handler.lock:
-            if waiting:
-                context, record = waiting.popleft()
-                # Or the other delivery's timeout would cancel a query of this thread.
-                context.run(current_activity.set, current_activity.get())
-                try:
-                    context.run(handler.emit, record)
-                except Exception:  # noqa: BLE001 - another task's record must not fail this one
-                    handler.handleError(record)
+def _emit_postponed() -> None:
+    for calls in _postponed.pop(get_ident()).values():
+        for emit in calls:
+            emit()
+
+
+def _emit(handler: Any, record: logging.LogRecord) -> None:
+    with handler.lock:
+        try:
+            handler.emit(record)
+        except Exception:  # noqa: BLE001 - a task that has committed must not fail now
+            handler.handleError(record)

@@ -3,7 +3,7 @@
 import logging
 import os
 from contextvars import ContextVar
-from threading import Event
+from threading import Event, get_ident
 
 import pytest
 from django.db import connections, transaction
@@ -96,11 +96,13 @@ def test_handler_gives_up_while_another_is_stalled(shop, tmp_path, monkeypatch):
     assert not (tmp_path / "db-stalled").exists()
 
 
-def test_records_for_a_busy_log_handler_keep_their_order_and_context(shop, capsys):
+@pytest.mark.parametrize("rolls_back", [False, True])
+def test_records_for_a_busy_log_handler_keep_their_order_and_context(shop, capsys, rolls_back):
     customer, is_busy = ContextVar("customer", default="nobody"), Event()
 
     class SavesRows(logging.Handler):
         def emit(self, record):
+            assert record.thread == get_ident()
             is_busy.set()
             text = f"{record.getMessage()} for {customer.get()}"
             execute(connections["shop"], "INSERT INTO t VALUES (%s)", [text])
@@ -116,10 +118,14 @@ def test_records_for_a_busy_log_handler_keep_their_order_and_context(shop, capsy
             waiter = Running(handler_thread("shop")(log), "outside")
             assert is_busy.wait(PATIENCE)
             customer.set("Ada")
-            for record in (["first"], ["filtered"], ["%d", "broken"], ["second"]):
+            state = ["unpaid"]
+            for record in (["first"], ["filtered"], ["%d", "broken"], ["%s", state]):
                 log(*record)
+            customer.set("Alan")
+            state[0] = "paid"
+            shop.set_rollback(rolls_back)
         assert waiter.end() is None
 
     rows = [text for (text,) in execute(shop, "SELECT * FROM t")]
-    assert rows == ["outside for nobody", "first for Ada", "second for Ada"]
+    assert rows == ["outside for nobody", "first for Ada", "['unpaid'] for Ada"]
     assert "TypeError" in capsys.readouterr().err
