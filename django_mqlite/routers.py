@@ -71,23 +71,39 @@ def queue_alias() -> str:
 
 def record_startup_alias() -> None:
     """Record the routers' choice before a request or a command can select a tenant."""
-    _record_choice(ConnectionRouter())  # Django's own would ignore later changes of the setting
+    with suppress(Exception):  # mqlite.E028 reports a router that cannot be imported
+        _record_choice(ConnectionRouter())  # Django's own would ignore later changes of the setting
 
 
 def _record_choice(routers: ConnectionRouter) -> None:
-    with suppress(Exception):  # a router may require a tenant, which mqlite.E028 reports
-        alias = routers.db_for_write(apps.get_model(APP_LABEL, "Message"))
+    for alias in _choices(routers, [apps.get_model(APP_LABEL, "Message")]):
         _startup_aliases[tuple(map(type, routers.routers))] = alias
+
+
+def _choices(routers: ConnectionRouter, models: list[type[Model]]) -> set[str]:
+    """Return the databases for writing the models, as chosen in a new thread and context.
+
+    There, a router neither sees the caller's tenant nor pins the caller's reads to the primary.
+    """
+    if not routers.routers:
+        return {DEFAULT_DB_ALIAS}
+    aliases: set[str] = set()
+
+    def choose() -> None:
+        with suppress(Exception):  # a router may require a tenant, which mqlite.E028 reports
+            aliases.update(map(routers.db_for_write, models))
+
+    thread = Thread(target=Context().run, args=[choose])
+    thread.start()
+    thread.join()
+    return aliases
 
 
 def workers_alias() -> str | None:
     """Return the database of a worker without --database, or None if the routers fail there."""
     classes = tuple(map(type, router.routers))
     if classes not in _startup_aliases:
-        # The caller's tenant is in neither a new thread nor an empty context.
-        thread = Thread(target=Context().run, args=(_record_choice, router))
-        thread.start()
-        thread.join()
+        _record_choice(router)
     return _startup_aliases.get(classes)
 
 
@@ -107,10 +123,11 @@ def undecided_aliases() -> list[str]:
     is_fixed = all(is_own) or (is_own[0] and get_settings().database)
     if is_fixed or workers_alias() != DEFAULT_DB_ALIAS:
         return []
+    of_apps = _choices(router, apps.get_models())  # these do not depend on a tenant
     return [
         alias
         for alias, database in connections.settings.items()
-        if alias != DEFAULT_DB_ALIAS
+        if alias not in (DEFAULT_DB_ALIAS, *of_apps)
         and not database.get("TEST", {}).get("MIRROR")  # a replica
         and router.allow_migrate_model(alias, apps.get_model(APP_LABEL, "Message"))
     ]

@@ -140,6 +140,20 @@ def test_check_warns_only_if_the_database_can_vary(router, settings, monkeypatch
     assert not reported()
 
 
+def test_router_with_a_database_for_one_app_is_not_warned_of(router):
+    router.db_for_write = lambda model, **hints: {"sessions": TENANT}.get(model._meta.app_label)
+
+    assert not reported()
+
+
+def test_startup_does_not_pin_the_thread_to_the_primary(router):
+    router.db_for_write = lambda model, **hints: setattr(router.state, "is_pinned", True)
+
+    routers.record_startup_alias()
+
+    assert not vars(router.state)
+
+
 def test_router_that_requires_a_tenant_fails_the_check(router, settings):
     router.db_for_write = lambda model, **hints: router.state.tenant
 
