@@ -14,6 +14,7 @@ from ..message.former_names import original_path
 from ..message.task_properties import key_with_models
 from ..utils.signatures import (
     POSITIONAL,
+    Parameters,
     has_room_for,
     parameter_lists,
     positional_names,
@@ -47,7 +48,7 @@ def _spellings(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
     args, kwargs = list(bound.args[int(task.takes_context) :]), bound.kwargs
     names = {
         index: p.name
-        for index, p in enumerate(parameter_lists(task.func, task.takes_context)[0].values())
+        for index, p in enumerate(_known_positions(task, (args, kwargs)))
         if p.kind == p.POSITIONAL_OR_KEYWORD and p.name not in bound.signature.parameters
     }
     while (name := names.get(len(args))) and name in kwargs:
@@ -56,6 +57,31 @@ def _spellings(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
     while (name := names.get(len(args) - 1)) and name not in kwargs:
         args, kwargs = args[:-1], {**kwargs, name: args[-1]}
         yield args, kwargs
+
+
+def _known_positions(task: AnyTask, call: Arguments) -> list[Parameter]:
+    """Return the leading parameters whose arguments can be moved without changing the call.
+
+    If a wrapper shifts the arguments, moving a later, optional one would give another valid call.
+    """
+    first, *others = parameter_lists(task.func, task.takes_context)
+    if not others:
+        return list(first.values())
+    if not _is_complete(first, call):
+        for parameters in others:
+            is_added = (first.keys() - parameters.keys()).isdisjoint(call[1])
+            if is_added and _is_complete(parameters, call):
+                return _required(parameters)
+    return list(first.values())[: len(_required(first)) + 1]
+
+
+def _required(parameters: Parameters) -> list[Parameter]:
+    return [p for p in parameters.values() if p.kind in POSITIONAL and p.default is p.empty]
+
+
+def _is_complete(parameters: Parameters, call: Arguments) -> bool:
+    args, kwargs = call
+    return all(parameter.name in kwargs for parameter in _required(parameters)[len(args) :])
 
 
 def formatted_key(
@@ -102,10 +128,7 @@ def _shortened_calls(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
     named = len(positional_names(others[-1]) if others else args)  # the wrappers' own parameters
     for end in range(named + 1, len(args)):
         rest = [*args[:named], *args[end:]]
-        unfilled = positional_names(parameters)[len(rest) :]
-        if all(
-            name in kwargs or parameters[name].default is not Parameter.empty for name in unfilled
-        ):
+        if _is_complete(parameters, (rest, kwargs)):
             yield rest, kwargs
 
 

@@ -17,6 +17,7 @@ from ..task_backend.decorator import DeclaredOptions, task
 from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
+from ..utils.signatures import without_transparent_wrappers
 from .batches import may_call_back
 from .exceptions import WorkflowError
 from .flow import Flow
@@ -93,7 +94,7 @@ def _check_function(function: Any, options: dict[str, Any]) -> None:
     if isinstance(function, Task) or not inspect.isfunction(function):
         raise TypeError("Write @workflow directly above a function, in place of @task.")
     parameters = list(inspect.signature(function).parameters.values())
-    is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
+    is_async = inspect.iscoroutinefunction(without_transparent_wrappers(function))
     if is_async or is_generator_function(function):
         problem = "must be a plain function, without async or yield; its children may be async"
     elif not parameters or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:

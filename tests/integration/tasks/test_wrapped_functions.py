@@ -180,6 +180,22 @@ def test_argument_that_a_wrapper_may_remove_does_not_become_the_key(define):
     assert stored("unique_key") == ["order-7"]
 
 
+def test_different_calls_below_a_shifting_wrapper_are_both_stored(define):
+    ship = define(drops_first, lambda order, charge=0, refund=0: None, unique=True)
+
+    assert ship.enqueue("acme", 7, 50).id != ship.enqueue("acme", 7, refund=50).id
+
+
+@pytest.mark.parametrize(
+    ("decorator", "function"),
+    [(adds_first, lambda client, order_id: None), (adds_keyword, lambda order_id, client: None)],
+)
+def test_same_call_below_an_adding_wrapper_is_stored_once(define, decorator, function):
+    ship = define(decorator, function, unique=True)
+
+    assert ship.enqueue(7).id == ship.enqueue(order_id=7).id != ship.enqueue(order_id=8).id
+
+
 def test_pattern_may_name_the_parameters_of_the_wrapper(define):
     ship = define(transaction.atomic, lambda order_id, note: None, unique="{args[0]}-{kwds[note]}")
 
@@ -300,7 +316,14 @@ def test_workflow_has_the_keys_and_checks_of_its_function(define, finish):
     with pytest.raises(TypeError, match="does not take these arguments"):
         ship.enqueue()
     with pytest.raises(InvalidTask, match="without async"):
-        define(logged, coroutine_function(), workflow)
+        define(transaction.atomic, coroutine_function(), workflow)
+
+
+@pytest.mark.parametrize(("decorator", "status"), [(synchronous, "SUCCESSFUL"), (logged, "FAILED")])
+def test_async_workflow_succeeds_only_if_its_wrapper_runs_it(define, finish, decorator, status):
+    async def function(flow): ...
+
+    assert finish(define(decorator, function, workflow)).status == status
 
 
 def test_periodic_finds_its_task_through_a_decorator(define, monkeypatch):
