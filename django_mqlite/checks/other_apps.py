@@ -1,0 +1,78 @@
+"""System checks of other apps' settings that would silently go wrong with the queue."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.core.checks import CheckMessage, Error, Warning
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..other_apps.dbbackup import DJANGOS_ENGINE, file_connector, is_before_version_5
+from ..other_apps.query_caches import cachalot_uses_local_memory
+from . import checked_connection
+
+SQL_CONNECTOR = "dbbackup.db.sqlite.SqliteConnector"
+JSON_CONNECTOR = "dbbackup.db.django.DjangoConnector"
+ENGINES_OF_SQL_CONNECTOR = (
+    DJANGOS_ENGINE,
+    "django.contrib.gis.db.backends.spatialite",
+    "django_prometheus.db.backends.sqlite3",
+)
+"""The engines for which it is the default before django-dbbackup 5."""
+
+
+def check_other_apps(**_: Any) -> list[CheckMessage]:
+    """Check the settings of django-dbbackup and django-cachalot, if they are installed."""
+    return [*_check_dbbackup(), *_check_cachalot()]
+
+
+def _check_dbbackup() -> Iterator[CheckMessage]:
+    connection = checked_connection() if apps.is_installed("dbbackup") else None
+    if connection is None:
+        return
+    alias = connection.alias
+    connector = _connector_of(connection)
+    if connector == SQL_CONNECTOR:
+        setting = {alias: {"CONNECTOR": file_connector()}}
+        yield Error(
+            f"django-dbbackup backs up database {alias!r} with SqliteConnector, which cannot "
+            "restore the queue's triggers and indexes.",
+            hint=f"Set DBBACKUP_CONNECTORS = {setting}, and make a new backup. If you back up "
+            "this database in another way, add 'mqlite.E029' to SILENCED_SYSTEM_CHECKS.",
+            id="mqlite.E029",
+        )
+    elif connector == JSON_CONNECTOR:
+        yield Warning(
+            f"django-dbbackup backs up database {alias!r} with DjangoConnector, whose restore "
+            "keeps later rows: an atomic task that runs again writes its rows twice.",
+            hint="Remove that connector from your settings. If you restore only into an empty "
+            "database, add 'mqlite.W052' to SILENCED_SYSTEM_CHECKS.",
+            id="mqlite.W052",
+        )
+
+
+def _connector_of(connection: BaseDatabaseWrapper) -> str | None:
+    """Return the connector without importing the app's settings; None for a harmless default."""
+    if connection.alias not in getattr(settings, "DBBACKUP_DATABASES", settings.DATABASES):
+        return None
+    engine = connection.settings_dict["ENGINE"]
+    dumps_sql = engine in ENGINES_OF_SQL_CONNECTOR and is_before_version_5()
+    return (
+        getattr(settings, "DBBACKUP_CONNECTORS", {}).get(connection.alias, {}).get("CONNECTOR")
+        or getattr(settings, "DBBACKUP_CONNECTOR_MAPPING", {}).get(engine)
+        or (SQL_CONNECTOR if dumps_sql else None)
+    )
+
+
+def _check_cachalot() -> Iterator[CheckMessage]:
+    is_enabled = apps.is_installed("cachalot") and getattr(settings, "CACHALOT_ENABLED", True)
+    if is_enabled and cachalot_uses_local_memory():
+        yield Warning(
+            "django-cachalot uses a local-memory cache, which a worker cannot invalidate: "
+            "cached queries do not show what tasks have written.",
+            hint="Set CACHALOT_CACHE to a cache that all processes share, such as Redis, Memcached "
+            "or a file-based cache. Until then, django-cachalot is off by default for the ENGINE "
+            "'django_mqlite.sqlite3'.",
+            id="mqlite.W053",
+        )

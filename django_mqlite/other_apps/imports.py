@@ -1,0 +1,42 @@
+"""Call a function after a module is imported.
+
+django-dbbackup reads its settings on import. If the package imported it at startup, a test that
+overrides STORAGES would write its backups among the real ones.
+"""
+
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from importlib.machinery import ModuleSpec, PathFinder
+from types import ModuleType
+from typing import Any
+
+
+def after_import(name: str, callback: Callable[[ModuleType], None]) -> None:
+    """Pass the module to `callback`: now if it is imported, and otherwise when it is."""
+    if name in sys.modules:
+        callback(sys.modules[name])
+    else:
+        sys.meta_path.insert(0, _Finder(name, callback))
+
+
+@dataclass(frozen=True)
+class _Finder:
+    name: str
+    callback: Callable[[ModuleType], None]
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name != self.name or (spec := PathFinder.find_spec(name, path, target)) is None:
+            return None
+        loader: Any = spec.loader
+        execute = loader.exec_module
+
+        def exec_module(module: ModuleType) -> None:
+            execute(module)
+            if module.__name__ == name:  # the modules of a ZIP file share their loader
+                self.callback(module)
+
+        loader.exec_module = exec_module
+        return spec
