@@ -47,6 +47,15 @@ NEIGHBORS = (
     *("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0"),
     "django-test-migrations~=1.7",
 )
+ESTABLISHED_SITE = (
+    *("djangorestframework~=3.18", "django-filter~=26.2", "django-cors-headers~=4.9"),
+    *("django-dbbackup~=5.4", "django-extensions~=4.1", "django-migration-linter~=6.0"),
+    *("django-debug-toolbar~=9.0", "django-silk~=5.6", "django-prometheus~=2.5"),
+    *("django-cachalot~=2.9", "django-cacheops~=7.2", "django-environ~=0.14", "whitenoise~=6.12"),
+    *("django-simple-history~=3.13", "django-reversion~=6.6", "django-auditlog~=3.4"),
+    *("django-structlog~=11.0", "django-db-logger~=0.1.13", "django-health-check~=4.8"),
+    "django-import-export~=4.4",
+)
 CELERY_NEIGHBORS = (
     *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
@@ -132,8 +141,26 @@ def neighbors(session: nox.Session, django: str) -> None:
     session.install("--compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
-        tests = ("tests/neighbors", "-k", "not test_celery_", f"--ignore={EXIM_TESTS}")
-        pytest(session, *tests, "--no-skips", env=environment)
+        tests = ("tests/neighbors", "-k", "not test_celery_ and not test_site_")
+        pytest(session, *tests, f"--ignore={EXIM_TESTS}", "--no-skips", env=environment)
+
+
+@nox.session(name="established-site", tags=["extra"])
+@nox.parametrize(
+    ("python", "django", "extras"),
+    [(*OLDEST, []), (ESTABLISHED, "6.0", ["sqlite"])],  # django-prometheus excludes Django 6.1
+    ids=["oldest", "sqlite-extra"],
+)
+def established_site(session: nox.Session, django: str, extras: list[str]) -> None:
+    """Run a site with popular packages before and after the Quick start; needs redis-server."""
+    install(session, django, *extras)
+    session.install("--compile", *ESTABLISHED_SITE, f"Django~={django}.0")
+    collect = {"MQLITE_TEST_NEIGHBORS": "1"}
+    for engine in ({}, POSTGRESQL):
+        pytest(session, "tests/neighbors", "-k", "test_site_", "--no-skips", env=collect | engine)
+    for version in ("4.3", "5.1"):  # their connectors for SQLite differ
+        session.install(f"django-dbbackup~={version}.0")
+        pytest(session, "tests/neighbors/test_site_backups.py", "--no-skips", env=collect)
 
 
 @nox.session(python=ESTABLISHED, tags=["extra"])

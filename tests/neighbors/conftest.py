@@ -94,6 +94,13 @@ class Project:
         """Add the queue to the file with the settings."""
         self.append(settings, QUEUE_SETTINGS.format(database=self.database))
 
+    def install_shop(self, settings: str) -> None:
+        """Create and migrate a project with the queue, the app `shop` and these settings."""
+        self.run("-m", "django", "startproject", "mysite", ".")
+        self.install_queue("mysite/settings.py")
+        self.append("mysite/settings.py", 'INSTALLED_APPS += ["tests.neighbors.shop"]\n' + settings)
+        self.run("manage.py", "migrate", "--run-syncdb")
+
     def install_celery(
         self, *apps: str, files: dict[str, str] | None = None, **settings: object
     ) -> None:

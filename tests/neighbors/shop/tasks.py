@@ -42,3 +42,9 @@ def current_schema():
     with connection.cursor() as cursor:
         cursor.execute("SELECT current_schema()")
         return cursor.fetchone()[0]
+
+
+@task
+@task_options(atomic=True)
+def order_atomically(name):
+    Order.objects.create(name=name)

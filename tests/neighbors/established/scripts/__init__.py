@@ -1,0 +1,1 @@
+"""Scripts for django-extensions' `runscript`."""
