@@ -10,16 +10,17 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..other_apps.dbbackup import DJANGOS_ENGINE, file_connector, is_before_version_5
 from ..other_apps.query_caches import cachalot_uses_local_memory
+from ..sqlite3.project import ENGINE
 from . import checked_connection
 
 SQL_CONNECTOR = "dbbackup.db.sqlite.SqliteConnector"
 JSON_CONNECTOR = "dbbackup.db.django.DjangoConnector"
-ENGINES_OF_SQL_CONNECTOR = (
+KNOWN_ENGINES = (
     DJANGOS_ENGINE,
     "django.contrib.gis.db.backends.spatialite",
     "django_prometheus.db.backends.sqlite3",
 )
-"""The engines for which it is the default before django-dbbackup 5."""
+"""The SQLite engines for which django-dbbackup has a connector."""
 
 
 def check_other_apps(**_: Any) -> list[CheckMessage]:
@@ -46,8 +47,8 @@ def _check_dbbackup() -> Iterator[CheckMessage]:
         yield Warning(
             f"django-dbbackup backs up database {alias!r} with DjangoConnector, whose restore "
             "keeps later rows: an atomic task that runs again writes its rows twice.",
-            hint="Remove that connector from your settings. If you restore only into an empty "
-            "database, add 'mqlite.W052' to SILENCED_SYSTEM_CHECKS.",
+            hint="Choose another connector in DBBACKUP_CONNECTORS. If you restore only into an "
+            "empty database, add 'mqlite.W052' to SILENCED_SYSTEM_CHECKS.",
             id="mqlite.W052",
         )
 
@@ -57,12 +58,17 @@ def _connector_of(connection: BaseDatabaseWrapper) -> str | None:
     if connection.alias not in getattr(settings, "DBBACKUP_DATABASES", settings.DATABASES):
         return None
     engine = connection.settings_dict["ENGINE"]
-    dumps_sql = engine in ENGINES_OF_SQL_CONNECTOR and is_before_version_5()
     return (
         getattr(settings, "DBBACKUP_CONNECTORS", {}).get(connection.alias, {}).get("CONNECTOR")
         or getattr(settings, "DBBACKUP_CONNECTOR_MAPPING", {}).get(engine)
-        or (SQL_CONNECTOR if dumps_sql else None)
+        or (_default_connector(engine) if connection.vendor == "sqlite" else None)
     )
+
+
+def _default_connector(engine: str) -> str | None:
+    if is_before_version_5():
+        return SQL_CONNECTOR if engine in KNOWN_ENGINES else None
+    return None if engine in (ENGINE, *KNOWN_ENGINES) else JSON_CONNECTOR
 
 
 def _check_cachalot() -> Iterator[CheckMessage]:

@@ -4,7 +4,7 @@ from typing import Any
 
 from django.apps import apps
 
-from .. import sqlite3
+from ..sqlite3.project import ENGINE
 from . import dbbackup, query_caches
 from .imports import after_import
 
@@ -17,7 +17,7 @@ def adapt_other_apps() -> None:
 
 
 def _adapt_django_extensions(module: Any) -> None:
-    module.SQLITE_ENGINES = (*module.SQLITE_ENGINES, sqlite3.__name__)
+    module.SQLITE_ENGINES = (*module.SQLITE_ENGINES, ENGINE)
 
 
 def _adapt_migration_linter(module: Any) -> None:

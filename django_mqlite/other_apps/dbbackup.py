@@ -14,8 +14,8 @@ from typing import IO, Any
 from django.conf import UserSettingsHolder, settings
 from django.core.management.base import CommandError
 
-from .. import sqlite3
 from ..routers import queue_alias
+from ..sqlite3.project import ENGINE
 
 DJANGOS_ENGINE = "django.db.backends.sqlite3"
 FILE_HEADER = b"SQLite format 3\0"
@@ -35,7 +35,7 @@ def file_connector() -> str:
 
 def map_engine(module: Any) -> None:
     """Choose the engine's connector. Unknown engines get JSON fixtures, which a restore merges."""
-    module.CONNECTOR_MAPPING.setdefault(sqlite3.__name__, file_connector())
+    module.CONNECTOR_MAPPING.setdefault(ENGINE, file_connector())
 
 
 def use_backup_api(module: Any) -> None:
@@ -54,7 +54,7 @@ def _replace(original: Callable[..., Any], replacement: Callable[..., Any]) -> C
 
     def method(connector: Any, *args: Any, **options: Any) -> Any:
         connection = connector.connection
-        has_engine = connection.settings_dict["ENGINE"] == sqlite3.__name__
+        has_engine = connection.settings_dict["ENGINE"] == ENGINE
         if has_engine or connection.alias == queue_alias():
             return replacement(connection, *args, **options)
         return original(connector, *args, **options)
@@ -129,7 +129,7 @@ def accept_earlier_backups(module: Any) -> None:
             return check(command, *args, **options)
         except CommandError as error:
             database = settings.DATABASES[command.database_name]
-            if database["ENGINE"] != sqlite3.__name__ or DJANGOS_ENGINE not in str(error):
+            if database["ENGINE"] != ENGINE or DJANGOS_ENGINE not in str(error):
                 raise
         module.settings = UserSettingsHolder(settings)  # other threads must keep the real ENGINE
         module.settings.DATABASES = {command.database_name: {**database, "ENGINE": DJANGOS_ENGINE}}

@@ -8,7 +8,7 @@ from typing import Any
 from django.apps import apps
 from django.conf import settings
 
-from .. import sqlite3
+from ..sqlite3.project import ENGINE
 
 
 def own_labels() -> list[str]:
@@ -20,9 +20,9 @@ def own_labels() -> list[str]:
 def adapt_cachalot(module: Any) -> None:
     """Exclude the package's apps, and cache the project's queries on the engine too."""
     excluded = getattr(settings, "CACHALOT_UNCACHABLE_APPS", ())
-    settings.CACHALOT_UNCACHABLE_APPS = (*excluded, *own_labels())  # type: ignore[misc]
+    settings.CACHALOT_UNCACHABLE_APPS = (*excluded, *own_labels())
     if not cachalot_uses_local_memory():  # a worker could not invalidate that cache
-        module.SUPPORTED_DATABASE_ENGINES.add(sqlite3.__name__)
+        module.SUPPORTED_DATABASE_ENGINES.add(ENGINE)
     module.cachalot_settings.load()
 
 

@@ -9,7 +9,7 @@ from django.db import connection
 
 from django_mqlite.checks.other_apps import JSON_CONNECTOR, SQL_CONNECTOR, check_other_apps
 
-pytestmark = pytest.mark.any_database
+pytestmark = pytest.mark.sqlite_only("the default connectors are those for SQLite")
 
 ENGINE, DJANGOS = "django_mqlite.sqlite3", "django.db.backends.sqlite3"
 
@@ -23,6 +23,7 @@ def connector(path, alias="default"):
     [
         ("5.4.3", ENGINE, {}, []),
         ("5.4.3", DJANGOS, {}, []),
+        ("5.4.3", "django_mqlite.libsql", {}, ["mqlite.W052"]),
         ("4.3.0", ENGINE, {}, []),
         ("4.3.0", DJANGOS, {}, ["mqlite.E029"]),
         ("4.3.0", DJANGOS, connector("dbbackup.db.sqlite.SqliteCPConnector"), []),
