@@ -20,6 +20,7 @@ from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends
 from .logs import enable_loggers, escape_tracebacks
 from .monitoring.extension import MonitoringExtension
+from .other_apps import adapt_other_apps
 from .queue.delivery.failure_logs import connect_logging
 from .queue.upkeep.copies import note_loaded_row, record_first_fingerprint
 from .queue.upkeep.loaddata import keep_ids, reserve_original_id
@@ -58,6 +59,7 @@ class MqliteConfig(AppConfig):
         escape_tracebacks()
         imported_backends()  # this package's backend registers its extension
         register_mail()
+        adapt_other_apps()
         for feature in (MonitoringExtension, SchedulesExtension, TopicsExtension):
             register_extension(feature())
         connection_created.connect(track_cursors)

@@ -5,11 +5,12 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Tags, register
 
-from . import declarations, drift, middleware, postgresql, settings, sqlite
+from . import declarations, drift, middleware, other_apps, postgresql, settings, sqlite
 
 CONFIGURATION_CHECKS = (
     declarations.check_declarations,
     middleware.check_middleware,
+    other_apps.check_other_apps,
     postgresql.check_pools,
     postgresql.check_postgresql,
     settings.check_commands,
