@@ -140,6 +140,15 @@ class Connection(Database.Connection):  # type: ignore[misc]
         finally:
             self._leave()
 
+    def backup(self, target: Any, **options: Any) -> None:
+        """Copy the database. With the write lock, the driver would wait for itself forever."""
+        if self.has_turn or not isinstance(target, Database.Connection):
+            raise Database.ProgrammingError(
+                "backup() must run outside of atomic(), with a target from "
+                "django.db.connection.Database.connect(). Or run `manage.py mqlite backup PATH`."
+            )
+        super().backup(target, **options)
+
     def interrupt(self) -> None:
         """End the running statement, or the wait for the write lock, from another thread."""
         self.is_interrupted = self.is_waiting

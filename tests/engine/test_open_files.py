@@ -180,6 +180,18 @@ def test_script_can_change_the_journal_mode(engine):
     assert execute(engine, "SELECT * FROM t") == [(1,)]
 
 
+def test_backup_that_cannot_succeed_is_refused_with_the_way_out(engine):
+    with closing(engine.Database.connect(":memory:")) as target:
+        with pytest.raises(engine.Database.Error, match="mqlite backup"):
+            engine.connection.backup("a connection of another library")
+        with transaction.atomic("engine"), pytest.raises(engine.Database.Error, match="atomic"):
+            engine.connection.backup(target, progress=lambda *_: pytest.fail("it is waiting"))
+
+        engine.connection.backup(target)
+
+        assert target.execute("SELECT * FROM t").fetchall() == []
+
+
 def test_clone_for_parallel_tests_has_the_commits_of_the_wal(shop, tmp_path):
     shop.creation.clone_test_db("1", verbosity=0)
 
