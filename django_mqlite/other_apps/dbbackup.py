@@ -103,7 +103,7 @@ def _connect(connection: Any) -> Iterator[Any]:
         connection.ensure_connection()
         yield connection.connection
         return
-    name, options = connection.settings_dict["NAME"], connection.settings_dict["OPTIONS"]
+    name, options = connection.settings_dict["NAME"], connection.get_connection_params()
     opened = connection.Database.connect(name, uri=True, timeout=options.get("timeout", 5))
     with closing(opened):
         yield opened

@@ -2,6 +2,7 @@
 
 import ast
 import re
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -17,9 +18,10 @@ from django_mqlite import handlers
 from django_mqlite.checks import drift, sqlite
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteRouter
+from django_mqlite.sqlite3.base import DatabaseWrapper as SQLiteWrapper
 from django_mqlite.store import for_connection
 from django_mqlite.store.database.storage import SQLiteStorage
-from tests.support import postgresql
+from tests.support import engines, postgresql
 from tests.support.source import PACKAGE, ROOT
 from tests.support.systems import posix_only
 
@@ -232,14 +234,11 @@ def test_database_of_another_vendor_is_reported(monkeypatch):
     assert "mysql" in message.msg
 
 
-def test_journal_other_than_wal_is_reported():
-    class Cursor:
-        __enter__ = lambda self: self  # noqa: E731
-        __exit__ = lambda self, *_: False  # noqa: E731
-        execute = lambda self, sql: self  # noqa: E731
-        fetchall = lambda self: [("delete",)]  # noqa: E731
+def test_journal_other_than_wal_is_reported(tmp_path):
+    database = {**engines.SETTINGS, "NAME": tmp_path / "db", "OPTIONS": {"journal_mode": "DELETE"}}
 
-    (warning,) = sqlite.check_journal_mode(SimpleNamespace(alias="default", cursor=Cursor))
+    with closing(SQLiteWrapper(database)) as other:
+        (warning,) = sqlite.check_journal_mode(other)
 
     assert warning.id == "mqlite.W003"
     assert "delete" in warning.msg
