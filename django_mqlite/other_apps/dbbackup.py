@@ -15,6 +15,7 @@ from django.conf import UserSettingsHolder, settings
 from django.core.management.base import CommandError
 
 from ..routers import queue_alias
+from ..sqlite3.mounts import leave_wal_mode, was_mounted
 from ..sqlite3.project import ENGINE
 
 DJANGOS_ENGINE = "django.db.backends.sqlite3"
@@ -88,6 +89,8 @@ def _restore_dump(connection: Any, dump: IO[bytes]) -> None:
             shutil.copyfileobj(dump, file)
         with closing(connection.Database.connect(path)) as source, _connect(connection) as target:
             try:
+                if was_mounted(target):  # or the backup would put it back into WAL mode
+                    leave_wal_mode(path, timeout=0)
                 source.backup(target, progress=_raise_if_locked)
             except connection.Database.Error as error:
                 raise CommandError(

@@ -72,7 +72,7 @@ def _check_connect(name: str) -> None:
         raise DatabaseInUse(
             f"Python's sqlite3 cannot open {path}: this process has it open with pysqlite3, and "
             "two SQLite libraries in one process lose commits. For a backup, run `manage.py mqlite "
-            "backup PATH`. Otherwise, replace sqlite3.connect() with "
+            "backup PATH`. Otherwise, replace every sqlite3.connect() with "
             "django.db.connection.Database.connect()."
         )
 

@@ -20,8 +20,8 @@ MOUNTED = int.from_bytes(b"mqlm")
 """The application id of a file that was mounted. It keeps processes on the host out of WAL mode."""
 
 MOUNT_THE_DIRECTORY = (
-    "Stop all processes, move the file into a directory of its own, mount that directory, and set "
-    "OPTIONS['journal_mode'] to 'WAL' if you use the package's engine."
+    "Stop all processes, move the file into a directory of its own, mount that directory, and "
+    "change NAME. With the package's engine, also set OPTIONS['journal_mode'] to 'WAL'."
 )
 
 

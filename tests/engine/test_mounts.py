@@ -2,11 +2,13 @@
 
 import sqlite3
 from contextlib import closing
+from io import BytesIO
 
 import pytest
 
 from django_mqlite.checks.sqlite import check_journal_mode
 from django_mqlite.conf import sqlite_options
+from django_mqlite.other_apps import dbbackup
 from tests.support.engines import execute
 from tests.support.launchers import skip_without_containers
 from tests.support.small_site import Sites
@@ -87,6 +89,17 @@ def test_container_waits_for_the_host_to_leave_wal_mode_for_good(start, host, op
     assert (web("save()"), orders_in(host)) == ("4", 4)
     assert "has mounted" in next(check_journal_mode(command)).hint
     assert execute(open_database("moved", host, **WAL), "PRAGMA journal_mode") == [("wal",)]
+
+
+def test_dbrestore_keeps_a_mounted_file_out_of_wal_mode(start, host, open_database):
+    backup, web = BytesIO(host.read_bytes()), start("web")
+    assert web("save(), save()") == "(1, 2)"
+    command = open_database(name=host, timeout="20s")
+
+    dbbackup._restore_dump(command, backup)
+
+    execute(command, "INSERT INTO orders VALUES (2)")
+    assert (web(f"save(), {MODE}"), orders_in(host)) == ("(2, 'delete')", 2)
 
 
 def test_project_that_sets_wal_mode_with_a_query_keeps_it(start):
