@@ -25,7 +25,7 @@ _in_use: set[ReferenceType["OpenFiles"]] = set()
 
 
 def identity(path: Any) -> Identity | None:
-    """Return a file's device and inode, without opening it; None if it is missing or has none."""
+    """Return a file's device and inode, without opening it; None if they are not available."""
     try:
         facts = stat(path)  # noqa: PTH116 - a Path would triple the time
     except (OSError, ValueError):

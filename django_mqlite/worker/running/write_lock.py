@@ -1,4 +1,4 @@
-"""How long a handler waits for the write lock of the queue's SQLite database.
+"""A handler's wait for the write lock of the queue's SQLite database.
 
 The project's timeout suits requests. With it, one long transaction would fail every other task that
 writes, so handlers wait much longer. But a waiting handler may hold a lock of the project's that

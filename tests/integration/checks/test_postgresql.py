@@ -124,7 +124,7 @@ def test_invalid_listen_setting_is_an_error(settings, listen):
     ids=str,
 )
 def test_pool_needs_a_connection_for_each_thread(monkeypatch, pool, threads, warns):
-    connections["default"].close()  # or Django would return an earlier test's to the pool
+    connections["default"].close()  # an earlier test's connection does not belong to a pool
     monkeypatch.setitem(connections["default"].settings_dict["OPTIONS"], "pool", pool)
 
     with checking_threads(threads) if threads else nullcontext():
