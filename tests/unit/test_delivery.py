@@ -27,10 +27,10 @@ def delivery(clock):
 
 def test_timeout_counts_from_the_start_of_the_code(delivery, clock):
     clock.advance(1)
-    assert not delivery.is_overdue
+    assert not delivery.timer.is_overdue
 
     clock.advance(0.001)
-    assert delivery.is_overdue
+    assert delivery.timer.is_overdue
 
 
 def test_code_after_the_handler_has_its_own_deadline(delivery, clock):
@@ -38,9 +38,9 @@ def test_code_after_the_handler_has_its_own_deadline(delivery, clock):
     delivery.finish()
 
     clock.advance(31)
-    assert not delivery.is_overdue
+    assert not delivery.timer.is_overdue
     clock.advance(0.001)
-    assert delivery.is_overdue
+    assert delivery.timer.is_overdue
 
 
 def test_elapsed_time_survives_the_end_of_the_handler(delivery, clock):
@@ -48,7 +48,7 @@ def test_elapsed_time_survives_the_end_of_the_handler(delivery, clock):
 
     delivery.finish()
 
-    assert (delivery.elapsed_ms, delivery.deadline) == (900, clock.ms + 31_000)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (900, clock.ms + 31_000)
 
 
 def test_waits_move_the_deadline_and_use_no_time(delivery, clock):
@@ -58,7 +58,7 @@ def test_waits_move_the_deadline_and_use_no_time(delivery, clock):
     with delivery.querying():
         clock.advance(60)
 
-    assert (delivery.elapsed_ms, delivery.deadline) == (400, clock.ms + 600)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (400, clock.ms + 600)
 
 
 @pytest.mark.parametrize("restart", [Delivery.restart_timeout, lambda d: d.start(1_000)])
@@ -68,7 +68,7 @@ def test_restart_forgets_earlier_waits(delivery, clock, restart):
 
     restart(delivery)
 
-    assert (delivery.elapsed_ms, delivery.deadline) == (0, clock.ms + 1_000)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (0, clock.ms + 1_000)
 
 
 def test_wait_for_the_settle_is_not_timed(delivery, clock):
@@ -76,7 +76,7 @@ def test_wait_for_the_settle_is_not_timed(delivery, clock):
 
     clock.advance(3_600)
 
-    assert (delivery.is_overdue, delivery.deadline) == (False, None)
+    assert (delivery.timer.is_overdue, delivery.deadline) == (False, None)
 
 
 def test_wait_for_the_database_is_not_timed(delivery, clock):
@@ -84,7 +84,7 @@ def test_wait_for_the_database_is_not_timed(delivery, clock):
 
     with delivery.querying(), delivery.querying():
         clock.advance(60)
-        assert (delivery.is_overdue, delivery.deadline) == (False, None)
+        assert (delivery.timer.is_overdue, delivery.deadline) == (False, None)
 
     assert delivery.deadline == clock.ms + 600
 
@@ -94,7 +94,7 @@ def test_loop_of_quick_queries_times_out(delivery, clock):
         with delivery.querying():
             clock.advance(0.01)
 
-    assert delivery.is_overdue
+    assert delivery.timer.is_overdue
 
 
 def test_setting_the_system_clock_does_not_end_a_timeout(monkeypatch):
@@ -103,7 +103,7 @@ def test_setting_the_system_clock_does_not_end_a_timeout(monkeypatch):
 
     monkeypatch.setattr(time, "time_ns", lambda: tomorrow)
 
-    assert not delivery.is_overdue
+    assert not delivery.timer.is_overdue
 
 
 def test_pickled_delivery_keeps_its_token(delivery):

@@ -12,6 +12,7 @@ from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from ...exceptions import Reject
 from ...message import timeout_ms_of
 from ...models import Message
+from ...queue.delivery.state.timer import SoftLimit
 from ...utils.foreign_code import is_interrupt
 from ...worker.running.cancellation import Activity, current_activity
 from ..envelope import TASK_LIMITS, TIME_LIMITS, limit_ms
@@ -51,7 +52,7 @@ def prepare_limits(run: TaskRun) -> None:
     try:
         sent_ms = limit_ms(soft, "soft_time_limit") if soft else None
         run.soft_limit_ms = _limit_ms("soft_time_limit", sent_ms, message, run.task)
-        if not message.delivery.timeout_ms:
+        if not message.delivery.timer.timeout_ms:
             _limit_ms("time_limit", None, message, run.task)
     except ValueError as error:
         raise Reject("InvalidTimeLimit", str(error)) from None
@@ -64,15 +65,16 @@ def _copied_limits(message: Message) -> list[str]:
 def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
     """Call the body. Raises TimeLimitExceeded if it ends after the hard limit, however it ends."""
     delivery = run.message.delivery
-    soft_ms, hard_ms = run.soft_limit_ms, delivery.timeout_ms
+    soft_ms, hard_ms = run.soft_limit_ms, delivery.timer.timeout_ms
     if not (soft_ms or hard_ms):
         try:
             return body()
         finally:
             delivery.finish()
+    soft_limit = None
     if soft_ms and soft_ms < (hard_ms or math.inf):
-        delivery.soft_limit = soft_ms, SoftTimeLimitExceeded
-    delivery.raises_at_timeout = True
+        soft_limit = SoftLimit(soft_ms, SoftTimeLimitExceeded)
+    delivery.timer.raise_at_limits(soft_limit)
     activity, cause = current_activity.get() or Activity(delivery), None
     try:
         with activity.as_current(), activity.raising_at_queries():
@@ -86,7 +88,7 @@ def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
         raise
     finally:
         is_ctrl_c = cause is not None and is_interrupt(cause)
-        if hard_ms and delivery.is_overdue and not is_ctrl_c:
+        if hard_ms and delivery.timer.is_overdue and not is_ctrl_c:
             activity.end_calls()  # or the worker would cancel the queries that record the failure
             activity.kill_processes()
             run.successors.clear()

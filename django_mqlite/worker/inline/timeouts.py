@@ -27,11 +27,12 @@ def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -
     watcher = Watcher(running.copy)
 
     def watch(delivery: Delivery) -> None:
-        if delivery.raises_at_timeout:
+        if delivery.timer.raises_at_timeout:
             watcher.watch(delivery)
 
-    delivery.clock = partial(_real_and_moved_ms, timing.clock_in_use())
-    delivery.thread, delivery.on_deadline = get_ident(), watch
+    delivery.timer.use_clock(partial(_real_and_moved_ms, timing.clock_in_use()))
+    delivery.thread = get_ident()
+    delivery.watch_deadline(watch)
     delivery.start(timeout_ms)
     if timeout_ms is not None and handler.is_async:
         handler = replace(handler, function=partial(_run_async, handler, watcher))
@@ -57,7 +58,7 @@ async def _run_async(handler: Handler, watcher: Watcher, message: Message) -> ob
     def cancel(error: BaseException) -> None:
         if task is not None and not timeout.done():
             timeout.set_result(error)
-            delivery.timeout_ms = None  # it may catch the cancellation and return, as in a worker
+            delivery.timer.cancel()  # it may catch the cancellation and return, as in a worker
             task.cancel()
 
     def cancel_soon(error: BaseException) -> None:

@@ -255,9 +255,11 @@ class ChildRunner:
     def report_deadline(self, delivery: Delivery) -> None:
         deadline, known = delivery.deadline, self._deadlines.get(delivery.token)
         is_near = deadline and known and abs(deadline - known) < DEADLINE_TOLERANCE_MS
-        if not (is_near or deadline == known or delivery.is_overdue):
+        if not (is_near or deadline == known or delivery.timer.is_overdue):
             self._deadlines[delivery.token] = deadline
-            self._channel.send(protocol.Deadline(delivery.token, deadline, delivery.timeout_ms))
+            self._channel.send(
+                protocol.Deadline(delivery.token, deadline, delivery.timer.timeout_ms)
+            )
 
     def _beat(self) -> None:
         self._channel.send(protocol.Heartbeat(self._pool.stacks()))

@@ -139,7 +139,7 @@ class Executor:
             result = await handle_async(handler, message)
             if is_overdue(message):
                 if not _handles_cancel(message):
-                    result = failed(handler, message, message.delivery.timeout_error())
+                    result = failed(handler, message, message.delivery.timer.error())
                 await activity.end()
             elif message.delivery.is_lost:  # a call in to_thread() outlives its cancellation
                 await activity.end()
@@ -158,7 +158,7 @@ def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResu
     The retry policy is read in another thread: the handler may be stuck in the import of its task,
     and a backoff function is foreign code.
     """
-    error = message.delivery.timeout_error()
+    error = message.delivery.timer.error()
     results = [DeliveryResult(message, error)]
 
     def apply_policy() -> None:

@@ -86,7 +86,7 @@ def run_handler(handler: Handler, message: Message, using: str) -> object:
     except BaseException as error:  # a middleware may raise before call() has run
         message.delivery.finish()
         if type(error) is Interruption and is_overdue(message):
-            raise message.delivery.timeout_error() from error
+            raise message.delivery.timer.error() from error
         raise
 
 
@@ -122,7 +122,7 @@ def _settle_as(settlement: Settlement, returned: object, now: int) -> object:
 
 def is_overdue(message: Message) -> bool:
     """Return True if the handler exceeded its timeout and has not settled the message."""
-    return message.delivery.is_overdue and message.state == State.LOCKED
+    return message.delivery.timer.is_overdue and message.state == State.LOCKED
 
 
 def call(handler: Handler, message: Message) -> object:
@@ -137,10 +137,10 @@ def call(handler: Handler, message: Message) -> object:
             message.delivery.finish()
     except BaseException as error:
         if is_overdue(message) and not is_interrupt(error):
-            raise message.delivery.timeout_error() from error
+            raise message.delivery.timer.error() from error
         raise
     if is_overdue(message):
-        raise message.delivery.timeout_error()
+        raise message.delivery.timer.error()
     if type(result) is not HandlerResult:
         check_has_run(result)
     return result

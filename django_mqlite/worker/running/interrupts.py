@@ -81,7 +81,7 @@ def interrupt(delivery: Delivery, error: type[BaseException] = Interruption) -> 
 
 def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
     """Wait until the thread is outside fragile code, and end the query or subprocess it awaits."""
-    cancel_at = delivery.elapsed_ms + QUERY_GRACE_MS
+    cancel_at = delivery.timer.elapsed_ms + QUERY_GRACE_MS
     while delivery.interruption is error and delivery.phase is Phase.RUNNING and delivery.thread:
         with delivery.guard:
             activity: Activity | None = delivery.activity
@@ -89,7 +89,7 @@ def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
                 is_waiting = _is_in_subprocess(delivery)
                 if _try_to_raise(delivery) and is_waiting and activity is not None:
                     activity.kill_processes()
-            elif delivery.is_interruptible and delivery.elapsed_ms >= cancel_at:
+            elif delivery.is_interruptible and delivery.timer.elapsed_ms >= cancel_at:
                 cancel_query(activity.querying.connection)
                 cancel_at += QUERY_GRACE_MS
         time.sleep(RETRY_INTERVAL)

@@ -251,7 +251,8 @@ class ThreadPool(Pool):
     def _begin(self, message: Message) -> None:
         """Run the handler. is_async is called here because it may import the module of a task."""
         delivery = message.delivery
-        delivery.on_deadline, delivery.commit_in_batch = self._watch, self._commit_in_batch
+        delivery.watch_deadline(self._watch)
+        delivery.commit_in_batch = self._commit_in_batch
         if self._parent is not None and not self._parent.report_start(delivery):
             self._give_back(message)
             return

@@ -125,7 +125,7 @@ class Watcher:
             if is_discarded and self._in_main_thread:
                 _stop(delivery, raises=True)
             if is_discarded and self._is_replaceable:
-                measures.discarded_at = delivery.clock()
+                measures.discarded_at = delivery.timer.clock()
         elif measures.discarded_at is not None:
             self._check_grace(message, measures, since=measures.discarded_at)
 
@@ -137,17 +137,17 @@ class Watcher:
             else:
                 measures.is_timed_out = True
                 self._time_out(message)
-        elif delivery.soft_limit and delivery.is_interruptible and not measures.is_warned:
-            limit_ms, error = delivery.soft_limit
-            if delivery.elapsed_ms > limit_ms:
+        elif delivery.timer.soft_limit and delivery.is_interruptible and not measures.is_warned:
+            limit_ms, error = delivery.timer.soft_limit
+            if delivery.timer.elapsed_ms > limit_ms:
                 measures.is_warned = True
                 _log(message, "%s is past its soft limit")
                 interrupt(delivery, error)
 
     def _time_out(self, message: Message) -> None:
         delivery = message.delivery
-        error, cancel = delivery.timeout_error(), delivery.cancel
-        _stop(delivery, raises=self._in_main_thread or delivery.raises_at_timeout)
+        error, cancel = delivery.timer.error(), delivery.cancel
+        _stop(delivery, raises=self._in_main_thread or delivery.timer.raises_at_timeout)
         if cancel is not None:
             cancel(error)
         else:
@@ -156,9 +156,10 @@ class Watcher:
 
     def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
         delivery = message.delivery
-        if self._on_stuck and not measures.is_stuck and delivery.clock() >= since + CANCEL_GRACE_MS:
+        is_over = delivery.timer.clock() >= since + CANCEL_GRACE_MS
+        if self._on_stuck and is_over and not measures.is_stuck:
             measures.is_stuck = delivery.is_lost = True
-            log = logger.error if delivery.is_overdue else logger.warning
+            log = logger.error if delivery.timer.is_overdue else logger.warning
             log("%s is stuck; this process will exit after its other work", log_name(message))
             self._on_stuck(message)
             interrupt(delivery)

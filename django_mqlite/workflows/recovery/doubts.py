@@ -15,7 +15,7 @@ from django.db.models import Q, QuerySet
 from ... import timing
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
-from ...queue.delivery.state import TIMED_OUT
+from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...transactions import write_transaction
 from ...types import State

@@ -13,9 +13,9 @@ logger = get_logger("django_mqlite.tasks")
 
 def restart_timeout(delivery: Delivery) -> None:
     """Give the code that follows the full timeout. Raises TimeoutError if it has expired."""
-    if delivery.timeout_ms is not None:
-        if delivery.is_overdue:
-            raise delivery.timeout_error()
+    if delivery.timer.timeout_ms is not None:
+        if delivery.timer.is_overdue:
+            raise delivery.timer.error()
         delivery.restart_timeout()
 
 
@@ -26,7 +26,7 @@ def accept_late_return(message: Message) -> bool:
     `lease_lost`, caught the interruption or the error of a cancelled query, or lost a subprocess.
     """
     delivery = message.delivery
-    if not (delivery.is_overdue and message.state == State.LOCKED):
+    if not (delivery.timer.is_overdue and message.state == State.LOCKED):
         return True
     if delivery.activity is not None:
         delivery.activity.end_calls()  # or the worker would cancel the queries that record it

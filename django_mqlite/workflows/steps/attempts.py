@@ -67,7 +67,7 @@ class Attempts:
 
     def _fail(self, step: Row, error: BaseException) -> Row:
         """Record the failure of the last attempt, unless an attempt was interrupted."""
-        if self._message.delivery.is_overdue:
+        if self._message.delivery.timer.is_overdue:
             raise error
         restart_timeout(self._message.delivery)
         self._journal.update(interrupted=self._earlier)
@@ -113,7 +113,7 @@ class Attempts:
         finally:
             self._replay.raise_if_ending()
         if not accept_late_return(self._message):
-            raise self._message.delivery.timeout_error()
+            raise self._message.delivery.timer.error()
         restart_timeout(self._message.delivery)
         try:
             check_has_run(value)

@@ -90,8 +90,8 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
 
 @retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
-    if message.delivery.is_overdue:  # the worker's own check would follow the completion
-        raise message.delivery.timeout_error()
+    if message.delivery.timer.is_overdue:  # the worker's check would follow the completion
+        raise message.delivery.timer.error()
     using, settlement = str(message._state.db), Settlement(message, completion)
 
     def write(now: int) -> None:

@@ -35,8 +35,8 @@ def rows_of(table: str) -> list[tuple]:
 
 
 def attributes_of(message: Message) -> dict[str, Any]:
-    attributes = vars(message.delivery) | vars(message)
-    return {name: attributes[name] for name in attributes.keys() - {"_state", "delivery", "guard"}}
+    parts = {n: getattr(part, "__dict__", part) for n, part in vars(message.delivery).items()}
+    return vars(message) | {"_state": None, "delivery": parts | {"guard": None}}
 
 
 def start_again() -> None:

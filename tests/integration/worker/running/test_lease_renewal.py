@@ -364,7 +364,8 @@ def seconds(monkeypatch):
 
 @pytest.mark.rule("14.5")
 def test_coroutine_that_ignores_its_cancellation_is_stuck(renewer, watcher, message, stuck, clock):
-    message.delivery.cancel, message.delivery.on_deadline = print, watcher.watch
+    message.delivery.cancel = print
+    message.delivery.watch_deadline(watcher.watch)
     message.delivery.start(1_000)
     clock.advance(1.1)
     watcher.poll()
@@ -394,7 +395,7 @@ def test_lease_is_renewed_beyond_its_timeout(renewer, watcher, make_queue, claim
     """Otherwise the retry could start beside the handler."""
     make_queue("jobs", lock_duration=2)
     message = claim("jobs")
-    message.delivery.on_deadline = watcher.watch
+    message.delivery.watch_deadline(watcher.watch)
     message.delivery.start(500)
 
     for _ in range(40):

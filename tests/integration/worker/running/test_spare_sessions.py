@@ -442,7 +442,7 @@ def test_session_of_an_overdue_handler_is_not_reused():
     def work(message):
         pids.append(pid())
         if message.data and message.delivery_count == 1:
-            message.delivery._deadline -= 2 * HOUR * 1000
+            message.delivery.timer._deadline -= 2 * HOUR * 1000
 
     run_handler(work, timeout_ms=HOUR * 1000)
 

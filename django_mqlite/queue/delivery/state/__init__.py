@@ -7,18 +7,8 @@ from enum import Enum, auto
 from threading import RLock, get_ident
 from typing import Any
 
-from ...timing import monotonic_ms
-from ...types import WORKER_TOKEN
-
-SLOW_QUERY_MS = 100
-"""The package's own queries count towards a timeout if they are quicker than this. Otherwise a
-handler that only calls the package in a loop would never time out."""
-
-TIMED_OUT = "ran longer than its timeout"
-"""The text that distinguishes an exceeded timeout from a TimeoutError of the project's code."""
-
-WIND_DOWN_MS = 30_000
-"""The time, plus the timeout, for code that runs after a handler, such as middleware."""
+from ....types import WORKER_TOKEN
+from .timer import Timer
 
 
 class Phase(Enum):
@@ -133,40 +123,16 @@ class Delivery:
     has_ended = False
     """True once the delivery has left its thread or the event loop."""
 
-    timeout_ms: int | None = None
-
-    soft_limit: tuple[int, type[BaseException]] | None = None
-    """A time before the timeout, in milliseconds, and the exception that the code receives then."""
-
-    raises_at_timeout = False
-    """True if the timeout raises an exception in any thread, not only in the main thread."""
-
-    on_deadline: "Callable[[Delivery], None] | None" = None
-    """A callback for each change of `deadline`, once the delivery has a time limit."""
-
-    has_limit = False
-    """True once the delivery has had a timeout or a soft limit."""
-
     own_queries = 0
     """The number of open querying() blocks."""
 
-    _started_at = 0
-    """The time on `clock` of the last start() or restart_timeout()."""
-
-    _untimed_ms = 0
-    """The waits for the database since then, which count towards no time limit."""
-
-    _deadline = 0
-    """The time on `clock` after which the delivery is overdue, if it has a `timeout_ms`."""
-
-    _stopped_at: int | None = 0
-    """The time on `clock` at which the timer was stopped; None while it runs."""
+    _on_deadline: "Callable[[Delivery], object] | None" = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
         self.token = token
         """The lock token; None for a message that was only read."""
         self.claimed_at = claimed_at
-        self.clock = monotonic_ms
+        self.timer = Timer()
         self.guard = RLock()
         """The lock for interrupting the handler. The handler's thread takes it when the handler
         ends, so that a late interruption cannot hit the worker's own code."""
@@ -189,104 +155,80 @@ class Delivery:
         """True while the project's code runs, rather than the package's."""
         return self.phase is Phase.RUNNING and not self.own_queries
 
-    @property
-    def elapsed_ms(self) -> int:
-        """The time that the project's code has used. Only the process that runs it knows this."""
-        stopped_at = self._stopped_at
-        now = self.clock() if stopped_at is None else stopped_at
-        return now - self._untimed_ms - self._started_at
-
-    @property
-    def is_overdue(self) -> bool:
-        if self.timeout_ms is None:
-            return False
-        stopped_at = self._stopped_at
-        return (self.clock() if stopped_at is None else stopped_at) > self._deadline
-
-    @property
-    def deadline(self) -> int | None:
-        """The time on `clock` at which the timeout expires; None while it does not apply."""
-        return None if self._stopped_at is not None or self.timeout_ms is None else self._deadline
-
-    def start(self, timeout_ms: int | None) -> None:
-        """Start the timeout, or restart it unless it has expired."""
-        self.phase = Phase.RUNNING
-        if not self.is_overdue:
-            self._started_at, self._untimed_ms = self.clock(), 0
-            self._deadline = self._started_at + (timeout_ms or 0)
-            self.timeout_ms = timeout_ms  # last, or another thread could see an old deadline expire
-        if timeout_ms is not None or self.soft_limit is not None:
-            self.has_limit = True
-        self._set_stopped_at(None)
-
-    def restart_timeout(self) -> None:
-        """Start the timeout over, even if it has expired, and withdraw a due interruption."""
-        with self.guard:
-            self._started_at, self._untimed_ms = self.clock(), 0
-            self._deadline = self._started_at + (self.timeout_ms or 0)
-            self.interruption, self.is_interrupted = None, False
-            self._set_stopped_at(None)
-
     def reveal_loss(self) -> bool:
         """Return `is_lost` to the project's code, which may then stop early."""
         is_lost = self.is_lost
         self.is_cut_short |= is_lost
         return is_lost
 
-    def copy_deadline(self, deadline: int | None, timeout_ms: int | None) -> None:
-        """Follow the timeout of the child process that runs the handler."""
-        self.timeout_ms = None
-        if deadline is not None and timeout_ms is not None:
-            self._deadline, self._stopped_at = deadline, None
-            self.timeout_ms = timeout_ms
+    @property
+    def deadline(self) -> int | None:
+        return self.timer.deadline
+
+    # The steps, in their order
+
+    def watch_deadline(self, callback: "Callable[[Delivery], object]") -> None:
+        """Call back whenever the deadline may have changed, once the delivery has a time limit."""
+        self._on_deadline = callback
+
+    def start(self, timeout_ms: int | None) -> None:
+        """Record the start of the project's code. A timeout that has expired stays so."""
+        self.phase = Phase.RUNNING
+        self.timer.start(timeout_ms)
+        self._report_deadline()
 
     def finish(self) -> None:
         """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
         with self.guard:  # an interruption that is already on its way is raised here
             if self.phase is Phase.RUNNING:
                 self.phase = Phase.FINISHED
-                if (timeout_ms := self.timeout_ms) is not None and not self.is_overdue:
-                    self._deadline = self.clock() + timeout_ms + WIND_DOWN_MS
-                    self._set_stopped_at(None)
+                self.timer.wind_down()
+                self._report_deadline()
 
     def mark_settled(self, *, suspended: bool = False) -> None:
         """Record that the outcome is committed, so that the timeout no longer applies."""
         with self.guard:
-            self.phase, self.timeout_ms, self.is_suspended = Phase.SETTLED, None, suspended
-            self._set_stopped_at(self.clock())
+            self.phase, self.is_suspended = Phase.SETTLED, suspended
+            self.timer.cancel()
+            self.timer.pause()
+            self._report_deadline()
 
     def end(self) -> None:
         """Record that nothing of the delivery runs any longer."""
         with self.guard:
-            self.has_ended, self.timeout_ms, self.thread = True, None, None
+            self.has_ended, self.thread = True, None
+            self.timer.cancel()
             self.coroutine = self.cancel = self.handler = self.task = None
+
+    # While the project's code runs
+
+    def restart_timeout(self) -> None:
+        """Start the timeout over, even if it has expired, and withdraw a due interruption."""
+        with self.guard:
+            self.timer.restart(self.timer.timeout_ms)
+            self.interruption, self.is_interrupted = None, False
+            self._report_deadline()
 
     @contextmanager
     def querying(self) -> Iterator[None]:
         """Run queries of the package: they are not interrupted, and their waits are not timed."""
         with self.guard:
             self.own_queries += 1
-            paused_at = self.clock() if self._stopped_at is None else None
-            if paused_at is not None:
-                self._set_stopped_at(paused_at)
+            if (paused_at := self.timer.pause()) is not None:
+                self._report_deadline()
         try:
             yield
         finally:
             with self.guard:
                 self.own_queries -= 1
                 if paused_at is not None:
-                    if (waited_ms := self.clock() - paused_at) >= SLOW_QUERY_MS:
-                        self._untimed_ms += waited_ms
-                        self._deadline += waited_ms
-                    self._set_stopped_at(None)
+                    self.timer.resume(paused_at)
+                    self._report_deadline()
 
     def exclude_wait(self, seconds: float) -> None:
         """Move the deadline by the time that the handler has waited for another writer."""
-        if self._stopped_at is None and not self.is_overdue:
-            waited_ms = round(seconds * 1_000)
-            self._untimed_ms += waited_ms
-            self._deadline += waited_ms
-            self._set_stopped_at(None)
+        self.timer.exclude_wait(seconds)
+        self._report_deadline()
 
     def raise_interruption(self) -> None:
         """Raise the exception that is due in the calling thread, if there is one."""
@@ -295,12 +237,6 @@ class Delivery:
                 error, self.interruption = self.interruption, None
                 raise error
 
-    def timeout_error(self) -> TimeoutError:
-        """Return the error with which the delivery fails if it is overdue."""
-        seconds = (self.timeout_ms or 0) / 1_000
-        return TimeoutError(f"the attempt {TIMED_OUT}, {seconds:g} s")
-
-    def _set_stopped_at(self, at: int | None) -> None:
-        self._stopped_at = at
-        if self.has_limit and self.on_deadline is not None:
-            self.on_deadline(self)
+    def _report_deadline(self) -> None:
+        if self.timer.has_limit and self._on_deadline is not None:
+            self._on_deadline(self)
