@@ -103,7 +103,7 @@ class TaskRun:
         """Leave the writes to the worker's next batch, or commit now if they do not fit into it."""
         if self.successors or self.writes or self.failure:
             writes = self._take_writes()
-            if writes or not self.message.delivery.is_in_worker:
+            if writes or not self.message.delivery.claim.is_in_worker:
                 self._commit(writes)
 
     def result(self) -> HandlerResult:

@@ -142,7 +142,7 @@ def created_queues(using: str) -> set[str]:
 
 def handler_of(message: "Message", handlers: Mapping[str, Handler]) -> Handler:
     """Return the handler of the message, or one that raises NoHandler if there is none."""
-    if message.delivery.read_error is not None:
+    if message.delivery.claim.read_error is not None:
         return Handler(queue=message.queue, function=_raise_read_error)
     extension = extension_for(message.content_type)
     if extension is not None:
@@ -188,5 +188,5 @@ def _raise_no_handler(message: "Message") -> None:
 
 
 def _raise_read_error(message: "Message") -> None:
-    assert message.delivery.read_error is not None  # noqa: S101 - the caller checked it
-    raise message.delivery.read_error
+    assert message.delivery.claim.read_error is not None  # noqa: S101 - the caller checked it
+    raise message.delivery.claim.read_error

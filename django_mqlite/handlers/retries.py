@@ -103,7 +103,7 @@ def postpone(message: "Message") -> None:
     """
     retries = message.uncounted_retries
     if retries < MAX_POSTPONEMENTS:
-        message.delivery.postponed_ms = postponement_ms(retries)
+        message.delivery.ending.postpone(postponement_ms(retries))
 
 
 def postponement_ms(retries: int) -> int:

@@ -12,7 +12,7 @@ from .. import message
 from ..exceptions import LeaseOperation, LockLost
 from ..fields import ComputedTextField, DocumentField, EpochMillisecondsField
 from ..managers import DeadLetterManager, MessageManager
-from ..queue.delivery.progress import as_number, as_progress
+from ..queue.delivery.progress import as_number
 from ..queue.delivery.state import Delivery
 from ..queue.delivery.under_lease import report_progress, retrying
 from ..queue.support.decorator import async_twin, operation
@@ -31,9 +31,6 @@ from ..types import (
     fingerprint,
 )
 from .base import GuardedModel
-
-PROGRESS_INTERVAL_MS = 1_000
-"""The minimum time between two writes of a handler's progress."""
 
 
 class Message(GuardedModel):
@@ -123,7 +120,7 @@ class Message(GuardedModel):
     @property
     def claimed_token(self) -> str | None:
         """The lock token that this instance was claimed with; None if it was only read."""
-        return self.delivery.token
+        return self.delivery.claim.token
 
     @claimed_token.setter
     def claimed_token(self, token: str | None) -> None:
@@ -132,7 +129,7 @@ class Message(GuardedModel):
     @property
     def claimed_at(self) -> datetime:
         """The `locked_at` of this instance's claim, even if a refresh has replaced that since."""
-        return self.delivery.claimed_at or self.locked_at
+        return self.delivery.claim.claimed_at or self.locked_at
 
     @property
     def idempotency_key(self) -> str:
@@ -155,13 +152,13 @@ class Message(GuardedModel):
         A long handler should check `message.lease.lost` from time to time: once it is True, the
         handler can no longer settle the message.
         """
-        delivery = self.delivery
-        if delivery.token is None:
+        claim = self.delivery.claim
+        if claim.token is None:
             return None
-        if not delivery.is_lost:
-            return Lease(self.queue, self.id, delivery.token)
-        lease = LostLease(self.queue, self.id, delivery.token)
-        lease.on_read = delivery.reveal_loss
+        if not claim.is_lost:
+            return Lease(self.queue, self.id, claim.token)
+        lease = LostLease(self.queue, self.id, claim.token)
+        lease.on_read = self.delivery.reveal_loss
         return lease
 
     @property
@@ -271,15 +268,13 @@ class Message(GuardedModel):
         arguments are accepted, and database errors are logged. Raises LockLost if the lease has
         ended.
         """
-        number, now = as_number(fraction), now_ms()
-        progress = self.delivery.newest_progress = as_progress(self, number, text)
-        written, _ = self.delivery.written_progress or (0, "")
-        is_end = number == 1 or written < 1 < number  # a loop may go on beyond its total
-        if not is_end and abs(now - self.delivery.progress_at) < PROGRESS_INTERVAL_MS:
+        progress, number, now = self.delivery.progress, as_number(fraction), now_ms()
+        newest = progress.record(number, text)
+        if not progress.is_due(number, now=now):
             return
-        if not report_progress(self, *progress):
+        if not report_progress(self, *newest):
             raise LockLost(self.queue, self.pk, "set the progress of")
-        self.delivery.progress_at = now
+        progress.throttle(now=now)
 
     aset_progress = async_twin(set_progress)
 

@@ -84,7 +84,8 @@ class WorkerMonitor(Observer):
 
         The run ends with the handler, so that a wait for the database does not make it look slow.
         """
-        if message.delivery.is_suspended:  # it leaves no other sign that its queue is moving
+        ending = message.delivery.ending
+        if ending.is_suspended:  # it leaves no other sign that its queue is moving
             self._succeeded_at[message.queue] = ended_ms or timing.now_ms()
             return
         if message.state == State.DEAD_LETTERED and _only_reports_death(message, outcome):
@@ -93,10 +94,10 @@ class WorkerMonitor(Observer):
         task = (message.subject, message.id) if extension_for(message.content_type) else None
         now = ended_ms or timing.now_ms()
         state = message.state
-        if message.delivery.has_retry:
+        if ending.retry_cause is not None:
             state = State.SCHEDULED
-            self._retry_errors[message.subject or ""] = message.delivery.retry_error
-        started_ms = _epoch_ms(message.claimed_at) + message.delivery.queued_ms
+            self._retry_errors[message.subject or ""] = ending.retry_cause
+        started_ms = _epoch_ms(message.claimed_at) + message.delivery.claim.queued_ms
         due_at = message.visible_at
         if due_at and message.enqueued_at:
             due_at = max(due_at, message.enqueued_at)  # the caller may have chosen a past time

@@ -316,7 +316,8 @@ class Attempt:
     def succeeded(self, value: object) -> HandlerResult:
         """Store the return value, and send task_finished after commit."""
         if value is None:
-            self.message.delivery.on_completed, self.message.result = send_succeeded, None
+            self.message.delivery.ending.signal_with(send_succeeded)
+            self.message.result = None
             return _completed_with_none(self.retain_ms)
         check_has_run(value)
         encode = self.message.delivery.encode_result or encoded_value
@@ -325,7 +326,7 @@ class Attempt:
         except ReturnValueRefused as error:
             rejection = Rejection(reason=error.reason, description=error.description)
             return HandlerResult(outcome=rejection, error=error)
-        self.message.delivery.on_completed = send_succeeded
+        self.message.delivery.ending.signal_with(send_succeeded)
         self.message.result = json.loads(encoded)
         return HandlerResult(outcome=Completion(result=encoded, retain_ms=self.retain_ms))
 

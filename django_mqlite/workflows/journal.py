@@ -152,7 +152,7 @@ class Journal:
     def is_cancelled(self) -> bool:
         """Return whether a request to cancel the run is open."""
         is_cancelled = self.steps.is_cancelled(self._lease)
-        if is_cancelled is None or self.message.delivery.is_lost:  # also set by the task's timeout
+        if is_cancelled is None or self.message.delivery.claim.is_lost:  # also set by a timeout
             raise self._lost()
         self._knows_cancel = is_cancelled
         return is_cancelled
@@ -227,7 +227,7 @@ class Journal:
 
     def _suspend(self, step: Row) -> bool:
         message = self.message
-        is_one_write = step.kind != "receive" and not message.delivery.newest_progress
+        is_one_write = step.kind != "receive" and not message.delivery.progress.newest
         with (write_lock if is_one_write else write_transaction)(self.using) as (connection, now):
             if step.kind == "receive":
                 self.steps.lock_messages([self.run])  # so that this or a later sweep sees an event
@@ -264,7 +264,7 @@ class Journal:
 
     def _released(self, state: str) -> bool:
         message = self.message
-        frees_others = message.line is not None or message.delivery.in_flight_limited
+        frees_others = message.line is not None or message.delivery.claim.in_flight_limited
         if state != State.DEFERRED or frees_others:
             notify_after_commit(connections[self.using])
         message.state = state

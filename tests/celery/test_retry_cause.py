@@ -14,4 +14,4 @@ def test_retry_passes_on_the_class_of_its_exception(task, error, expected):
     poll.delay()
 
     (message,) = drain(retries=False)
-    assert (message.delivery.has_retry, message.delivery.retry_error) == (True, expected)
+    assert message.delivery.ending.retry_cause == expected

@@ -70,7 +70,7 @@ class Settling(Claiming):
         if not self.world.held:
             return
         message = self.world.pick(index)
-        lease, since = message.lease, abs(self.clock.ms - message.delivery.progress_at)
+        lease, since = message.lease, abs(self.clock.ms - message.delivery.progress.throttled_at)
         assert lease is not None
 
         def expected() -> None:

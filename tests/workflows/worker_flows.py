@@ -88,7 +88,9 @@ def work(context, directory, end):
     else:
         started.touch()
         wait_for_condition(
-            lambda: context.lease_lost if end == "gives up" else context.message.delivery.is_lost
+            lambda: (
+                context.lease_lost if end == "gives up" else context.message.delivery.claim.is_lost
+            )
         )
 
 

@@ -87,7 +87,7 @@ def _may_start(run: TaskRun, app: Any) -> bool:
     task = run.task = app.tasks.get(request.get("task"))
     if task is None:
         postpone(message)  # newer code may be about to take over
-        if message.delivery.postponed_ms is not None:
+        if message.delivery.ending.postponed_ms is not None:
             raise NotRegistered(request.get("task"))
         raise DeadLetter("UnknownTask", f"no Celery task is registered as {message.subject!r}")
     unfinished = _unfinished_delivery(message)
@@ -131,7 +131,7 @@ def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Re
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
     is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
-    may_be_marked = is_later and not message.delivery.is_successor  # see migration 0003
+    may_be_marked = is_later and not message.delivery.claim.is_successor  # see migration 0003
     if may_be_marked and read(lambda: records().get("revoked", request["id"])) is not None:
         return Rejection(reason="Discarded", description="the task was revoked")
     return None
@@ -176,6 +176,6 @@ def _trace(run: TaskRun) -> None:
         info = trace_run(run).info
     except Reject:  # by a hook, after the commit
         return
-    run.message.delivery.has_retry = info is not None and info.state == states.RETRY
-    if run.message.delivery.has_retry and (cause := getattr(info.retval, "exc", None)) is not None:
-        run.message.delivery.retry_error = type(cause).__name__
+    if info is not None and info.state == states.RETRY:
+        cause = getattr(info.retval, "exc", None)
+        run.message.delivery.ending.mark_retried("" if cause is None else type(cause).__name__)

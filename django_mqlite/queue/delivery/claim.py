@@ -329,7 +329,7 @@ class ClaimOperations(SettleOperations[MessageT]):
         messages = from_worker_rows(self.model, using, claimed.rows)
         if claimed.in_flight_limited:
             for message in messages:
-                message.delivery.in_flight_limited = True
+                message.delivery.claim.mark_limited()
         return messages
 
     @contextmanager

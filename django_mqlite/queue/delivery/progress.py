@@ -19,6 +19,49 @@ if TYPE_CHECKING:
     from ...models import Message
 
 
+PROGRESS_INTERVAL_MS = 1_000
+
+
+class Progress:
+    """The progress of one delivery: a fraction from 0 to 1, and a short text."""
+
+    newest: tuple[float, str] | None = None
+    """The values of the last call of set_progress(), which may not be written yet."""
+
+    throttled_at = 0
+    """The time of the last write by set_progress(), in epoch milliseconds."""
+
+    _written: tuple[float, str] | None = None
+
+    @property
+    def unwritten(self) -> tuple[float, str] | None:
+        newest = self.newest
+        return None if newest == self._written else newest
+
+    def record(self, number: float, text: object) -> tuple[float, str]:
+        """Keep and return the values in their stored form. NaN keeps the previous fraction."""
+        if math.isnan(number):
+            number, _ = self.newest or (0.0, "")
+        try:
+            words = "" if text is None else str(text)
+        except Exception:  # noqa: BLE001 - text_of() would also swallow the handler's timeout
+            words = ""
+        self.newest = newest = max(0.0, min(number, 1.0)), storable_within(words, MAX_TEXT)
+        return newest
+
+    def is_due(self, number: float, *, now: int) -> bool:
+        """Return whether a call with this number is written at once."""
+        written, _ = self._written or (0, "")
+        is_end = number == 1 or written < 1 < number  # a loop may go on beyond its total
+        return is_end or abs(now - self.throttled_at) >= PROGRESS_INTERVAL_MS
+
+    def throttle(self, *, now: int) -> None:
+        self.throttled_at = now
+
+    def mark_written(self, progress: tuple[float, str]) -> None:
+        self._written = progress
+
+
 def as_number(value: Any) -> float:
     """Return the value as a float; NaN if it is not a number."""
     try:
@@ -27,17 +70,6 @@ def as_number(value: Any) -> float:
         return math.inf if value > 0 else -math.inf
     except Exception:  # noqa: BLE001 - __float__() can raise anything
         return math.nan
-
-
-def as_progress(message: "Message", number: float, text: object) -> tuple[float, str]:
-    """Return a fraction from 0 to 1 and a short text. NaN keeps the previous fraction."""
-    if math.isnan(number):
-        number, _ = message.delivery.newest_progress or (0.0, "")
-    try:
-        words = "" if text is None else str(text)
-    except Exception:  # noqa: BLE001 - text_of() would also swallow the handler's timeout
-        words = ""
-    return max(0.0, min(number, 1.0)), storable_within(words, MAX_TEXT)
 
 
 def set_progress(using: str, message: "Message", fraction: float, text: str) -> bool:
@@ -64,26 +96,21 @@ def set_progress(using: str, message: "Message", fraction: float, text: str) -> 
 
 def write_newest_progress(using: str, messages: Sequence["Message"]) -> None:
     """Write the progress that has not been written yet; skip rows that are in use."""
-    unwritten = {m.lease: m for m in messages if m.lease and has_unwritten(m)}
+    unwritten = {m.lease: m for m in messages if m.lease and m.delivery.progress.unwritten}
     if not unwritten:
         return
     with write_transaction(using) as (connection, now):
         in_use = for_connection(connection).leases.leases_in_use(list(unwritten))
         for lease, message in unwritten.items():
-            if lease not in in_use and message.delivery.newest_progress:
-                _write(connection, message, lease, message.delivery.newest_progress, now=now)
-
-
-def has_unwritten(message: "Message") -> bool:
-    """Return whether the newest progress of the message has not been written."""
-    return message.delivery.newest_progress not in (None, message.delivery.written_progress)
+            if lease not in in_use and (newest := message.delivery.progress.newest):
+                _write(connection, message, lease, newest, now=now)
 
 
 def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
     """Write the unwritten progress of a message that this transaction has just settled."""
-    if not (message.delivery.newest_progress and has_unwritten(message)):
+    if (progress := message.delivery.progress.unwritten) is None:
         return
-    document, using = _document(message.delivery.newest_progress, now), connection.alias
+    document, using = _document(progress, now), connection.alias
     with optional_write(using, f"the progress of message {message}"), transaction.atomic(using):
         for_connection(connection).leases.keep_progress(message.id, json.dumps(document))
         message.progress = document
@@ -100,7 +127,8 @@ def _write(
     document = _document(progress, now)
     is_held = for_connection(connection).leases.set_progress(lease, json.dumps(document), now=now)
     if is_held:  # under the lock, so that the last of two threads to write is the last to say so
-        message.progress, message.delivery.written_progress = document, progress
+        message.progress = document
+        message.delivery.progress.mark_written(progress)
     return is_held
 
 

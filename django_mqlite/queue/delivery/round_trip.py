@@ -19,7 +19,6 @@ from ...types import Completion, Lease, State
 from .cancellation_leases import without_followers
 from .claim_rows import Claim, prefetch_rows
 from .continuations import make_batched_writes
-from .progress import has_unwritten
 from .scan_positions import ScanPositions
 from .settle import Settlement, notify_for_settled, report_completed, restoring_states
 
@@ -88,7 +87,8 @@ def mark_successors(claimed: Sequence["Message"], settlements: Sequence[Settleme
     """Mark the messages that one round trip has both stored and claimed."""
     if bodies := {new.body for new in successors_of(s.outcome for s in settlements)}:
         for message in claimed:
-            message.delivery.is_successor = message.errors is None and message.body in bodies
+            if message.errors is None and message.body in bodies:
+                message.delivery.claim.mark_successor()
 
 
 def claim_from_positions(
@@ -139,7 +139,7 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
         lease = message.lease
         if lease is None or lease in completions or not isinstance(outcome, Completion):
             return None
-        if message.delivery.newest_progress and has_unwritten(message):
+        if message.delivery.progress.unwritten:
             return None
         completions[lease] = outcome
     return completions

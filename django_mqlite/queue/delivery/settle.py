@@ -117,7 +117,8 @@ def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -
         if lease in rows:
             row = rows[lease]
             message.line, message.locked_by = row.line, row.locked_by
-            message.delivery.in_flight_limited = bool(row.in_flight_limited)
+            if row.in_flight_limited:
+                message.delivery.claim.mark_limited()
             message.message_id, message.subject = row.message_id, row.subject
             message.content_type, message.delivery_count = row.content_type, row.delivery_count
             message.locked_at = moment(row.locked_at)
@@ -161,7 +162,7 @@ def notify_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Se
     for settlement in settlements:
         message = settlement.message
         # Another message may be claimable now.
-        if message.line is not None or message.delivery.in_flight_limited:
+        if message.line is not None or message.delivery.claim.in_flight_limited:
             notify_after_commit(connection)  # waiting for a result uses both notifiers
             return
         if not has_task and message.content_type in (TASK, CELERY):
@@ -222,7 +223,7 @@ def _complete(
 
 def _is_unreported(message: "Message") -> bool:
     """Return whether a worker repeats a completion because the reply to the first one was lost."""
-    return message.delivery.is_in_worker and message.state == State.LOCKED
+    return message.delivery.claim.is_in_worker and message.state == State.LOCKED
 
 
 def report_completed(
@@ -234,7 +235,7 @@ def report_completed(
     by_callback: dict[Callable[[Sequence[Message]], object], list[Message]] = {}
     for message in messages:
         message.state, message.finished_at = state, finished_at
-        if message.delivery.newest_progress:
+        if message.delivery.progress.newest:
             keep_newest_progress(connection, message, now=now)
         if has_listeners:
             send_after_commit(
@@ -244,7 +245,7 @@ def report_completed(
                 sender=_sender(message),
                 worker=message.locked_by,
             )
-        for callback in (message.delivery.on_completed, message.delivery.follow_up):
+        for callback in (message.delivery.ending.on_completed, message.delivery.ending.follow_up):
             if callback is None:
                 continue
             if has_listeners:  # the signals of one message stay together

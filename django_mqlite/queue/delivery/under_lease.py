@@ -72,7 +72,7 @@ def retrying(
     if get_ident() != (delivery.thread or delivery.sync_thread):
         return query()
     with delivery.querying():
-        if not delivery.is_in_worker or _is_in_transaction(using):
+        if not delivery.claim.is_in_worker or _is_in_transaction(using):
             result = query()
         elif connections[using].vendor == "sqlite":
             result = _repeat(message, query, find)
@@ -152,8 +152,8 @@ def report_progress(message: "Message", fraction: float, text: str) -> bool:
 def may_be_released(message: "Message") -> bool:
     """Return whether a worker's lease has expired, for example while its process was frozen."""
     delivery = message.delivery
-    return delivery.is_in_worker and (
-        delivery.is_lost or timing.now_ms() / 1000 >= message.locked_until.timestamp()
+    return delivery.claim.is_in_worker and (
+        delivery.claim.is_lost or timing.now_ms() / 1000 >= message.locked_until.timestamp()
     )
 
 
@@ -236,13 +236,13 @@ def commit(settlement: Settlement, write: Callable[[int], object] | None = None)
 def _commit_in_batch(using: str, settlement: Settlement) -> bool:
     """Let the worker commit a completion with others, so that this thread needs no connection."""
     delivery = settlement.message.delivery
-    if delivery.commit_in_batch is None or not isinstance(settlement.outcome, Completion):
+    if delivery.ending.commit_in_batch is None or not isinstance(settlement.outcome, Completion):
         return False
-    has_more = delivery.newest_progress or delivery.on_completed or delivery.follow_up
+    has_more = delivery.progress.newest or delivery.ending.on_completed or delivery.ending.follow_up
     if has_more or delivery.thread != get_ident() or _is_in_transaction(using):
         return False
     with delivery.querying():
-        if is_committed := delivery.commit_in_batch(settlement):
+        if is_committed := delivery.ending.commit_in_batch(settlement):
             delivery.mark_settled()
     return is_committed
 
@@ -250,7 +250,7 @@ def _commit_in_batch(using: str, settlement: Settlement) -> bool:
 @operation(retries=True)
 def _commit(using: str, settlement: Settlement, write: Callable[[int], object] | None) -> bool:
     is_outermost = not _is_in_transaction(using)
-    is_in_worker = settlement.message.delivery.is_in_worker  # drain() may be in a transaction
+    is_in_worker = settlement.message.delivery.claim.is_in_worker  # drain() may be in a transaction
     if write or not (is_in_worker and complete_alone(connections[using], settlement)):
         with restoring_states([settlement]), write_transaction(using) as (_, now):
             if write:

@@ -182,7 +182,7 @@ def _with_read_error(
 ) -> MessageT:
     (message,) = plain_instances(model, using, [_values_of_row(row)])
     message.claimed_token = row.lock_token
-    message.delivery.read_error = error
+    message.delivery.claim.mark_unreadable(error)
     return message
 
 

@@ -18,7 +18,7 @@ def is_poison_candidate(message: Message) -> bool:
 
 
 def _has_died(message: Message, *, times: int) -> bool:
-    if message.delivery.read_error is not None:
+    if message.delivery.claim.read_error is not None:
         return False
     failures = [error for error in stored_failures(message.errors) if not is_interruption(error)]
     return [error.get("class") in DEATHS for error in failures[-times:]] == [True] * times

@@ -118,7 +118,7 @@ class InlineWorker:
 
     def _skip_backoff(self, message: Message) -> bool:
         """Make the message due now, unless its task keeps polling with Retry(counts=False)."""
-        if message.state != State.SCHEDULED or message.delivery.is_suspended:
+        if message.state != State.SCHEDULED or message.delivery.ending.is_suspended:
             return False
         stored = self._messages.using(self._messages.database).filter(pk=message.pk)
         is_polling = stored.filter(uncounted_retries__gt=MAX_POSTPONEMENTS).exists()

@@ -21,7 +21,7 @@ from django.db import Error, connections
 from ... import timing
 from ...handlers import get_handlers
 from ...models import Message
-from ...queue.delivery.progress import has_unwritten, write_newest_progress
+from ...queue.delivery.progress import write_newest_progress
 from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
 from ...queue.delivery.state import Delivery
 from ...queue.support.base import plain_instances
@@ -53,12 +53,6 @@ HEARTBEAT_INTERVAL = 1.0
 EXIT_INTERVAL = 0.02
 """Seconds between two checks of whether a retiring child may exit."""
 
-REPORTED = (
-    "has_retry", "retry_error",
-    "is_loss_logged", "is_suspended", "postponed_ms", "newest_progress",
-    "written_progress",
-)  # fmt: skip
-"""The attributes of a delivery that its settle and the worker's counts depend on."""
 
 DEADLINE_TOLERANCE_MS = 100
 """A deadline that has moved less than this is not reported again."""
@@ -170,8 +164,7 @@ class ChildRunner:
         if isinstance(clock := timing.clock_in_use(), timing.SystemClock):
             clock.offset_ms = order.clock_offset_ms
         (message,) = plain_instances(Message, self._options.using, [order.message])
-        message.delivery = Delivery()
-        vars(message.delivery).update(order.delivery)
+        message.delivery = Delivery.of(order.claim)
         self._start_by[message.claimed_token] = order.start_by
         self._pool.start(message)
 
@@ -186,8 +179,8 @@ class ChildRunner:
         elif texts := self._dead_letters.pop(answer.token, None):
             send = partial(send_dead_lettered, self._options.using, settlement, *texts)
             self._pool.signals.add(message, send)
-        elif message.state == State.COMPLETED and message.delivery.on_completed is not None:
-            self._pool.signals.add(message, message.delivery.on_completed, [message])
+        elif message.state == State.COMPLETED and message.delivery.ending.on_completed is not None:
+            self._pool.signals.add(message, message.delivery.ending.on_completed, [message])
         else:
             self.report_signals_sent(message.delivery)
 
@@ -223,9 +216,9 @@ class ChildRunner:
         delivery, outcome = message.delivery, None
         if not is_settled(message):
             try:
-                outcome = pickle.dumps((settlement.outcome, delivery.follow_up))
+                outcome = pickle.dumps((settlement.outcome, delivery.ending.follow_up))
             except Exception as error:  # noqa: BLE001 - it fails only this delivery
-                delivery.follow_up = None
+                delivery.ending.follow_with(None)
                 return self._report_end(DeliveryResult(message, error).settlement())
         has_receivers = settlement.error is not None or is_completion_observed(message)
         if wants_answer := outcome is not None and has_receivers:
@@ -238,7 +231,7 @@ class ChildRunner:
             is_requested=is_requested(settlement.error),
             ended_ms=settlement.ended_ms,
             state=message.state,
-            delivery={name: value for name, value in vars(delivery).items() if name in REPORTED},
+            summary=delivery.summary(),
             wants_answer=wants_answer,
         )
         self._channel.send(report)
@@ -265,7 +258,7 @@ class ChildRunner:
         self._channel.send(protocol.Heartbeat(self._pool.stacks()))
         report_stalled_writers()
         self._pool.relieve(gives_back=False)
-        if any(map(has_unwritten, self._pool.running)) and not self._is_writing:
+        if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(
                 lambda _: self._shutdown.exit_now(1), self._options.using
             )

@@ -5,10 +5,14 @@ A delivery is identified by its lock token. Must not import models.
 
 import struct
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...utils.error_text import ErrorDetails
 from ..options import WorkerOptions
+
+if TYPE_CHECKING:
+    from ...queue.delivery.state import Summary
+    from ...queue.delivery.state.claim import Claim
 
 Token = str | None
 
@@ -27,14 +31,14 @@ class Setup(NamedTuple):
 
 
 class Start(NamedTuple):
-    """Run a claimed message, whose instance and delivery have these attributes.
+    """Run a claimed message, whose instance has the attributes in `message`.
 
     After the monotonic time `start_by`, the main process takes the message back unless it has read
     Started. The child checks the time after it has sent that report, so only one of them has it.
     """
 
     message: dict[str, Any]
-    delivery: dict[str, Any]
+    claim: "Claim"
     clock_offset_ms: int
     start_by: float
 
@@ -120,7 +124,7 @@ class Ended(NamedTuple):
     is_requested: bool
     ended_ms: int | None
     state: str
-    delivery: dict[str, Any]
+    summary: "Summary"
     wants_answer: bool
 
 

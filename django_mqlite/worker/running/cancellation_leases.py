@@ -20,7 +20,7 @@ RETRY_AFTER = 0.05
 def may_be_discarded(message: Message) -> bool:
     """Return False if the handler's own settle is known to have ended the lease."""
     delivery = message.delivery
-    return delivery.is_lost or not (delivery.is_settled or message.state == State.COMPLETED)
+    return delivery.claim.is_lost or not (delivery.is_settled or message.state == State.COMPLETED)
 
 
 class StoppedCalls:

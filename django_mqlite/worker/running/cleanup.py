@@ -39,7 +39,7 @@ IDLE_AFTER = 0.1
 def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
     """Clean up the connections of this thread and return the result of the delivery."""
     clear_frame_locals(result.error)
-    if result.error is not None or result.message.delivery.is_lost:
+    if result.error is not None or result.message.delivery.claim.is_lost:
         _end_sessions_if_stopped(result.message.delivery)
     rolled_back = clean_up_connections()
     is_certain = handler.atomic or result.message.delivery.is_settled
@@ -60,7 +60,7 @@ def _end_sessions_if_stopped(delivery: Delivery) -> None:
 
     The handler may have been stopped at any point, so the state of its sessions is unknown.
     """
-    if delivery.timer.is_overdue or delivery.is_interrupted or delivery.is_lost:
+    if delivery.timer.is_overdue or delivery.is_interrupted or delivery.claim.is_lost:
         for connection in connections.all(initialized_only=True):
             if hasattr(driver := connection.connection, "end_reuse"):
                 driver.end_reuse()

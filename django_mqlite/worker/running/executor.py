@@ -141,7 +141,7 @@ class Executor:
                 if not _handles_cancel(message):
                     result = failed(handler, message, message.delivery.timer.error())
                 await activity.end()
-            elif message.delivery.is_lost:  # a call in to_thread() outlives its cancellation
+            elif message.delivery.claim.is_lost:  # a call in to_thread() outlives its cancellation
                 await activity.end()
         return result
 
@@ -178,7 +178,7 @@ def _handles_cancel(message: Message) -> bool:
     takes so long that the watcher has marked the delivery as lost.
     """
     task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0 and not message.delivery.is_lost
+    return task is not None and task.cancelling() > 0 and not message.delivery.claim.is_lost
 
 
 async def _wait_for_thread(future: Future[DeliveryResult]) -> DeliveryResult:

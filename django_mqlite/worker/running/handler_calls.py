@@ -57,7 +57,9 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
 
 def _precondition_of(message: Message) -> Callable[[], bool] | None:
     for extension in workflow_extensions(message):
-        if message.delivery.read_error is None and (check := extension.precondition_of(message)):
+        if message.delivery.claim.read_error is None and (
+            check := extension.precondition_of(message)
+        ):
             return check
     return None
 

@@ -9,8 +9,8 @@ from threading import Thread
 from django.db import Error, connections
 
 from ... import timing
-from ...models.messages import PROGRESS_INTERVAL_MS, Message
-from ...queue.delivery.progress import write_newest_progress
+from ...models import Message
+from ...queue.delivery.progress import PROGRESS_INTERVAL_MS, write_newest_progress
 from ...queue.workers import ended_leases
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection

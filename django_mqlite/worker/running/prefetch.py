@@ -39,7 +39,7 @@ class Prefetch:
         return (self._start_by - timing.monotonic_ms()) / 1_000
 
     def record_end(self, message: Message, ended_ms: int) -> None:
-        started_ms = timing.epoch_ms(message.claimed_at) + message.delivery.queued_ms
+        started_ms = timing.epoch_ms(message.claimed_at) + message.delivery.claim.queued_ms
         self._was_quick = ended_ms - started_ms < QUICK_MS
 
     def record_full_claim(self, prefetched: Sequence[Message], *, wanted: int) -> None:
@@ -59,7 +59,7 @@ class Prefetch:
             message = self.messages.popleft()
         except IndexError:
             return None
-        message.delivery.queued_ms = int(now - self._claimed_at)
+        message.delivery.claim.record_wait(int(now - self._claimed_at))
         return message
 
     def expire(self) -> None:

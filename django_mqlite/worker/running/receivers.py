@@ -25,7 +25,7 @@ message and claim the next one in a single transaction."""
 
 
 def is_completion_observed(message: Message) -> bool:
-    if message.delivery.on_completed is None:
+    if message.delivery.ending.on_completed is None:
         return False
     extension = extension_for(message.content_type)
     return extension is None or extension.observes_completions()
@@ -76,8 +76,10 @@ class SignalQueue:
         if settlement.error is not None:
             send = partial(send_dead_lettered, self._using, replace(settlement))
             settlement.on_dead_lettered = partial(self.add, message, send)
-        elif message.delivery.on_completed is not None:
-            message.delivery.on_completed = self._diverted(message.delivery.on_completed)
+        elif message.delivery.ending.on_completed is not None:
+            message.delivery.ending.signal_with(
+                self._diverted(message.delivery.ending.on_completed)
+            )
 
     def _add_completed(self, send: Callable[..., object], messages: Sequence[Message]) -> None:
         if is_completion_observed(messages[0]):

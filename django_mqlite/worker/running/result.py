@@ -33,8 +33,8 @@ class DeliveryResult:
         if self.error is None:
             self.outcome = self.returned or COMPLETION
             return
-        if self.message.delivery.postponed_ms is not None:
-            self.outcome = Abandonment(delay_ms=self.message.delivery.postponed_ms, counts=False)
+        if (delay_ms := self.message.delivery.ending.postponed_ms) is not None:
+            self.outcome = Abandonment(delay_ms=delay_ms, counts=False)
         else:
             attempt = self.message.delivery_count
             self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)

@@ -252,7 +252,7 @@ class ThreadPool(Pool):
         """Run the handler. is_async is called here because it may import the module of a task."""
         delivery = message.delivery
         delivery.watch_deadline(self._watch)
-        delivery.commit_in_batch = self._commit_in_batch
+        delivery.ending.commit_with(self._commit_in_batch)
         if self._parent is not None and not self._parent.report_start(delivery):
             self._give_back(message)
             return
@@ -269,7 +269,7 @@ class ThreadPool(Pool):
 
     def _finish(self, finished: DeliveryResult) -> None:
         (delivery := finished.message.delivery).end()
-        if finished.error is not None or delivery.has_retry:
+        if finished.error is not None or delivery.ending.retry_cause is not None:
             self._check_open_files()
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)

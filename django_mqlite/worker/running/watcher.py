@@ -115,7 +115,7 @@ class Watcher:
             measures.lease_error = None
             if is_settled(message):
                 return
-            delivery.is_lost = delivery.is_loss_logged = True
+            delivery.claim.lose(is_logged=True)
             text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
             _log(
                 message, text, "it was discarded" if is_discarded else "it expired or was released"
@@ -151,14 +151,15 @@ class Watcher:
         if cancel is not None:
             cancel(error)
         else:
-            delivery.is_lost = True
+            delivery.claim.lose()
             _log(message, "%s: %s", error)
 
     def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
         delivery = message.delivery
         is_over = delivery.timer.clock() >= since + CANCEL_GRACE_MS
         if self._on_stuck and is_over and not measures.is_stuck:
-            measures.is_stuck = delivery.is_lost = True
+            measures.is_stuck = True
+            delivery.claim.lose()
             log = logger.error if delivery.timer.is_overdue else logger.warning
             log("%s is stuck; this process will exit after its other work", log_name(message))
             self._on_stuck(message)

@@ -42,7 +42,7 @@ class Attempts:
         # An atomic step that is interrupted is rolled back.
         self._replay.begin(step, interrupted=others if atomic else (*others, step.name))
         step = self._attempt(step, function, atomic=atomic)
-        if delivery.is_lost:  # the step has ended after its timeout
+        if delivery.claim.is_lost:  # the step has ended after its timeout
             self._replay.suspend_if_open(AT_ONCE)
         return step
 

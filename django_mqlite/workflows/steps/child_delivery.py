@@ -80,7 +80,7 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
     outcome = result.outcome
     if not isinstance(outcome, Completion) or message.state != State.LOCKED:
         return result
-    message.delivery.follow_up = _wake_parents
+    message.delivery.ending.follow_with(_wake_parents)
     if not outcome.retain_ms:  # the trigger would not see the value of a message that is deleted
         outcome = replace(outcome, retain_ms=1)
     if siblings:

@@ -161,7 +161,7 @@ def fail_a_query():
 def test_work_that_the_timeout_has_cut_short_is_in_doubt(how, notice, clock):
     def ship(context):
         clock.advance(11)
-        context.message.delivery.is_lost = True  # as the worker's watcher does
+        context.message.delivery.claim.lose()  # as the worker's watcher does
         notice(context)
 
     run = shipping(how, ship, timeout=10, max_attempts=1)

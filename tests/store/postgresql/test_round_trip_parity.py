@@ -270,9 +270,7 @@ CALLS = {
     "discarded message": second_message(lambda message: Message.objects.discard(message.pk)),
     "repeated completion": second_message(Message.complete),
     "lease of another queue": second_message(lambda message: setattr(message, "queue", "other")),
-    "unwritten progress": second_message(
-        lambda m: setattr(m.delivery, "newest_progress", (1.0, "done"))
-    ),
+    "unwritten progress": second_message(lambda m: m.delivery.progress.record(1.0, "done")),
     "same lease twice": lambda clock: Call(delivered(DONE) * 2, is_plain=False),
     "failed delivery": lambda clock: Call(delivered(DONE, Abandonment(delay_ms=9)), is_plain=False),
 }

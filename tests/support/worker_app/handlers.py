@@ -93,7 +93,7 @@ def prepare(message: Message) -> dict[str, Any]:
         Path(f"{steps['started']}.{message.delivery_count}").write_text(str(os.getpid()))
     if "age" in steps:  # the worker renews the lease as if this many seconds of it had passed
         time.sleep(0.002)  # a renewal in the millisecond of the claim would change nothing
-        message.delivery.claimed_at -= timedelta(seconds=steps["age"])
+        message.delivery.claim.claimed_at -= timedelta(seconds=steps["age"])
     if "ended" in steps:
         wait_until_lost(message, Path(steps["ended"]))
     if "wait_for" in steps:

@@ -5,9 +5,11 @@ from contextlib import contextmanager
 from datetime import datetime
 from enum import Enum, auto
 from threading import RLock, get_ident
-from typing import Any
+from typing import Any, NamedTuple, Self
 
-from ....types import WORKER_TOKEN
+from ..progress import Progress
+from .claim import Claim
+from .ending import Ending
 from .timer import Timer
 
 
@@ -21,6 +23,16 @@ class Phase(Enum):
     """The package has committed the outcome in the handler's thread, so nothing can undo it."""
 
 
+class Summary(NamedTuple):
+    """The facts of a delivery in a child that its settle and the worker's counts depend on."""
+
+    is_loss_logged: bool
+    is_suspended: bool
+    postponed_ms: int | None
+    retry_cause: str | None
+    unwritten_progress: tuple[float, str] | None
+
+
 class Delivery:
     """One delivery, from its claim until it is settled. It is `message.delivery`.
 
@@ -29,30 +41,12 @@ class Delivery:
 
     phase = Phase.CLAIMED
 
-    is_lost = False
-    """True once the worker knows that the outcome will be ignored. The code may still run."""
-
-    is_loss_logged = False
-    """True once the lost lease has been logged, so that the failed settle does not log it again."""
-
     is_cut_short = False
     """True if the code may return with its work half done, because it has seen `is_lost` or because
     the worker has killed one of its subprocesses."""
 
     is_worker_stopping = False
     """True once the worker is shutting down. A workflow then stops before its next step."""
-
-    in_flight_limited = False
-    """True if the message counts towards a limit on leases, so that a settle wakes workers."""
-
-    is_successor = False
-    """True if the statement that stored the message has also claimed it."""
-
-    queued_ms = 0
-    """The time for which a prefetched message has waited for its slot."""
-
-    read_error: BaseException | None = None
-    """The error that the project's `from_db()` or a receiver raised when a worker read the row."""
 
     handler: Any = None
     """The handler, once it has been looked up for this delivery."""
@@ -66,38 +60,8 @@ class Delivery:
     encode_result: Callable[..., str] | None = None
     """A replacement for `encoded_value()`, for a task whose return value must not fail it."""
 
-    progress_at = 0
-    """The time of the last write by set_progress(), in epoch milliseconds."""
-
-    newest_progress: tuple[float, str] | None = None
-    """The arguments of the last call of set_progress(), which may not be written yet."""
-
-    written_progress: tuple[float, str] | None = None
-
-    postponed_ms: int | None = None
-    """The delay of an uncounted retry, if this code could not start the delivery."""
-
-    is_suspended = False
-    """True if the delivery ended because it has to wait: neither a success nor a failure."""
-
-    retry_error = ""
-    """The class of the exception for which a Celery task has called retry(), if it gave one."""
-    has_retry = False
-    """True if another message retries the task, so that completing this one is no success."""
-
-    on_completed: Callable[[Sequence[Any]], object] | None = None
-    """A callback for the committed completion, which runs in the process that ran the handler.
-
-    One call may cover several messages."""
-
     failure_context: Sequence[tuple[Any, Any]] = ()
     """The context variables with the Sentry scopes of a failed handler, for the report of it."""
-
-    follow_up: Callable[[Sequence[Any]], object] | None = None
-    """Like `on_completed`, but for the package's own work. It runs in the process that settles."""
-
-    commit_in_batch: Callable[[Any], bool] | None = None
-    """Add a completion to the worker's next batch, wait, and return whether it was committed."""
 
     sync_thread: int | None = None
     """The id of the thread that runs the delivery's calls of sync_to_async()."""
@@ -129,22 +93,22 @@ class Delivery:
     _on_deadline: "Callable[[Delivery], object] | None" = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
-        self.token = token
-        """The lock token; None for a message that was only read."""
-        self.claimed_at = claimed_at
+        self.claim = Claim(token, claimed_at)
         self.timer = Timer()
+        self.progress = Progress()
+        self.ending = Ending()
         self.guard = RLock()
         """The lock for interrupting the handler. The handler's thread takes it when the handler
         ends, so that a late interruption cannot hit the worker's own code."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Keep only the lease in a copy, for example one for a subprocess."""
-        return Delivery, (self.token, self.claimed_at)
+        return Delivery, (self.claim.token, self.claim.claimed_at)
 
     @property
-    def is_in_worker(self) -> bool:
-        """True if a worker has claimed the message, and so renews its lease."""
-        return self.token is not None and self.token.startswith(WORKER_TOKEN)
+    def token(self) -> str | None:
+        """The lock token; None for a message that was only read."""
+        return self.claim.token
 
     @property
     def is_settled(self) -> bool:
@@ -157,7 +121,7 @@ class Delivery:
 
     def reveal_loss(self) -> bool:
         """Return `is_lost` to the project's code, which may then stop early."""
-        is_lost = self.is_lost
+        is_lost = self.claim.is_lost
         self.is_cut_short |= is_lost
         return is_lost
 
@@ -188,7 +152,9 @@ class Delivery:
     def mark_settled(self, *, suspended: bool = False) -> None:
         """Record that the outcome is committed, so that the timeout no longer applies."""
         with self.guard:
-            self.phase, self.is_suspended = Phase.SETTLED, suspended
+            self.phase = Phase.SETTLED
+            if suspended:
+                self.ending.suspend()
             self.timer.cancel()
             self.timer.pause()
             self._report_deadline()
@@ -240,3 +206,32 @@ class Delivery:
     def _report_deadline(self) -> None:
         if self.timer.has_limit and self._on_deadline is not None:
             self._on_deadline(self)
+
+    # Between processes: a child gets the Claim, and returns a Summary
+
+    @classmethod
+    def of(cls, claim: Claim) -> Self:
+        delivery = cls()
+        delivery.claim = claim
+        return delivery
+
+    def summary(self) -> Summary:
+        return Summary(
+            self.claim.is_loss_logged,
+            self.ending.is_suspended,
+            self.ending.postponed_ms,
+            self.ending.retry_cause,
+            self.progress.unwritten,
+        )
+
+    def apply(self, summary: Summary) -> None:
+        if summary.is_loss_logged:
+            self.claim.lose(is_logged=True)
+        if summary.is_suspended:
+            self.ending.suspend()
+        if summary.postponed_ms is not None:
+            self.ending.postpone(summary.postponed_ms)
+        if summary.retry_cause is not None:
+            self.ending.mark_retried(summary.retry_cause)
+        if summary.unwritten_progress is not None:
+            self.progress.record(*summary.unwritten_progress)

@@ -66,7 +66,7 @@ class FakePool(Pool):
         return len(self._finished)
 
     def end_lease(self, message, *, discarded):
-        message.delivery.is_lost = True
+        message.delivery.claim.lose()
 
     def stacks(self):
         return {}
@@ -344,7 +344,7 @@ def test_settle_that_cannot_be_written_is_retried_and_logged_once(start_one, poo
 def test_running_message_is_given_back_at_the_end(start_one, shutdown, lease_lost, counts, error):
     """A handler that lost its lease by its own fault uses up a delivery."""
     consumer, message = start_one(shutdown_timeout=0)
-    message.delivery.is_lost = lease_lost
+    message.delivery.claim.is_lost = lease_lost
     shutdown.request()
 
     consumer.run()
