@@ -23,6 +23,9 @@ class ShutdownEvents(Protocol):
 
     failed: bool
 
+    @property
+    def requested(self) -> bool: ...
+
     def on_request(self, wake: Callable[[], None]) -> None: ...
 
 
@@ -143,13 +146,6 @@ class Extension:
 
     def wrap_handler(self, message: "Message", handler: "Handler") -> "Handler | None":
         """Return the handler to run instead of the task's; None if the message is not its own."""
-        return None
-
-    def precondition_of(self, message: "Message") -> Callable[[], bool] | None:
-        """Return a check that runs before the middleware and any transaction, if there is one.
-
-        If the check returns False, it has settled the message, and the handler does not run.
-        """
         return None
 
     def has_started(self, message: "Message") -> bool:

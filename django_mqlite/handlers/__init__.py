@@ -58,6 +58,9 @@ class Handler:
     location: SourceLocation = field(
         default=SourceLocation("?", 0, None), compare=False, repr=False
     )
+    precondition: Callable[[], bool] | None = None
+    """A check that runs before the middleware and any transaction. If it returns False, it has
+    settled the message, and the function is not called."""
     is_async: bool = field(init=False)
     """True if the handler runs in the event loop instead of a thread. Stored for speed."""
 

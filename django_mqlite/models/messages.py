@@ -12,8 +12,9 @@ from .. import message
 from ..exceptions import LeaseOperation, LockLost
 from ..fields import ComputedTextField, DocumentField, EpochMillisecondsField
 from ..managers import DeadLetterManager, MessageManager
+from ..message.task_properties import REPLY_TO
 from ..queue.delivery.progress import as_number
-from ..queue.delivery.state import Delivery
+from ..queue.delivery.state import Delivery, Phase
 from ..queue.delivery.under_lease import report_progress, retrying
 from ..queue.support.decorator import async_twin, operation
 from ..timing import Duration, epoch_ms, milliseconds, now_ms
@@ -177,8 +178,9 @@ class Message(GuardedModel):
         Repeating the call within 30 minutes succeeds and changes nothing. Raises LockLost if the
         lease has ended or was settled in another way.
         """
-        # A deleted child would count as failed.
-        is_child = self.delivery.batch is not None and self.reply_to
+        # A workflow's child that completes itself is kept, or it would count as failed.
+        has_run = self.delivery.phase is not Phase.CLAIMED
+        is_child = has_run and (self.reply_to or "").startswith(REPLY_TO)
         self._settle("complete", Completion(retain_ms=1 if is_child else None))
 
     acomplete = async_twin(complete)

@@ -31,10 +31,14 @@ if TYPE_CHECKING:
 class BatchLike(Protocol):
     """The Batch of the workflows app. Annotations use Any for its absence, which needs no check."""
 
-    total: int
-    succeeded: int
-    failed: int
-    pending: int
+    @property
+    def total(self) -> int: ...
+    @property
+    def succeeded(self) -> int: ...
+    @property
+    def failed(self) -> int: ...
+    @property
+    def pending(self) -> int: ...
 
     def outcomes(self) -> list[Any]: ...
     async def aoutcomes(self) -> list[Any]: ...
@@ -150,6 +154,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     """A TaskContext that can record progress and report a lost lease."""
 
     message: "Message"
+    _batch: BatchLike | None = field(default=None, repr=False, compare=False)
 
     if TYPE_CHECKING:
 
@@ -164,7 +169,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     @property
     def batch(self) -> BatchLike | Any:
         """The Batch that this task belongs to as a member or the callback, or None."""
-        return self.message.delivery.batch
+        return self._batch
 
     def set_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""

@@ -2,13 +2,13 @@
 
 import json
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from inspect import iscoroutinefunction, unwrap
 from threading import Thread
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import ObjectDoesNotExist
@@ -47,7 +47,7 @@ from .compat import (
 )
 from .from_messages import named_task, result_from, result_of, shared_backend, task_of
 from .options import TaskOptions, options_of, stored_options
-from .results import MqliteTaskContext, MqliteTaskResult
+from .results import BatchLike, MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType
 from .values import Conversion, Encoder, decoded
 
@@ -142,8 +142,9 @@ def _send_in_thread(message: "Message", exception: BaseException | None) -> None
 
 def handler_of(message: "Message") -> Handler:
     """Return the handler of a task's message: a function, or a coroutine for an async task."""
+    task: AnyTask | None = None
     try:
-        task = message.delivery.task = named_task(message)
+        task = named_task(message)
         stored = message.queue, (message.properties or {}).get("options")
         last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
         if handler is None or last_task is not task or last_stored != stored:
@@ -153,10 +154,9 @@ def handler_of(message: "Message") -> Handler:
     except BaseException as error:
         if is_interrupt(error):
             raise
-        if message.delivery.task is None:  # if another import succeeded, it would lack its options
-            message.delivery.task = error
-        # run() raises what is wrong.
-        handler = Handler(queue=message.queue, function=run, timeout_ms=timeout_ms_of(message))
+        # run() raises what is wrong. If it imported the task again, that would lack its options.
+        function = partial(run, task or error)
+        handler = Handler(queue=message.queue, function=function, timeout_ms=timeout_ms_of(message))
     if message.properties and WORKFLOW_ROLE in message.properties:
         return _extended(message, handler)
     return handler
@@ -186,17 +186,28 @@ def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
         retries = replace(retries, give_up_on=(*retries.give_up_on, NothingHasRun))
     return Handler(
         queue=queue,
-        function=run_async if iscoroutinefunction(task.func) else run,
+        function=partial(run_async, task) if iscoroutinefunction(task.func) else partial(run, task),
         atomic=bool(options.atomic),
         timeout_ms=None if options.timeout is None else milliseconds(options.timeout, "timeout"),
         retries=retries,
     )
 
 
-def run(message: "Message") -> HandlerResult:
+class Role(NamedTuple):
+    """The differences of a task that runs as a part of a workflow or a batch."""
+
+    batch: BatchLike | None = None
+    encode_result: Callable[..., str] | None = None
+    """A replacement for encoded_value(), for a task whose return value must not fail it."""
+
+
+NO_ROLE = Role()
+
+
+def run(task: AnyTask | BaseException, message: "Message", role: Role = NO_ROLE) -> HandlerResult:
     """Run the message's task in this thread. Raises UnknownTask or NotATask before it starts."""
     try:
-        attempt = Attempt.of(message)
+        attempt = Attempt.of(task, message, role)
     except Exception:
         postpone(message)
         raise
@@ -207,10 +218,10 @@ def run(message: "Message") -> HandlerResult:
     return attempt.succeeded(value)
 
 
-async def run_async(message: "Message") -> HandlerResult:
+async def run_async(task: AnyTask, message: "Message", role: Role = NO_ROLE) -> HandlerResult:
     """Run the message's coroutine task. A cancellation fails the attempt."""
     try:
-        attempt = Attempt.of(message)
+        attempt = Attempt.of(task, message, role)
     except Exception:
         await sync_to_async(postpone)(message)
         raise
@@ -247,21 +258,22 @@ class Attempt:
     message: "Message"
     call: CallFacts
     task: AnyTask
+    role: Role
     sender: type
     retain_ms: int
     typed_results: bool
     _result: MqliteTaskResult | None = None
 
     @classmethod
-    def of(cls, message: "Message") -> "Attempt":
+    def of(cls, named: AnyTask | BaseException, message: "Message", role: Role) -> "Attempt":
         """Return the attempt for this delivery. Raise UnknownTask or NotATask.
 
-        Invalid settings raise here, before the task runs.
+        `named` is the task or the error of its import. Invalid settings raise here too.
         """
         call = call_facts(message)
-        if isinstance(message.delivery.task, BaseException):
-            raise message.delivery.task
-        task = task_of(message, call, message.delivery.task)
+        if isinstance(named, BaseException):
+            raise named
+        task = task_of(message, call, named)
         try:
             check_shape(task.func, len(call.args), tuple(call.kwargs), task.takes_context)
         except TypeError as error:
@@ -271,6 +283,7 @@ class Attempt:
             message=message,
             call=call,
             task=task,
+            role=role,
             sender=type(backend),
             retain_ms=backend.result_ttl_ms,
             typed_results=backend.conversion.typed,
@@ -291,7 +304,10 @@ class Attempt:
             args, kwargs = call["args"], call["kwargs"]
         if self.task.takes_context:
             add_scheduled_for(self.message, self.call.run_after)
-            args = [MqliteTaskContext(task_result=self.result, message=self.message), *args]
+            context = MqliteTaskContext(
+                task_result=self.result, message=self.message, _batch=self.role.batch
+            )
+            args = [context, *args]
         return args, kwargs
 
     def _decoded_call(self) -> Any:
@@ -320,7 +336,7 @@ class Attempt:
             self.message.result = None
             return _completed_with_none(self.retain_ms)
         check_has_run(value)
-        encode = self.message.delivery.encode_result or encoded_value
+        encode = self.role.encode_result or encoded_value
         try:
             encoded = encode(value, typed=self.typed_results)
         except ReturnValueRefused as error:

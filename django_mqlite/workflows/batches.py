@@ -1,6 +1,6 @@
 """A batch: a run whose children are enqueued together with it, and whose function is a callback."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
@@ -8,6 +8,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.db import connections
 
+from ..handlers import Handler
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..queue.delivery.under_lease import retrying
@@ -18,6 +19,7 @@ from ..task_backend.bulk import checked_calls, results_of, store_drafts
 from ..task_backend.compat import R_co
 from ..task_backend.from_messages import new_result_id, unchecked_task
 from ..task_backend.options import options_of
+from ..task_backend.runner import Role
 from ..transactions import write_transaction
 from ..types import NewMessage
 from .exceptions import Cancelled, StepOutcome
@@ -86,9 +88,8 @@ class Batch:
         )
 
 
-def _counted(message: Message) -> Batch:
+def _counted(members: Batch) -> Batch:
     """Return the batch of a callback with its counts read, because a coroutine cannot query."""
-    members = Batch(message)
     _ = members.total
     return members
 
@@ -116,7 +117,7 @@ def batch(calls: Iterable[Call], *, then: Call[R_co] | None = None) -> MqliteTas
         members.announce()
     result: MqliteTaskResult[R_co] = results_of([then], [message])[0]
     if result.batch is None and not message.duplicate:
-        object.__setattr__(result, "batch", _counted(message))
+        object.__setattr__(result, "batch", _counted(Batch(message)))
     return result
 
 
@@ -162,11 +163,23 @@ def _without_callback(calls: Any) -> Call:
 
 def batch_of(message: Message) -> Batch | None:
     """Return the batch whose callback the message is, or None."""
-    return _counted(message) if (message.properties or {}).get(WORKFLOW_ROLE) == "batch" else None
+    is_callback = (message.properties or {}).get(WORKFLOW_ROLE) == "batch"
+    return _counted(Batch(message)) if is_callback else None
+
+
+def as_callback(handler: Handler, message: Message) -> Handler:
+    """Return the handler of a task, extended for the callback of a batch."""
+    members = Batch(message)
+    function: Callable[..., object] = handler.function
+    return replace(
+        handler,
+        function=partial(function, role=Role(batch=members)),
+        precondition=partial(_may_call_back, message, members),
+    )
 
 
 @retrying_database_errors()
-def may_call_back(message: Message) -> bool:
+def _may_call_back(message: Message, members: Batch) -> bool:
     """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
     journal = Journal(message)
     step = journal.retrying(partial(journal.steps.find, message.pk, BATCH))
@@ -177,5 +190,5 @@ def may_call_back(message: Message) -> bool:
             return False
     if step is not None and step.state == "cancelled":
         raise Cancelled(BATCH)
-    message.delivery.batch = _counted(message)
+    _counted(members)
     return True

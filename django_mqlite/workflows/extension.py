@@ -4,6 +4,7 @@ from . import batches, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .recovery import redrives
+from .steps.shutdown import serving
 from .sweep import StepsExtension
 
 
@@ -12,7 +13,7 @@ class WorkflowsExtension(StepsExtension):
     worker_modules = ("django_mqlite.workflows.events", "django_mqlite.workflows.recovery.resuming")
 
     wrap_handler = staticmethod(runs.extended)
-    precondition_of = staticmethod(runs.precondition_of)
+    serving = staticmethod(serving)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
     explain = staticmethod(explain)

@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
 
@@ -18,12 +19,12 @@ from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
 from ..task_facts import is_task
 from ..utils.signatures import without_transparent_wrappers
-from .batches import may_call_back
+from .batches import as_callback
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
 from .models import Step
-from .recovery.doubts import interruption_marker
+from .recovery.doubts import record_interruption
 from .replaying.replay import Replay
 from .replaying.timeouts import accept_late_return
 from .replaying.try_blocks import source_of
@@ -125,22 +126,10 @@ def extended(message: Message, handler: Handler) -> Handler:
     if is_run(message) and "imported_from" in message.properties:
         return Handler(queue=message.queue, function=_refuse_imported)
     if message.properties[WORKFLOW_ROLE] == "batch":
-        return handler
+        return as_callback(handler, message) if is_run(message) else handler
+    if message.properties[WORKFLOW_ROLE] == "child" and message.errors:
+        handler = replace(handler, precondition=partial(record_interruption, message))
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
-
-
-def precondition_of(message: Message) -> Callable[[], bool] | None:
-    """Return the check that delays the callback of a batch, or that precedes a retry."""
-    properties = message.properties
-    if properties[WORKFLOW_ROLE] == "child":
-        return interruption_marker(message) if message.errors else None
-    if (
-        is_run(message)
-        and properties[WORKFLOW_ROLE] == "batch"
-        and "imported_from" not in properties
-    ):
-        return partial(may_call_back, message)
-    return None
 
 
 def _refuse_imported(message: Message) -> None:

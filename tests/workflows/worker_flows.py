@@ -8,6 +8,7 @@ from pathlib import Path
 from django_mqlite import Reject
 from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, StepFailed, workflow
+from django_mqlite.workflows.steps.shutdown import is_worker_stopping
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double, double_async
 from tests.support.worker_app.waiting import LONGEST_WAIT, insist_on, wait_for, wait_for_condition
@@ -51,7 +52,7 @@ def append(path, line):
 def first_step(context, directory):
     append(f"{directory}/steps", "first")
     Path(f"{directory}/started.1").touch()
-    wait_until(lambda: context.message.delivery.is_worker_stopping, "the worker to stop")
+    wait_until(lambda: is_worker_stopping(context.message), "the worker to stop")
 
 
 def slow_write(directory):

@@ -46,6 +46,8 @@ from .state import Delivery
 if TYPE_CHECKING:
     from ...models import Message
 
+ContextValues = Mapping[ContextVar[Any], object]
+
 UNSTARTED = Abandonment(delay_ms=0, counts=False)
 """The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
 
@@ -66,6 +68,8 @@ class Settlement:
     """True once a wait for a lock was in vain. The check would cost every settle a statement."""
     ended_ms: int | None = None
     """The time at which the handler ended, if a worker ran one."""
+    context: ContextValues | None = None
+    """The context variables with the Sentry scopes of a failed handler, for the report of it."""
     on_written: Callable[[bool], None] | None = None
     """A callback for a worker's last attempt to write it, which receives whether that succeeded."""
     is_awaited: bool = False

@@ -236,13 +236,14 @@ def commit(settlement: Settlement, write: Callable[[int], object] | None = None)
 def _commit_in_batch(using: str, settlement: Settlement) -> bool:
     """Let the worker commit a completion with others, so that this thread needs no connection."""
     delivery = settlement.message.delivery
-    if delivery.ending.commit_in_batch is None or not isinstance(settlement.outcome, Completion):
+    ending = delivery.ending
+    if ending.commit_in_batch is None or not isinstance(settlement.outcome, Completion):
         return False
-    has_more = delivery.progress.newest or delivery.ending.on_completed or delivery.ending.follow_up
+    has_more = delivery.progress.newest or ending.on_completed or ending.follow_up
     if has_more or delivery.thread != get_ident() or _is_in_transaction(using):
         return False
     with delivery.querying():
-        if is_committed := delivery.ending.commit_in_batch(settlement):
+        if is_committed := ending.commit_in_batch(settlement.message, settlement.outcome):
             delivery.mark_settled()
     return is_committed
 

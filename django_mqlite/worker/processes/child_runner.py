@@ -22,7 +22,7 @@ from ... import timing
 from ...handlers import get_handlers
 from ...models import Message
 from ...queue.delivery.progress import write_newest_progress
-from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
+from ...queue.delivery.settle import UNSTARTED, Settlement
 from ...queue.delivery.state import Delivery
 from ...queue.support.base import plain_instances
 from ...transactions.notifier import database_path
@@ -36,7 +36,7 @@ from ..running.context import SyncThread
 from ..running.handler_connections import has_open_transaction, report_stalled_writers
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
-from ..running.receivers import is_completion_observed
+from ..running.receivers import is_completion_observed, send_failure
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
@@ -126,8 +126,6 @@ class ChildRunner:
                     self._receive()
                 while self._orders:
                     self._follow(self._orders.popleft())
-                if self._shutdown.requested:
-                    self._pool.announce_stop()
                 if time.monotonic() >= beat_at:
                     beat_at = time.monotonic() + HEARTBEAT_INTERVAL
                     self._beat()
@@ -177,7 +175,7 @@ class ChildRunner:
         if settlement.on_written is not None:
             settlement.on_written(answer.is_committed)
         elif texts := self._dead_letters.pop(answer.token, None):
-            send = partial(send_dead_lettered, self._options.using, settlement, *texts)
+            send = partial(send_failure, self._options.using, settlement, *texts)
             self._pool.signals.add(message, send)
         elif message.state == State.COMPLETED and message.delivery.ending.on_completed is not None:
             self._pool.signals.add(message, message.delivery.ending.on_completed, [message])

@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
 from threading import Thread, get_ident
+from weakref import WeakKeyDictionary
 
 from django.db import connections
 
@@ -16,6 +17,7 @@ from ...extensions.tasks import extension_for, handler_of
 from ...handlers import Handler
 from ...message import TASK, timeout_ms_of
 from ...models import Message
+from ...queue.delivery.state import Delivery
 from ...utils.foreign_code import run_guarded
 from ...utils.tracing import delivery_span
 from .cancellation import Activity
@@ -43,6 +45,8 @@ class Executor:
     contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
     in_main_thread: bool = False
     """True if handlers run in the main thread, where each of them can be interrupted."""
+    _found: WeakKeyDictionary[Delivery, Handler] = field(default_factory=WeakKeyDictionary)
+    """The handlers that is_async() has looked up, until they run."""
 
     def is_async(self, message: Message) -> bool:
         """Return True if the message must be run with run_async()."""
@@ -61,7 +65,7 @@ class Executor:
 
     def _handler_of(self, message: Message) -> Handler:
         """Look the handler up, and keep it for the run that follows."""
-        message.delivery.handler = handler = handler_of(message, self.handlers)
+        self._found[message.delivery] = handler = handler_of(message, self.handlers)
         return handler
 
     def _start(self, message: Message, timeout_ms: int | None) -> bool:
@@ -74,7 +78,7 @@ class Executor:
         return self.contexts.new_context().run(self._run, message)
 
     def _run(self, message: Message) -> DeliveryResult:
-        handler = message.delivery.handler or handler_of(message, self.handlers)
+        handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
         message.delivery.thread = get_ident()
         close_old_connections()
@@ -95,7 +99,7 @@ class Executor:
 
     def _leave(self, result: DeliveryResult) -> None:
         if has_failed := result.error is not None:
-            result.message.delivery.failure_context = list(mutable_values().items())
+            result.context = mutable_values()
         self.contexts.leave(has_failed=has_failed)
 
     def send_signals(self, send: Callable[[], object]) -> None:
@@ -124,7 +128,7 @@ class Executor:
         return result
 
     async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
-        handler = message.delivery.handler or handler_of(message, self.handlers)
+        handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
         message.delivery.start(timeout_of(handler, self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:

@@ -1,7 +1,7 @@
 """Call a handler: a function or a coroutine, inside the middleware and any transaction."""
 
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from functools import partial
 from typing import cast
 
@@ -9,7 +9,6 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from ...conf import get_settings
-from ...extensions import workflow_extensions
 from ...handlers import Handler, check_has_run
 from ...models import Message
 from ...queue.delivery.settle import Settlement
@@ -44,7 +43,7 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     try:
         if may_be_released(message):
             await sync_to_async(confirm_lease)(message)
-        if (check := _precondition_of(message)) and not await sync_to_async(check)():
+        if handler.precondition and not await sync_to_async(handler.precondition)():
             returned = None
         elif get_settings().middleware:
             returned = await await_in_middleware(message, partial(_run_async, handler, message))
@@ -53,15 +52,6 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
         return delivery_result(message, returned)
     except BaseException as error:  # noqa: BLE001 - see handle()
         return failed(handler, message, error)
-
-
-def _precondition_of(message: Message) -> Callable[[], bool] | None:
-    for extension in workflow_extensions(message):
-        if message.delivery.claim.read_error is None and (
-            check := extension.precondition_of(message)
-        ):
-            return check
-    return None
 
 
 async def _run_async(handler: Handler, message: Message) -> object:
@@ -79,7 +69,7 @@ def run_handler(handler: Handler, message: Message, using: str) -> object:
     try:
         if may_be_released(message):
             confirm_lease(message)
-        if (check := _precondition_of(message)) and not check():
+        if handler.precondition and not handler.precondition():
             return None
         run = partial(_run_atomic, using=using) if handler.atomic else call
         if get_settings().middleware:

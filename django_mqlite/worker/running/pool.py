@@ -125,11 +125,6 @@ class Pool(ABC):
     def relieve(self, *, gives_back: bool) -> None:  # noqa: B027 - each child does this itself
         """Send the signals that lack a thread, or give back messages that wait behind receivers."""
 
-    def announce_stop(self) -> None:
-        """Let the handlers of this process see that the worker is shutting down."""
-        for message in self.running:
-            message.delivery.is_worker_stopping = True
-
     def wait_for_all(self, seconds: float) -> int:
         """Wait until all running handlers have ended, at most this long; return how many have.
 

@@ -31,6 +31,13 @@ def is_completion_observed(message: Message) -> bool:
     return extension is None or extension.observes_completions()
 
 
+def send_failure(using: str, settlement: Settlement, reason: str | None, description: str) -> None:
+    """Report a dead letter in the context of its handler."""
+    for variable, value in (settlement.context or {}).items():
+        variable.set(value)
+    send_dead_lettered(using, settlement, reason, description)
+
+
 class PendingReceivers(dict[str | None, tuple[Message, float]]):
     """The messages of one process whose receivers have not returned, by lock token."""
 
@@ -61,20 +68,15 @@ class SignalQueue:
         self._diverted = cache(lambda send: partial(self._add_completed, send))
 
     def add(self, message: Message, send: Callable[..., object], *arguments: object) -> None:
-        def call() -> None:
-            for variable, value in message.delivery.failure_context:
-                variable.set(value)
-            send(*arguments)
-
         self.pending.add(message)
-        self.unsent.append((message, call))
+        self.unsent.append((message, partial(send, *arguments)))
         self._wake_thread()
 
     def divert(self, settlement: Settlement) -> None:
         """Make the settle add its signals here, instead of sending them in the main loop."""
         message = settlement.message
         if settlement.error is not None:
-            send = partial(send_dead_lettered, self._using, replace(settlement))
+            send = partial(send_failure, self._using, replace(settlement))
             settlement.on_dead_lettered = partial(self.add, message, send)
         elif message.delivery.ending.on_completed is not None:
             message.delivery.ending.signal_with(

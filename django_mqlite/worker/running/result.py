@@ -6,7 +6,7 @@ from ... import timing
 from ...handlers import Handler
 from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ...models import Message
-from ...queue.delivery.settle import Settlement
+from ...queue.delivery.settle import ContextValues, Settlement
 from ...types import Abandonment, Completion, HandlerResult, Outcome, State
 from ...utils.error_text import ErrorDetails, describe_error
 
@@ -21,6 +21,7 @@ class DeliveryResult:
     error: BaseException | None
     returned: Outcome | None = None
     retries: RetryPolicy = DEFAULT_POLICY
+    context: ContextValues | None = None
     outcome: Outcome = field(init=False)
     """The outcome that the handler returned, or the one that follows from `error`."""
     details: ErrorDetails | None = field(init=False, default=None)
@@ -47,7 +48,12 @@ class DeliveryResult:
 
     def settlement(self) -> Settlement:
         return Settlement(
-            self.message, self.outcome, self.error, self.details, ended_ms=self.ended_ms
+            self.message,
+            self.outcome,
+            self.error,
+            self.details,
+            ended_ms=self.ended_ms,
+            context=self.context,
         )
 
 

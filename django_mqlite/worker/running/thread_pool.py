@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -14,6 +13,7 @@ from ...logs import CurrentMessage, queue_and_task
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
+from ...types import Completion
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
@@ -192,9 +192,9 @@ class ThreadPool(Pool):
         if self._parent is not None:
             self._parent.report_deadline(delivery)
 
-    def _commit_in_batch(self, settlement: Settlement) -> bool:
+    def _commit_in_batch(self, message: Message, completion: Completion) -> bool:
         answer: SimpleQueue[bool] = SimpleQueue()
-        self._report(replace(settlement, on_written=answer.put, is_awaited=True))
+        self._report(Settlement(message, completion, on_written=answer.put, is_awaited=True))
         return answer.get()
 
     def end_lease(self, message: Message, *, discarded: bool) -> None:

@@ -6,8 +6,7 @@ nothing: the carrier may be down, or may refuse the parcel because it is already
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from django.db.models import Q, QuerySet
@@ -96,17 +95,15 @@ def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> 
     return tuple(name for name in names if name in begun and not name.startswith(":"))
 
 
-def interruption_marker(child: Message) -> Callable[[], bool] | None:
-    """Return a precondition that records that an earlier attempt of the task was interrupted.
+def record_interruption(child: Message) -> bool:
+    """Record that an earlier attempt was interrupted, if one was. This precondition always holds.
 
     The task's own `errors` do not suffice: only the last ones are kept, and it may be purged.
     """
     errors = filter(_is_interruption, stored_failures(child.errors))
     at = max((error.get("failed_at", 0) for error in errors), default=0)
-    return partial(_mark_as_interrupted, child, at) if at else None
-
-
-def _mark_as_interrupted(child: Message, at: int) -> bool:
+    if not at:
+        return True
     using = str(child._state.db)
     steps = Step.objects.using(using)
 

@@ -19,6 +19,7 @@ from ..replaying.replay import AT_ONCE, Replay, logger
 from ..replaying.timeouts import accept_late_return, restart_timeout
 from ..store import Row
 from ..values import encoded, error_as_json, warn_of_unstored
+from .shutdown import is_worker_stopping
 
 
 class Attempts:
@@ -35,7 +36,7 @@ class Attempts:
     def make(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
         """Run and record the step. Raise its error instead if the run has another attempt."""
         delivery = self._message.delivery
-        if delivery.is_worker_stopping:
+        if is_worker_stopping(self._message):
             self._replay.suspend_if_open(AT_ONCE)
         others = tuple(name for name in self._earlier if name != step.name)
         restart_timeout(delivery)

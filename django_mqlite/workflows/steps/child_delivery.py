@@ -15,6 +15,7 @@ from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.under_lease import commit, settle_in_transaction
 from ...task_backend import Call
+from ...task_backend.runner import Role
 from ...types import Completion, HandlerResult, State
 from ..batches import Batch
 from ..exceptions import WorkflowError
@@ -36,8 +37,6 @@ class Member(Batch):
         self._can_add = message.properties[WORKFLOW_ROLE] == "child"
 
     def __enter__(self) -> Self:
-        self._message.delivery.batch = self
-        self._message.delivery.encode_result = partial(encoded_result, self._message)
         return self
 
     def __exit__(self, *details: object) -> None:
@@ -61,14 +60,14 @@ def as_member(handler: Handler) -> Handler:
 
 def _run(function: Any, message: Message) -> HandlerResult:
     with Member(message) as member:
-        result = function(message)
+        result = function(message, role=Role(member, partial(encoded_result, message)))
     accept_late_return(message)
     return _finish(message, result, member.siblings)
 
 
 async def _arun(function: Any, message: Message) -> HandlerResult:
     with Member(message) as member:
-        result = await function(message)
+        result = await function(message, role=Role(member, partial(encoded_result, message)))
     if not cast(Task[object], current_task()).cancelling():  # it has blocked its event loop
         accept_late_return(message)
     if member.siblings:

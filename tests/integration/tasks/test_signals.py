@@ -15,7 +15,7 @@ from django_mqlite.models import Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
-from django_mqlite.task_backend.runner import run
+from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.worker.running.executor import Executor
 
 from . import calls
@@ -101,7 +101,7 @@ def test_task_that_the_reaper_ends_is_finished(tasks_queue, sent, clock, commit)
 def test_task_finished_is_not_sent_after_a_lost_lease(tasks_queue, sent, clock, commit):
     calls.meaning_of_life.enqueue()
     (message,) = Message.objects.claim("default")
-    outcome = run(message).outcome
+    outcome = handler_of(message).function(message).outcome
     clock.advance(30)
     with commit():
         assert not Message.objects.settle(message, outcome)

@@ -15,7 +15,7 @@ from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
-from django_mqlite.task_backend.runner import run
+from django_mqlite.task_backend.runner import handler_of
 
 from . import calls
 
@@ -235,7 +235,7 @@ def test_completed_message_is_freed_without_a_garbage_collection(tasks_queue, re
     request.addfinalizer(gc.enable)
     gc.disable()
 
-    Message.objects.settle(message, run(message).outcome)
+    Message.objects.settle(message, handler_of(message).function(message).outcome)
     del message
 
     assert reference() is None
@@ -245,7 +245,9 @@ def test_receiver_that_exits_does_not_stop_the_signals_of_its_batch(tasks_queue,
     log_like_django()
     ids, received = [calls.note.enqueue().id for _ in range(3)], []
     messages = Message.objects.claim("default", limit=3)
-    settlements = [Settlement(message, run(message).outcome) for message in messages]
+    settlements = [
+        Settlement(message, handler_of(message).function(message).outcome) for message in messages
+    ]
 
     def receive(task_result, **kwargs):
         received.append(task_result.id)

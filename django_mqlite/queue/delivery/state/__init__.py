@@ -1,6 +1,6 @@
 """The state of one delivery of a message: its lease, its phase, its deadline and its progress."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
 from enum import Enum, auto
@@ -44,24 +44,6 @@ class Delivery:
     is_cut_short = False
     """True if the code may return with its work half done, because it has seen `is_lost` or because
     the worker has killed one of its subprocesses."""
-
-    is_worker_stopping = False
-    """True once the worker is shutting down. A workflow then stops before its next step."""
-
-    handler: Any = None
-    """The handler, once it has been looked up for this delivery."""
-
-    task: Any = None
-    """The task that this lookup has imported, or the error of the import."""
-
-    batch: Any = None
-    """The batch of which the task is a member or the callback."""
-
-    encode_result: Callable[..., str] | None = None
-    """A replacement for `encoded_value()`, for a task whose return value must not fail it."""
-
-    failure_context: Sequence[tuple[Any, Any]] = ()
-    """The context variables with the Sentry scopes of a failed handler, for the report of it."""
 
     sync_thread: int | None = None
     """The id of the thread that runs the delivery's calls of sync_to_async()."""
@@ -164,7 +146,7 @@ class Delivery:
         with self.guard:
             self.has_ended, self.thread = True, None
             self.timer.cancel()
-            self.coroutine = self.cancel = self.handler = self.task = None
+            self.coroutine = self.cancel = None
 
     # While the project's code runs
 
