@@ -149,7 +149,7 @@ class TaskRun:
         if not would_hold_rows(self.using):
             return False
         live = self.live_states = self.live_states or LiveStates(self.using)
-        is_own_thread = (os.getpid(), get_ident()) == (self.pid, self.message.delivery.thread)
+        is_own_thread = (os.getpid(), get_ident()) == (self.pid, self.message.delivery.code.thread)
         return retrying(
             self.message, lambda: live.write(write_if_committed, may_keep=is_own_thread)
         )

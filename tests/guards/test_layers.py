@@ -14,6 +14,7 @@ from importlib.util import find_spec
 import grimp
 import pytest
 
+from django_mqlite.queue.delivery.state import Delivery
 from tests.support.source import PACKAGE, ROOT, store_files, tree_of
 
 FORBIDDEN_IN_STORE = {"datetime", "django", "os", "random", "secrets", "time", "uuid"}
@@ -117,3 +118,18 @@ def test_forbidden_import_breaks_its_contract(subprocesses, tmp_path, module, im
 
     assert process.returncode == 1, process.stdout + process.stderr
     assert f"{contract} BROKEN" in " ".join(process.stdout.split())
+
+
+def test_delivery_and_its_parts_change_only_through_their_methods():
+    parts = set(vars(Delivery())) | {"delivery", "_delivery"}
+    assigned = [
+        f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}"
+        for path in PACKAGE.rglob("*.py")
+        if path.parent.name != "state" and "delivery" in path.read_text(encoding="utf-8")
+        for node in ast.walk(tree_of(path))
+        if isinstance(node, ast.Attribute) and not isinstance(node.ctx, ast.Load)
+        if ast.unparse(node.value).rpartition(".")[2] in parts
+    ]
+
+    assert {"claim", "timer"} < parts
+    assert assigned == []

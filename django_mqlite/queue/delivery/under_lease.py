@@ -69,7 +69,7 @@ def retrying(
     or in a thread that the handler has started, because the handler may hold the awaited lock.
     """
     delivery, using = message.delivery, str(message._state.db)
-    if get_ident() != (delivery.thread or delivery.sync_thread):
+    if get_ident() != (delivery.code.thread or delivery.code.sync_thread):
         return query()
     with delivery.querying():
         if not delivery.claim.is_in_worker or _is_in_transaction(using):
@@ -240,7 +240,7 @@ def _commit_in_batch(using: str, settlement: Settlement) -> bool:
     if ending.commit_in_batch is None or not isinstance(settlement.outcome, Completion):
         return False
     has_more = delivery.progress.newest or ending.on_completed or ending.follow_up
-    if has_more or delivery.thread != get_ident() or _is_in_transaction(using):
+    if has_more or delivery.code.thread != get_ident() or _is_in_transaction(using):
         return False
     with delivery.querying():
         if is_committed := ending.commit_in_batch(settlement.message, settlement.outcome):

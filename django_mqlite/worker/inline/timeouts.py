@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from threading import get_ident
 from typing import cast
 
 from ... import timing
@@ -31,7 +30,7 @@ def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -
             watcher.watch(delivery)
 
     delivery.timer.use_clock(partial(_real_and_moved_ms, timing.clock_in_use()))
-    delivery.thread = get_ident()
+    delivery.code.use_this_thread()
     delivery.watch_deadline(watch)
     delivery.start(timeout_ms)
     if timeout_ms is not None and handler.is_async:
@@ -65,7 +64,7 @@ async def _run_async(handler: Handler, watcher: Watcher, message: Message) -> ob
         with suppress(RuntimeError):  # the coroutine has just ended, and its loop with it
             loop.call_soon_threadsafe(cancel, error)
 
-    delivery.cancel = cancel_soon
+    delivery.code.cancel_with(cancel_soon)
     watcher.watch(delivery)
     try:
         return await cast(Awaitable[object], handler.function(message))

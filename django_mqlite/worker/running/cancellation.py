@@ -43,19 +43,19 @@ class Activity:
         """For each synchronous call in progress, the database connections of its thread."""
         self._processes: list[psutil.Process] = []
         self._futures: set[asyncio.Future[Any] | Future[Any]] = set()
-        self.querying: BaseDatabaseWrapper | None = None
+        self._querying: BaseDatabaseWrapper | None = None
         """The connection on which the thread waits for a query, inside raising_at_queries()."""
 
     @contextmanager
     def as_current(self) -> Iterator[Self]:
         """Record the work that the block starts."""
-        earlier, self.delivery.activity = self.delivery.activity, self
+        earlier = self.delivery.code.swap_activity(self)
         token = current_activity.set(self)
         try:
             yield self
         finally:
             current_activity.reset(token)
-            self.delivery.activity = earlier
+            self.delivery.code.swap_activity(earlier)
 
     @contextmanager
     def raising_at_queries(self) -> Iterator[None]:
@@ -74,7 +74,7 @@ class Activity:
         if "SAVEPOINT" in str(sql):  # atomic() must be able to roll back
             return execute(sql, params, many, context)
         self.delivery.raise_interruption()
-        self.querying = context["connection"]
+        self._querying = context["connection"]
         try:
             return execute(sql, params, many, context)
         except Error:
@@ -82,7 +82,15 @@ class Activity:
             raise
         finally:
             with self.delivery.guard:  # so that a late cancellation cannot hit the next query
-                self.querying = None
+                self._querying = None
+
+    @property
+    def is_querying(self) -> bool:
+        return self._querying is not None
+
+    def cancel_query(self) -> None:
+        if (database := self._querying) is not None:
+            cancel_query(database.connection)
 
     def call(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
         """Call the function; interrupt() can cancel its queries."""
@@ -128,7 +136,7 @@ class Activity:
 
     def kill_processes(self) -> None:
         if processes := with_descendants(self._processes):
-            self.delivery.is_cut_short = True
+            self.delivery.code.mark_cut_short()
             kill(processes)
 
     async def end(self) -> None:

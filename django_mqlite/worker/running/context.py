@@ -163,7 +163,7 @@ class DeliveryThread(futures.Executor):
             call = partial(end_forked_children, interruptible(fn), *args, **kwargs)
             if self._thread is None:
                 self._thread, call = self._threads.take(), partial(_first_call, call)
-                self._delivery.sync_thread = self._thread.ident
+                self._delivery.code.use_sync_thread(self._thread.ident)
             return self._thread.submit(call)
 
     def end(self, clean_up: Callable[[], T]) -> futures.Future[T]:
@@ -179,5 +179,5 @@ class DeliveryThread(futures.Executor):
 
     def _put_back(self, thread: SyncThread) -> None:
         with self._delivery.guard:
-            self._delivery.sync_thread = None
+            self._delivery.code.use_sync_thread(None)
         self._threads.put_back(thread)

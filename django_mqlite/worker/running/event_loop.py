@@ -66,7 +66,7 @@ class EventLoop:
         loop.call_soon_threadsafe(self._begin, message, on_finished)
         with message.delivery.guard:
             if not message.delivery.has_ended:
-                message.delivery.cancel = partial(self._cancel_soon, message)
+                message.delivery.code.cancel_with(partial(self._cancel_soon, message))
         if not self._has_thread:
             self._run_while(lambda: not message.delivery.has_ended)
 
@@ -149,7 +149,7 @@ class EventLoop:
             self._run(message), loop=asyncio.get_running_loop(), context=self._new_context()
         )
         self._tasks[id(message)] = task
-        message.delivery.coroutine = task.get_coro()
+        message.delivery.code.use_coroutine(task.get_coro())
         task.add_done_callback(lambda done: on_finished(self._end(message, done)))
         if not self._has_thread:
             task.add_done_callback(lambda done: done.get_loop().stop())

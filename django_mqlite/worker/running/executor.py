@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
-from threading import Thread, get_ident
+from threading import Thread
 from weakref import WeakKeyDictionary
 
 from django.db import connections
@@ -80,7 +80,7 @@ class Executor:
     def _run(self, message: Message) -> DeliveryResult:
         handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
-        message.delivery.thread = get_ident()
+        message.delivery.code.use_this_thread()
         close_old_connections()
         with delivery_span(message) as finish:
             if self._start(message, timeout_of(handler, self.handlers)):
@@ -111,7 +111,7 @@ class Executor:
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
         with Activity(message.delivery).as_current() as activity:
             result = activity.call(handle, handler, message, self.using)
-        if is_overdue(message) or message.delivery.is_interrupted:
+        if is_overdue(message) or message.delivery.code.is_interrupted:
             activity.kill_processes()
         return result
 

@@ -16,7 +16,6 @@ from types import FrameType
 
 from ...queue.delivery.state import Delivery, Phase
 from ...utils.platforms import system
-from .cancellation import Activity, cancel_query
 
 FRAGILE_MODULES = frozenset({
     "django_mqlite", "django.db.backends", "django.db.transaction", "django.db.utils", "psycopg",
@@ -72,25 +71,24 @@ def interrupt(delivery: Delivery, error: type[BaseException] = Interruption) -> 
     `finally` blocks.
     """
     with delivery.guard:
-        if delivery.is_interrupted:
+        if not delivery.code.request_interruption(error, is_final=error is Interruption):
             return
-        delivery.interruption, delivery.is_interrupted = error, error is Interruption
     arguments = (delivery, error)
     Thread(target=_keep_trying, args=arguments, name="mqlite-interrupt", daemon=True).start()
 
 
 def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
     """Wait until the thread is outside fragile code, and end the query or subprocess it awaits."""
-    cancel_at = delivery.timer.elapsed_ms + QUERY_GRACE_MS
-    while delivery.interruption is error and delivery.phase is Phase.RUNNING and delivery.thread:
+    code, cancel_at = delivery.code, delivery.timer.elapsed_ms + QUERY_GRACE_MS
+    while code.interruption is error and delivery.phase is Phase.RUNNING and code.thread:
         with delivery.guard:
-            activity: Activity | None = delivery.activity
-            if activity is None or activity.querying is None:
+            activity = code.activity
+            if activity is None or not activity.is_querying:
                 is_waiting = _is_in_subprocess(delivery)
                 if _try_to_raise(delivery) and is_waiting and activity is not None:
                     activity.kill_processes()
             elif delivery.is_interruptible and delivery.timer.elapsed_ms >= cancel_at:
-                cancel_query(activity.querying.connection)
+                activity.cancel_query()
                 cancel_at += QUERY_GRACE_MS
         time.sleep(RETRY_INTERVAL)
 
@@ -98,8 +96,8 @@ def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
 def _try_to_raise(delivery: Delivery) -> bool:
     """Send the due exception unless the thread is in fragile code; return whether it was sent."""
     with delivery.guard:
-        thread, frame = delivery.thread, _frame_of(delivery)
-        if not (thread and frame and delivery.interruption and delivery.is_interruptible):
+        thread, frame = delivery.code.thread, _frame_of(delivery)
+        if not (thread and frame and delivery.code.interruption and delivery.is_interruptible):
             return False
         if SIGNAL and thread == main_thread().ident and signal.getsignal(SIGNAL) is _on_signal:
             _signalled[:] = [delivery]
@@ -107,7 +105,7 @@ def _try_to_raise(delivery: Delivery) -> bool:
             return _is_safe(frame)
         if not _is_safe(frame) or _frame_of(delivery) is not frame:  # it may have moved on
             return False
-        error, delivery.interruption = delivery.interruption, None
+        error = delivery.code.take_interruption()
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(error))
         return True
 
@@ -119,7 +117,7 @@ def _is_in_subprocess(delivery: Delivery) -> bool:
 
 
 def _frame_of(delivery: Delivery) -> FrameType | None:
-    return sys._current_frames().get(delivery.thread or 0)  # noqa: SLF001
+    return sys._current_frames().get(delivery.code.thread or 0)  # noqa: SLF001
 
 
 def _is_safe(frame: FrameType) -> bool:

@@ -57,8 +57,8 @@ def _end_transactions(pool: Pool) -> None:
     for message in pool.running:
         with (delivery := message.delivery).guard:
             if not delivery.own_queries:  # it may be saving its result
-                _end_blocks(open_transactions(delivery.thread))
-                _end_blocks(open_transactions(delivery.sync_thread))
+                _end_blocks(open_transactions(delivery.code.thread))
+                _end_blocks(open_transactions(delivery.code.sync_thread))
     with suppress(RuntimeError):  # a thread has just connected
         _end_blocks(context_connections)
 

@@ -39,14 +39,14 @@ def sample_stacks(running: Iterable[Message]) -> dict[str, list[str]]:
 
 
 def _frames(delivery: Delivery, threads: Mapping[int, FrameType]) -> list[FrameType]:
-    if (coroutine := delivery.coroutine) is None:
-        return _without_callers(_below(threads.get(delivery.thread or 0)))
+    if (coroutine := delivery.code.coroutine) is None:
+        return _without_callers(_below(threads.get(delivery.code.thread or 0)))
     if coroutine.cr_running:  # it is blocking the event loop
         stacks = (stack for stack in map(_below, threads.values()) if coroutine.cr_frame in stack)
         return _without_callers(next(stacks, []))
     frames = _without_callers(list(_awaited(coroutine)))
     if frames and _module(frames[-1]) == "asgiref.sync":
-        frames += _without_callers(_below(threads.get(delivery.sync_thread or 0)))
+        frames += _without_callers(_below(threads.get(delivery.code.sync_thread or 0)))
     return frames
 
 

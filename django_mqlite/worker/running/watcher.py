@@ -120,8 +120,8 @@ class Watcher:
             _log(
                 message, text, "it was discarded" if is_discarded else "it expired or was released"
             )
-            if delivery.cancel is not None:
-                delivery.cancel(error)
+            if delivery.code.cancel is not None:
+                delivery.code.cancel(error)
             if is_discarded and self._in_main_thread:
                 _stop(delivery, raises=True)
             if is_discarded and self._is_replaceable:
@@ -146,7 +146,7 @@ class Watcher:
 
     def _time_out(self, message: Message) -> None:
         delivery = message.delivery
-        error, cancel = delivery.timer.error(), delivery.cancel
+        error, cancel = delivery.timer.error(), delivery.code.cancel
         _stop(delivery, raises=self._in_main_thread or delivery.timer.raises_at_timeout)
         if cancel is not None:
             cancel(error)
@@ -170,7 +170,7 @@ class Watcher:
 def _stop(delivery: Delivery, *, raises: bool) -> None:
     if raises:
         interrupt(delivery)
-    if (activity := delivery.activity) is not None:
+    if (activity := delivery.code.activity) is not None:
         activity.interrupt()
 
 
@@ -178,8 +178,8 @@ def _roll_back(delivery: Delivery) -> None:
     """Keep a stuck handler from holding locks until its process ends, which may take long."""
     while not delivery.has_ended:
         with delivery.guard:
-            abort_transactions(delivery.thread)
-            abort_transactions(delivery.sync_thread)
+            abort_transactions(delivery.code.thread)
+            abort_transactions(delivery.code.sync_thread)
         time.sleep(REPEAT_AFTER)
 
 

@@ -60,7 +60,7 @@ def _on_wait(connection: Any, timeout: float, seconds: float) -> None:
     handler's own transaction, and the timeout has to end such a deadlock.
     """
     activity = current_activity.get()
-    if activity is not None and activity.delivery.thread in (None, get_ident()):
+    if activity is not None and activity.delivery.code.thread in (None, get_ident()):
         activity.delivery.exclude_wait(seconds)
     waited = time.monotonic() - connection.connection.waiting_since
     if waited >= timeout and _is_writer_stalled(connection):

@@ -28,12 +28,11 @@ def accept_late_return(message: Message) -> bool:
     delivery = message.delivery
     if not (delivery.timer.is_overdue and message.state == State.LOCKED):
         return True
-    if delivery.activity is not None:
-        delivery.activity.end_calls()  # or the worker would cancel the queries that record it
+    if delivery.code.activity is not None:
+        delivery.code.activity.end_calls()  # or the worker would cancel the queries that record it
     with delivery.guard:
-        has_caught = delivery.is_interrupted and delivery.interruption is None
         has_failed = any(db.errors_occurred for db in connections.all(initialized_only=True))
-        if delivery.is_cut_short or has_caught or has_failed:
+        if delivery.code.is_disturbed or has_failed:
             return False
         delivery.restart_timeout()
     text = "%s: a function returned after its timeout, and has succeeded"

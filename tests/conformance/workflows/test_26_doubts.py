@@ -135,7 +135,7 @@ def test_run_whose_function_returns_after_its_timeout_has_succeeded(clock):
 
 def catch_the_interruption(context):
     delivery = context.message.delivery
-    delivery.interruption, delivery.is_interrupted = Interruption, True
+    delivery.code.request_interruption(Interruption, is_final=True)
     with suppress(Interruption):
         delivery.raise_interruption()
 

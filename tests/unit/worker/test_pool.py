@@ -132,7 +132,7 @@ def test_pool_start_does_not_wait_for_the_import_of_a_task(handlers):
     message = Message(id=1)
 
     pool.start(message)
-    assert message.delivery.cancel is None
+    assert message.delivery.code.cancel is None
     imported.set()
     handlers.finish()
 

@@ -1,4 +1,8 @@
-"""The state of one delivery of a message: its lease, its phase, its deadline and its progress."""
+"""The state of one delivery of a message, in parts that ARCHITECTURE.md lists with their owners.
+
+Any module may read a part, but changes it only through its methods. The defaults are class
+attributes, because each claimed message creates all the parts.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -9,6 +13,7 @@ from typing import Any, NamedTuple, Self
 
 from ..progress import Progress
 from .claim import Claim
+from .code import RunningCode
 from .ending import Ending
 from .timer import Timer
 
@@ -36,35 +41,10 @@ class Summary(NamedTuple):
 class Delivery:
     """One delivery, from its claim until it is settled. It is `message.delivery`.
 
-    The defaults are class attributes, because each claimed message creates an instance.
+    It keeps the phase, and has the steps that involve more than one part.
     """
 
     phase = Phase.CLAIMED
-
-    is_cut_short = False
-    """True if the code may return with its work half done, because it has seen `is_lost` or because
-    the worker has killed one of its subprocesses."""
-
-    sync_thread: int | None = None
-    """The id of the thread that runs the delivery's calls of sync_to_async()."""
-
-    thread: int | None = None
-    """The id of the thread that runs the handler; None for a coroutine."""
-
-    coroutine: Any = None
-    """The outermost coroutine of an async handler's task, while that runs."""
-
-    cancel: Callable[[BaseException], None] | None = None
-    """Cancel an async handler, with the error of its delivery. Any thread may call it."""
-
-    activity: Any = None
-    """The queries and subprocesses of the project's code, while they can be interrupted."""
-
-    interruption: type[BaseException] | None = None
-    """The exception that is waiting to be raised in the handler's thread."""
-
-    is_interrupted = False
-    """True once an exception that ends the code has been requested."""
 
     has_ended = False
     """True once the delivery has left its thread or the event loop."""
@@ -77,6 +57,7 @@ class Delivery:
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
         self.claim = Claim(token, claimed_at)
         self.timer = Timer()
+        self.code = RunningCode()
         self.progress = Progress()
         self.ending = Ending()
         self.guard = RLock()
@@ -100,12 +81,6 @@ class Delivery:
     def is_interruptible(self) -> bool:
         """True while the project's code runs, rather than the package's."""
         return self.phase is Phase.RUNNING and not self.own_queries
-
-    def reveal_loss(self) -> bool:
-        """Return `is_lost` to the project's code, which may then stop early."""
-        is_lost = self.claim.is_lost
-        self.is_cut_short |= is_lost
-        return is_lost
 
     @property
     def deadline(self) -> int | None:
@@ -141,12 +116,16 @@ class Delivery:
             self.timer.pause()
             self._report_deadline()
 
-    def end(self) -> None:
-        """Record that nothing of the delivery runs any longer."""
+    def end(self, *, keeps_deadline: bool = False) -> None:
+        """Record that nothing of the delivery runs any longer.
+
+        With `keeps_deadline`, it can still be found overdue, as after the death of its child.
+        """
         with self.guard:
-            self.has_ended, self.thread = True, None
-            self.timer.cancel()
-            self.coroutine = self.cancel = None
+            self.has_ended = True
+            if not keeps_deadline:
+                self.timer.cancel()
+            self.code.detach()
 
     # While the project's code runs
 
@@ -154,7 +133,7 @@ class Delivery:
         """Start the timeout over, even if it has expired, and withdraw a due interruption."""
         with self.guard:
             self.timer.restart(self.timer.timeout_ms)
-            self.interruption, self.is_interrupted = None, False
+            self.code.withdraw_interruption()
             self._report_deadline()
 
     @contextmanager
@@ -178,11 +157,17 @@ class Delivery:
         self.timer.exclude_wait(seconds)
         self._report_deadline()
 
+    def reveal_loss(self) -> bool:
+        """Tell the project's code whether the lease is lost. If so, it may stop early."""
+        if is_lost := self.claim.is_lost:
+            self.code.mark_cut_short()
+        return is_lost
+
     def raise_interruption(self) -> None:
         """Raise the exception that is due in the calling thread, if there is one."""
         with self.guard:
-            if self.interruption and self.is_interruptible and self.thread == get_ident():
-                error, self.interruption = self.interruption, None
+            is_here = self.is_interruptible and self.code.thread == get_ident()
+            if is_here and (error := self.code.take_interruption()):
                 raise error
 
     def _report_deadline(self) -> None:

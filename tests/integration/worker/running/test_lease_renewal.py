@@ -211,7 +211,7 @@ def test_lost_lease_is_logged_once_and_others_are_renewed(
 
 def test_coroutine_of_a_lost_lease_is_cancelled_with_the_operation(renewer, message, clock):
     errors = []
-    message.delivery.cancel = errors.append
+    message.delivery.code.cancel_with(errors.append)
     clock.advance(LEASE)
 
     renewer.poll()
@@ -303,7 +303,7 @@ def test_lease_that_an_operator_ends_is_noticed(
     running += [held, other]
     cancelled = []
     for message in running:
-        message.delivery.cancel = partial(lambda *pair: cancelled.append(pair), message)
+        message.delivery.code.cancel_with(partial(lambda *pair: cancelled.append(pair), message))
     renewer.poll()
     end(held)
     renewer._version = None  # as if another connection had committed
@@ -364,7 +364,7 @@ def seconds(monkeypatch):
 
 @pytest.mark.rule("14.5")
 def test_coroutine_that_ignores_its_cancellation_is_stuck(renewer, watcher, message, stuck, clock):
-    message.delivery.cancel = print
+    message.delivery.code.cancel_with(print)
     message.delivery.watch_deadline(watcher.watch)
     message.delivery.start(1_000)
     clock.advance(1.1)
@@ -380,7 +380,7 @@ def test_coroutine_that_ignores_its_cancellation_is_stuck(renewer, watcher, mess
 
 def test_timeout_is_noticed_while_the_renewer_waits_for_the_database(queue, clock):
     message, noticed = enqueue_and_claim(queue), Event()
-    message.delivery.cancel = lambda error: noticed.set()
+    message.delivery.code.cancel_with(lambda error: noticed.set())
     message.delivery.start(1_000)
     Watcher(lambda: [message]).watch(message.delivery)
 
