@@ -14,15 +14,20 @@ from django.db import connections
 from django.dispatch import Signal
 from django.utils.module_loading import import_string
 
+from .extensions.base import FailedTask
+from .extensions.tasks import extension_for
 from .logs import result_id_of
 from .store.base.rows import Released
 from .timing import moment
 from .transactions import after_commit
 from .transactions.notifier import notify_after_commit
 from .types import State
+from .utils.foreign_code import call_guarded, get_logger
 
 if TYPE_CHECKING:
     from .models import Message
+
+logger = get_logger("django_mqlite")
 
 message_completed = Signal()
 """A message was completed. Adds `delivery_count`."""
@@ -135,13 +140,29 @@ def send_dead_letter_after_commit(
     using: str, message: Released, sender: type[Any], *, reason: str, description: str
 ) -> None:
     """Report a message that a sweep or an operator made a dead letter."""
-    send_after_commit(
-        using,
+    failed = FailedTask(using, message.id, reason, description)
+    after_commit(using, partial(send_dead_letter_now, message, failed, sender=sender))
+
+
+def send_dead_letter_now(message: "Message | Released", failed: FailedTask, **facts: Any) -> None:
+    """Report a dead letter to the extension of its task, if it is one, and then send the signal."""
+    extension = extension_for(message.content_type)
+    is_logged = extension is not None and call_guarded(
+        partial(extension.report_failure, failed), partial(_log_unreported, failed)
+    )
+    send_now(
+        failed.using,
         message_dead_lettered,
         message,
-        sender=sender,
         content_type=message.content_type,
-        reason=reason,
-        description=description,
-        exception=None,
+        reason=failed.reason,
+        description=failed.description,
+        exception=failed.exception,
+        is_logged=is_logged,
+        **facts,
     )
+
+
+def _log_unreported(failed: FailedTask, error: BaseException) -> bool:
+    logger.error("an error occurred in the report of failed task #%s", failed.id, exc_info=error)
+    return False

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db import connections
 
-from ..extensions.base import Extension, ShutdownEvents
+from ..extensions.base import Extension, FailedTask, ShutdownEvents
 from ..handlers import Handler
 from ..message import CELERY
 from ..message.task_properties import CELERY_OWN
@@ -42,8 +42,8 @@ class CeleryExtension(Extension):
     progress_bar = staticmethod(progress_bar)
     progress_report = staticmethod(read_report)
 
-    def logs_failure(self, facts: Mapping[str, Any]) -> bool:
-        return bool(facts["reason"] == "TaskFailed")
+    def report_failure(self, failed: FailedTask) -> bool:
+        return failed.reason == "TaskFailed"  # Celery's tracer has logged it
 
     def handler_of(self, message: Message) -> Handler:
         from .running.handler import handler_of  # noqa: PLC0415 - it imports both workers

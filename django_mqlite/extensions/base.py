@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from inspect import Signature
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from django.db.models import Q
 
@@ -16,6 +16,18 @@ if TYPE_CHECKING:
     from ..handlers import Handler
     from ..handlers.known_tasks import Enqueue, KnownTask
     from ..models import Message
+
+
+class FailedTask(NamedTuple):
+    """A task that a committed transaction has made a dead letter."""
+
+    using: str
+    id: int
+    reason: str | None
+    description: str
+    exception: BaseException | None = None
+    letter: "Message | None" = None
+    """The message, if this process has claimed it. It lacks the progress of earlier attempts."""
 
 
 class ShutdownEvents(Protocol):
@@ -84,8 +96,8 @@ class Extension:
         """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
         return None
 
-    def logs_failure(self, facts: Mapping[str, Any]) -> bool:
-        """Return whether its framework logs an error for this `message_dead_lettered` signal."""
+    def report_failure(self, failed: FailedTask) -> bool:
+        """Tell its framework of a dead letter; return whether that has logged an error for it."""
         return False
 
     def declared_limit_ms(self, message: "Message") -> int:

@@ -9,8 +9,9 @@ from ..message import TASK, timeout_ms_of
 from .backend import MqliteBackend, prepare_call
 from .catalog import defined_tasks, known_tasks
 from .compat import is_observed, task_backends
+from .finished import report_failure
 from .from_messages import lacks_task, readable_result
-from .runner import handler_of, logs_failure
+from .runner import handler_of
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -26,7 +27,7 @@ class TaskExtension(Extension):
     known_tasks = staticmethod(known_tasks)
     readable_result = staticmethod(readable_result)
     lacks_task = staticmethod(lacks_task)
-    logs_failure = staticmethod(logs_failure)
+    report_failure = staticmethod(report_failure)
     prepare_call = staticmethod(prepare_call)
 
     def call_of(self, message: "Message") -> Mapping[str, Any]:

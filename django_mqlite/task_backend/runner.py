@@ -1,39 +1,32 @@
-"""The handler of task messages: run the task, store its result and send its signals."""
+"""The handler of task messages: send `task_started`, run the task, and encode its result."""
 
 import json
-import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from inspect import iscoroutinefunction, unwrap
-from threading import Thread
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import ObjectDoesNotExist
 from django.db import InterfaceError, OperationalError, connections
 from django.db.transaction import atomic
-from django.dispatch import receiver
 
 from ..conf import get_settings
-from ..exceptions import DeadLettered, Discarded, NothingHasRun
+from ..exceptions import NothingHasRun
 from ..extensions import extensions, workflow_extensions
 from ..extensions.tasks import add_scheduled_for
 from ..handlers import Handler, check_has_run, is_generator_function
 from ..handlers.retries import postpone, retry_policy
-from ..logs import framework_prints_traceback
-from ..message import TASK, encode_json, timeout_ms_of
+from ..message import encode_json, timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import document_of
-from ..queue.delivery.settle import rebuild_dead_letter
 from ..queue.delivery.under_lease import retrying
-from ..queue.support.base import get_model
-from ..signals import message_dead_lettered
-from ..task_facts import CallFacts, NotATask, call_facts, task_facts
+from ..task_facts import CallFacts, call_facts, task_facts
 from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
-from ..utils.foreign_code import get_logger, is_interrupt, run_guarded
+from ..utils.foreign_code import get_logger, is_interrupt
 from .codec import check_shape
 from .compat import (
     AnyTask,
@@ -41,11 +34,11 @@ from .compat import (
     UnknownTask,
     asend_signal,
     is_observed,
-    logs_finished_tasks,
     normalize_json,
     send_signal,
 )
-from .from_messages import named_task, result_from, result_of, shared_backend, task_of
+from .finished import send_succeeded
+from .from_messages import named_task, result_from, shared_backend, task_of
 from .options import TaskOptions, options_of, stored_options
 from .results import BatchLike, MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType
@@ -55,89 +48,6 @@ if TYPE_CHECKING:
     from ..models import Message
 
 logger = get_logger("django_mqlite.tasks")
-
-
-def send_task_finished(message: "Message", exception: BaseException | None = None) -> None:
-    """Send task_finished with the result that has just been committed.
-
-    Send it while the task's exception is being handled, like the framework's own backends, because
-    the framework's log takes the traceback from there. A task that is not in this code has no
-    TaskResult, so the signal is not sent and a warning is logged.
-    """
-    try:
-        result = result_of(message)
-    except (UnknownTask, NotATask) as error:
-        logger.warning("task_finished is not sent for task #%s: %s", message.pk, error)
-        return
-    except Exception:  # other actions after this commit must still run
-        logger.exception("task_finished is not sent for task #%s", message.pk)
-        return
-    sender = type(shared_backend(result.backend))
-    send = partial(send_signal, "task_finished", sender, result)
-    try:
-        if exception is not None:
-            raise exception
-    except BaseException as error:  # noqa: BLE001 - only `exception` is raised here
-        _, _, traceback = sys.exc_info()
-        error.with_traceback(traceback and traceback.tb_next)  # without the frame of this function
-        send()
-    else:
-        send()
-
-
-def send_succeeded(messages: "Sequence[Message]") -> None:
-    """Send task_finished for these completed messages."""
-    if is_observed("task_finished"):
-        for message in messages:
-            run_guarded(partial(send_task_finished, message))
-
-
-def _dead_letter(facts: Mapping[str, Any]) -> "Message | None":
-    """Read the signal's message, or rebuild it if this thread cannot get a connection."""
-    try:
-        messages = get_model("Message").objects.using(facts["using"])
-        letter: Message | None = messages.filter(pk=facts["id"]).first()
-    except (InterfaceError, OperationalError):
-        letter = rebuild_dead_letter(facts["id"], facts["reason"], facts["description"])
-        if letter is None:
-            raise
-    return letter
-
-
-def logs_failure(facts: Mapping[str, Any]) -> bool:
-    """Return whether task_finished will put an error for this dead letter into the same log."""
-    with suppress(Exception):  # the framework logs only a task that has a result
-        is_imported = facts["subject"].rpartition(".")[0] in sys.modules
-        if is_imported and logs_finished_tasks() and framework_prints_traceback():
-            return bool((letter := _dead_letter(facts)) and result_of(letter))
-    return False
-
-
-@receiver(message_dead_lettered, dispatch_uid="django_mqlite.tasks")
-def send_finished_for_dead_letter(**facts: Any) -> None:
-    """Send task_finished for a message dead-lettered by a worker, the reaper or an operator."""
-    if facts["content_type"] != TASK or (letter := _dead_letter(facts)) is None:
-        return
-    exception, reason, description = facts["exception"], facts["reason"], facts["description"]
-    if exception is None:  # a log that expects an exception would report "NoneType: None"
-        kind = Discarded if reason == "Discarded" else DeadLettered
-        exception = kind(f"{reason}: {description}")
-    if (letter.subject or "").rpartition(".")[0] in sys.modules:
-        send_task_finished(letter, exception)
-    else:  # the import could block the thread that settles messages
-        Thread(
-            target=_send_in_thread,
-            args=(letter, exception),
-            name="mqlite-task-finished",
-            daemon=True,
-        ).start()
-
-
-def _send_in_thread(message: "Message", exception: BaseException | None) -> None:
-    try:
-        send_task_finished(message, exception)
-    finally:
-        connections.close_all()
 
 
 def handler_of(message: "Message") -> Handler:

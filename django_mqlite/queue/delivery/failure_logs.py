@@ -4,7 +4,6 @@ import logging
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from ...extensions.tasks import extension_for
 from ...logs import escaped_traceback, task_suffix
 from ...message import CELERY
 from ...message.mail import is_mail_queue
@@ -110,9 +109,7 @@ def _log_abandoned(**facts: Any) -> None:
 
 
 def _log_dead_lettered(**facts: Any) -> None:
-    extension = extension_for(facts["content_type"])
-    is_logged = extension is not None and extension.logs_failure(facts)
-    if is_logged:
+    if is_logged := facts.get("is_logged"):
         facts["logged_traceback"] = None
     text = "message #%s of %s is a dead letter: %s %s"
     if facts.get("result_id") is not None:

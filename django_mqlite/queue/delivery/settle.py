@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, cast
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Model
 
-from ... import signals, timing
+from ... import signals
+from ...extensions.base import FailedTask
 from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
@@ -50,9 +51,6 @@ ContextValues = Mapping[ContextVar[Any], object]
 
 UNSTARTED = Abandonment(delay_ms=0, counts=False)
 """The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
-
-_reported: ContextVar["Settlement"] = ContextVar("mqlite_dead_letter")
-"""The settlement being reported. Receivers may serialize the signal's arguments, so it is here."""
 
 
 @dataclass(slots=True)
@@ -281,7 +279,7 @@ def _settle_one(
     if result.state == State.DEFERRED:
         send(signal=signals.message_deferred)
     elif result.state == State.DEAD_LETTERED:
-        using = connection.alias
+        using, message.finished_at = connection.alias, moment(now)
         report = settlement.on_dead_lettered or partial(send_dead_lettered, using, settlement)
         after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
@@ -311,37 +309,22 @@ def send_dead_lettered(
 ) -> None:
     """Send the signal about a committed settle that has made its message a dead letter."""
     message = settlement.message
-    token = _reported.set(settlement)
-    try:
-        signals.send_now(
-            using,
-            signals.message_dead_lettered,
-            message,
-            sender=_sender(message),
-            worker=message.locked_by,
-            content_type=message.content_type,
-            reason=reason,
-            description=description,
-            exception=settlement.error if is_error(settlement.error) else None,
-            logged_traceback=traceback_for_log(message, settlement.details),
-        )
-    finally:
-        _reported.reset(token)
+    exception = settlement.error if is_error(settlement.error) else None
+    letter = _rebuild_letter(settlement) if isinstance(message, Model) else None
+    signals.send_dead_letter_now(
+        message,
+        FailedTask(using, message.id, reason, description, exception, letter),
+        sender=_sender(message),
+        worker=message.locked_by,
+        logged_traceback=traceback_for_log(message, settlement.details),
+    )
 
 
-def rebuild_dead_letter(id: int, reason: str, description: str) -> "Message | None":
-    """Return the message whose signal is being sent, if this process has claimed it.
-
-    The row is not read, so `finished_at` is approximate, and earlier progress is missing.
-    """
-    settlement = _reported.get(None)
-    if not (settlement and isinstance(settlement.message, Model) and settlement.message.pk == id):
-        return None
-    letter, now = copy(settlement.message), timing.now_ms()
-    if error := _error_document(settlement, now):
+def _rebuild_letter(settlement: Settlement) -> "Message":
+    """Return a copy of the claimed message, with the error that its settle has stored."""
+    letter = copy(settlement.message)
+    if error := _error_document(settlement, epoch_ms(letter.finished_at)):
         letter.errors = [*stored_failures(letter.errors), json.loads(error)][-MAX_ERRORS:]
-    letter.state, letter.finished_at, letter.result = State.DEAD_LETTERED, moment(now), None
-    letter.dead_letter_reason, letter.dead_letter_description = reason, description
     return letter
 
 

@@ -1,0 +1,98 @@
+"""Send `task_finished` for a task whose success or failure has been committed."""
+
+import sys
+from collections.abc import Sequence
+from functools import partial
+from threading import Thread
+from typing import TYPE_CHECKING
+
+from django.db import InterfaceError, OperationalError, connections
+
+from ..exceptions import DeadLettered, Discarded
+from ..extensions.base import FailedTask
+from ..logs import framework_prints_traceback
+from ..queue.support.base import get_model
+from ..task_facts import NotATask
+from ..types import State
+from ..utils.foreign_code import get_logger, run_guarded
+from .compat import UnknownTask, is_observed, logs_finished_tasks, send_signal
+from .from_messages import result_of, shared_backend
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+logger = get_logger("django_mqlite.tasks")
+
+
+def send_succeeded(messages: "Sequence[Message]") -> None:
+    """Send task_finished for these completed messages."""
+    if is_observed("task_finished"):
+        for message in messages:
+            run_guarded(partial(_send, message))
+
+
+def report_failure(failed: FailedTask) -> bool:
+    """Send task_finished for a dead letter; return whether that has put an error into our log."""
+    if (letter := _letter_of(failed)) is None:
+        return False
+    exception = failed.exception
+    if exception is None:  # a log that expects an exception would report "NoneType: None"
+        kind = Discarded if failed.reason == "Discarded" else DeadLettered
+        exception = kind(f"{failed.reason}: {failed.description}")
+    if (letter.subject or "").rpartition(".")[0] in sys.modules:
+        return _send(letter, exception) and logs_finished_tasks() and framework_prints_traceback()
+    # The import could block the thread that settles messages.
+    send = partial(_send_in_thread, letter, exception)
+    Thread(target=send, name="mqlite-task-finished", daemon=True).start()
+    return False
+
+
+def _letter_of(failed: FailedTask) -> "Message | None":
+    """Read the message, or rebuild it if this thread cannot get a connection."""
+    letter = failed.letter
+    stored: Message | None = None
+    try:
+        stored = get_model("Message").objects.using(failed.using).filter(pk=failed.id).first()
+    except (InterfaceError, OperationalError):
+        if letter is None:
+            raise
+    else:
+        return stored
+    letter.state, letter.result = State.DEAD_LETTERED, None
+    letter.dead_letter_reason, letter.dead_letter_description = failed.reason, failed.description
+    return letter
+
+
+def _send_in_thread(message: "Message", exception: BaseException) -> None:
+    try:
+        _send(message, exception)
+    finally:
+        connections.close_all()
+
+
+def _send(message: "Message", exception: BaseException | None = None) -> bool:
+    """Send the signal; return False and log why if the task has no TaskResult in this code.
+
+    Send it while the task's exception is being handled, like the framework's own backends, because
+    the framework's log takes the traceback from there.
+    """
+    try:
+        result = result_of(message)
+    except (UnknownTask, NotATask) as error:
+        logger.warning("task_finished is not sent for task #%s: %s", message.pk, error)
+        return False
+    except Exception:  # other actions after this commit must still run
+        logger.exception("task_finished is not sent for task #%s", message.pk)
+        return False
+    sender = type(shared_backend(result.backend))
+    send = partial(send_signal, "task_finished", sender, result)
+    try:
+        if exception is not None:
+            raise exception
+    except BaseException as error:  # noqa: BLE001 - only `exception` is raised here
+        _, _, traceback = sys.exc_info()
+        error.with_traceback(traceback and traceback.tb_next)  # without the frame of this function
+        send()
+    else:
+        send()
+    return True
