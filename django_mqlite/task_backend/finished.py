@@ -13,6 +13,7 @@ from ..extensions.base import FailedTask
 from ..logs import framework_prints_traceback
 from ..queue.support.base import get_model
 from ..task_facts import NotATask
+from ..timing import moment, now_ms
 from ..types import State
 from ..utils.foreign_code import get_logger, run_guarded
 from .compat import UnknownTask, is_observed, logs_finished_tasks, send_signal
@@ -48,7 +49,10 @@ def report_failure(failed: FailedTask) -> bool:
 
 
 def _letter_of(failed: FailedTask) -> "Message | None":
-    """Read the message, or rebuild it if this thread cannot get a connection."""
+    """Return the message as its failure has left it.
+
+    It is rebuilt if someone has retried or deleted it since, or if this thread cannot connect.
+    """
     letter = failed.letter
     stored: Message | None = None
     try:
@@ -56,8 +60,12 @@ def _letter_of(failed: FailedTask) -> "Message | None":
     except (InterfaceError, OperationalError):
         if letter is None:
             raise
-    else:
+    is_dead = stored is not None and stored.state == State.DEAD_LETTERED
+    if stored and is_dead and (letter is None or letter.finished_at == stored.finished_at):
         return stored
+    if (letter := letter or stored) is None:
+        return None
+    letter.finished_at = letter.finished_at or moment(now_ms())
     letter.state, letter.result = State.DEAD_LETTERED, None
     letter.dead_letter_reason, letter.dead_letter_description = failed.reason, failed.description
     return letter

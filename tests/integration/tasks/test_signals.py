@@ -11,11 +11,12 @@ from django.contrib.auth.models import Group
 from django.db import transaction
 
 from django_mqlite.exceptions import DeadLettered, Discarded
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import handler_of
+from django_mqlite.types import Completion, Rejection
 from django_mqlite.worker.running.executor import Executor
 
 from . import calls
@@ -94,6 +95,44 @@ def test_task_that_the_reaper_ends_is_finished(tasks_queue, sent, clock, commit)
     clock.advance(30)
     with commit():
         sweeps.release_expired_leases("default", limit=10)
+
+    assert sent == [("task_finished", MqliteBackend, "FAILED", result.id)]
+
+
+@pytest.mark.sample
+@pytest.mark.parametrize("meanwhile", ["retried", "succeeded", "failed again", "deleted"])
+def test_task_finished_reports_the_failure_that_it_follows(tasks_queue, clock, commit, meanwhile):
+    calls.note.enqueue()
+    (message,) = Message.objects.claim("default")
+    received = []
+
+    def receive(task_result, **kwargs):
+        received.append(task_result)
+
+    with receiving("task_finished", receive), commit():
+        Message.objects.settle(message, Rejection(reason="First"), error=KeyError())
+        failed = calls.note.get_result(message.message_id)
+        clock.advance(1)
+        if meanwhile == "deleted":
+            DeadLetter.objects.purge([message.pk])
+        else:
+            DeadLetter.objects.redrive([message.pk])
+        if meanwhile in ("succeeded", "failed again"):
+            (again,) = Message.objects.claim("default")
+            ends = {"succeeded": Completion(retain_ms=1_000)}
+            Message.objects.settle(again, ends.get(meanwhile, Rejection(reason="Second")))
+
+    assert received[0].status == "FAILED"
+    assert received[0] == failed
+
+
+def test_task_that_is_retried_after_the_reaper_has_failed(tasks_queue, sent, clock, commit):
+    result = calls.note.using(max_attempts=1).enqueue()
+    (message,) = Message.objects.claim("default")
+    clock.advance(30)
+    with commit():
+        sweeps.release_expired_leases("default", limit=10)
+        DeadLetter.objects.redrive([message.pk])
 
     assert sent == [("task_finished", MqliteBackend, "FAILED", result.id)]
 
