@@ -71,13 +71,14 @@ def test_hanging_receiver_does_not_outlast_the_shutdown_timeout(pool):
 
 
 @pools("threads", "processes")
-def test_task_behind_a_slow_receiver_is_given_back_without_counting(pool, database):
+def test_task_behind_a_slow_receiver_is_not_claimed(pool, database):
+    database.queue("default", rate="3/h")
     project.call.enqueue("note", "slow receiver")
     once.enqueue("note", "next")
     worker = database.start(f"--pool={pool.name}", "--processes=1", "--threads=1", "--burst")
     process_of("receiver")
 
-    wait_until(Message.objects.filter(state="active", delivery_count=0).exists, "the task's return")
+    assert Message.objects.filter(state="active", delivery_count=0).exists()
     database.go_on()
 
     assert worker.exit_code() == 0
@@ -168,6 +169,25 @@ def test_stopped_children_are_replaced(pool, database, set_constants):
     database.go_on()
     database.wait_empty()
     assert (len(notes()), database.dead_letters()) == (2, [])
+
+
+@pools("processes", rarely=["children"])
+def test_stopped_child_is_not_idle_while_its_receiver_runs(pool, database, set_constants):
+    set_constants({f"{SUPERVISOR}.SILENT_AFTER": 1.5})
+    database.queue("default", lock_duration=HOUR)
+    worker = pool.start()
+    project.call.enqueue("note", "slow receiver")
+    busy = process_of("receiver")
+    (idle,) = set(worker.children) - {busy}
+    busy.suspend()
+    run_quick_tasks(pool)  # so that the idle child has been silent for less time
+
+    idle.suspend()
+    wait_all_gone([idle])
+
+    busy.resume()
+    database.go_on()
+    wait_until(lambda: "from the receiver" in notes(), "the receiver's task")
 
 
 @pools("children", rarely=["processes", "celery prefork"])

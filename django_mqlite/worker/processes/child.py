@@ -14,7 +14,6 @@ import psutil
 from ...models import Message
 from ..brief_logger import logger
 from ..options import WorkerOptions
-from ..running.receivers import PendingReceivers
 from ..subprocesses import UNREADABLE, children_of, kill, mark_of_child, marked_by, with_descendants
 from . import protocol
 from .channel import Channel
@@ -43,7 +42,8 @@ class Child:
         """The messages whose start it has not reported, each with its `start_by`."""
         self.discarded: dict[protocol.Token, float] = {}
         """The messages that were discarded, each with the monotonic time of that."""
-        self.receivers = PendingReceivers()
+        self.receivers: dict[protocol.Token, Message] = {}
+        """The finished messages whose receivers have not returned."""
         self.predecessors: list[dict[protocol.Token, Message]] = []
         """The `messages` of the retiring children with its index, which use up its slots."""
         self.lease_seconds = 0.0
@@ -79,7 +79,7 @@ class Child:
     @property
     def load(self) -> list[Message]:
         """The messages that use up its slots."""
-        load = [*self.messages.values(), *self.receivers.slow]
+        load = [*(self.messages | self.receivers).values()]
         for messages in self.predecessors:
             load += messages.values()
         return load

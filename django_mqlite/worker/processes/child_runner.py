@@ -36,7 +36,6 @@ from ..running.context import SyncThread
 from ..running.handler_connections import has_open_transaction, report_stalled_writers
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
-from ..running.receivers import is_completion_observed, send_failure
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
@@ -73,7 +72,6 @@ class ChildRunner:
         self._memory = Memory(self._options.max_memory_mb)
         self._unanswered: dict[Token, Settlement] = {}
         self._deadlines: dict[Token, int | None] = {}
-        self._dead_letters: dict[Token, tuple[str | None, str]] = {}
         self._start_by: dict[Token, float] = {}
         self._reporting = Lock()
         self._side_thread: SyncThread | None = None
@@ -148,11 +146,10 @@ class ChildRunner:
                 self._start(order)
             case protocol.Written():
                 self._accept_answer(order)
-            case protocol.EndLease(token, discarded):
-                for message in (m for m in self._pool.running if m.claimed_token == token):
-                    self._pool.end_lease(message, discarded=discarded)
-            case protocol.DeadLettered(token, reason, description) if token in self._unanswered:
-                self._dead_letters[token] = reason, description
+            case protocol.EndLease():
+                self._end_lease(order)
+            case protocol.DeadLettered():
+                self._accept_dead_letter(order)
             case protocol.Exit():
                 self._may_exit, self._waiting_since = True, time.monotonic()
             case protocol.Stop():
@@ -166,6 +163,16 @@ class ChildRunner:
         self._start_by[message.claimed_token] = order.start_by
         self._pool.start(message)
 
+    def _end_lease(self, order: protocol.EndLease) -> None:
+        for message in self._pool.running:
+            if message.claimed_token == order.token:
+                self._pool.end_lease(message, discarded=order.discarded)
+
+    def _accept_dead_letter(self, order: protocol.DeadLettered) -> None:
+        settlement = self._unanswered.get(order.token)
+        if settlement and settlement.on_dead_lettered:
+            settlement.on_dead_lettered(order.reason, order.description)
+
     def _accept_answer(self, answer: protocol.Written) -> None:
         if (settlement := self._unanswered.pop(answer.token, None)) is None:
             return
@@ -174,13 +181,6 @@ class ChildRunner:
             message.state, message.finished_at = answer.state, answer.finished_at
         if settlement.on_written is not None:
             settlement.on_written(answer.is_committed)
-        elif texts := self._dead_letters.pop(answer.token, None):
-            send = partial(send_failure, self._options.using, settlement, *texts)
-            self._pool.signals.add(message, send)
-        elif message.state == State.COMPLETED and message.delivery.ending.on_completed is not None:
-            self._pool.signals.add(message, message.delivery.ending.on_completed, [message])
-        else:
-            self.report_signals_sent(message.delivery)
 
     # Reports
 
@@ -217,9 +217,9 @@ class ChildRunner:
                 outcome = pickle.dumps((settlement.outcome, delivery.ending.follow_up))
             except Exception as error:  # noqa: BLE001 - it fails only this delivery
                 delivery.ending.follow_with(None)
-                return self._report_end(DeliveryResult(message, error).settlement())
-        has_receivers = settlement.error is not None or is_completion_observed(message)
-        if wants_answer := outcome is not None and has_receivers:
+                self._pool.keep_slot(settlement := DeliveryResult(message, error).settlement())
+                return self._report_end(settlement)
+        if wants_answer := settlement.on_written is not None:
             self._unanswered[delivery.token] = settlement
         self._deadlines.pop(delivery.token, None)
         report = protocol.Ended(
@@ -255,7 +255,6 @@ class ChildRunner:
     def _beat(self) -> None:
         self._channel.send(protocol.Heartbeat(self._pool.stacks()))
         report_stalled_writers()
-        self._pool.relieve(gives_back=False)
         if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(
                 lambda _: self._shutdown.exit_now(1), self._options.using

@@ -345,8 +345,9 @@ class Supervisor:
         silence = now - child.heard_at
         if silence < SILENT_AFTER or child.is_leaving or not child.is_ready:
             return ""
-        is_frozen = silence >= (child.lease_seconds if unfinished else 0) and child.is_stopped
-        if is_frozen or (silence >= LONG_SILENT_AFTER and not unfinished):
+        is_busy = unfinished or child.receivers
+        is_frozen = silence >= (child.lease_seconds if is_busy else 0) and child.is_stopped
+        if is_frozen or (silence >= LONG_SILENT_AFTER and not is_busy):
             return "it does not respond"
         if child.is_stuck and silence < RETIRING_SILENT_AFTER:
             return ""

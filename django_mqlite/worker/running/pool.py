@@ -1,6 +1,6 @@
 """The interface between a worker's main loop and the threads or processes that run handlers.
 
-A *slot* is the capacity to run one message.
+A *slot* is the capacity to run one message. It is busy until the receivers of that message return.
 """
 
 from abc import ABC, abstractmethod
@@ -86,7 +86,7 @@ class Pool(ABC):
 
     @property
     def has_receivers(self) -> bool:
-        """True until the receivers of all settled messages have returned."""
+        """True until the receivers of all finished messages have returned."""
         return False
 
     @property
@@ -122,8 +122,8 @@ class Pool(ABC):
     def stacks(self) -> dict[str, list[str]]:
         """Return the stacks of slow handlers, each with the fingerprints of their leases."""
 
-    def relieve(self, *, gives_back: bool) -> None:  # noqa: B027 - each child does this itself
-        """Send the signals that lack a thread, or give back messages that wait behind receivers."""
+    def lend_slot(self, message: Message) -> None:  # noqa: B027 - a pool need not have receivers
+        """Free the slot that a message keeps for its receivers, while its settle is postponed."""
 
     def wait_for_all(self, seconds: float) -> int:
         """Wait until all running handlers have ended, at most this long; return how many have.

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -21,12 +21,14 @@ from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
-from .receivers import Caller, SignalQueue
+from .receivers import Signals, may_have_receivers, send_aside
 from .result import DeliveryResult
 from .stacks import sample_stacks
 from .watcher import Watcher
 
 logger = get_logger("django_mqlite.worker")
+
+Caller = Callable[[Callable[[], object]], None]
 
 LARGE_BLOCK = 4 * 1024 * 1024
 """After a body of this size, a process returns freed blocks of this size to the system."""
@@ -74,8 +76,9 @@ class ThreadPool(Pool):
         self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
         self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
         self._send_aside = send_signals
-        self.signals = SignalQueue(using, self._wake_thread, self._on_signals_sent)
-        self._receivers = self.signals.pending
+        self._receivers: dict[int, Message] = {}
+        """The finished messages that keep their slots until their receivers have returned."""
+        self._unsent: deque[Signals] = deque()
         self._run = run
         self._is_async = is_async
         self._loop = loop
@@ -126,11 +129,11 @@ class ThreadPool(Pool):
 
     @property
     def free(self) -> int:
-        return max(0, self._slots - len(self._running) - len(self._receivers.slow))
+        return max(0, self._slots - len(self._running | self._receivers))
 
     @property
     def by_process(self) -> list[list[Message]]:
-        return [[*self.running, *self._receivers.slow]]
+        return [[*(self._running | self._receivers).values()]]
 
     @property
     def has_receivers(self) -> bool:
@@ -164,24 +167,40 @@ class ThreadPool(Pool):
         self._waiting.append(message)
         self._wake_thread()
 
+    def keep_slot(self, settlement: Settlement) -> None:
+        """Keep the slot busy until the receivers that follow the settle have returned."""
+        self._receivers[id(settlement.message)] = settlement.message
+        signals = Signals(self._using, settlement)
+        settlement.on_written = lambda _: self._queue_signals(signals)
+
+    def lend_slot(self, message: Message) -> None:
+        self._receivers.pop(id(message), None)
+
+    def _queue_signals(self, signals: Signals) -> None:
+        self._receivers[id(signals.message)] = signals.message  # again, if it has lent its slot
+        if signals.are_due:
+            self._unsent.append(signals)
+            self._wake_thread()
+        else:
+            self._on_signals_sent(signals.message)
+
+    def _send_unsent(self, call: Caller) -> None:
+        while self._unsent:
+            try:
+                signals = self._unsent.popleft()
+            except IndexError:
+                return
+            self._wake_thread()
+            call(signals.send)
+            self._on_signals_sent(signals.message)
+
     def _on_signals_sent(self, message: Message) -> None:
         self.may_have_enqueued = True
-        was_slow = self._receivers.remove(message.claimed_token)
+        del self._receivers[id(message)]
         if self._parent is not None:
             self._parent.report_signals_sent(message.delivery)
-        elif was_slow or not self.is_busy:
+        else:
             self._on_finished()
-
-    def relieve(self, *, gives_back: bool) -> None:
-        if not (slow := len(self._receivers.slow)):
-            return
-        # No thread is sending, for example because prefetched messages have taken them all.
-        if self._threads and len(self.signals.unsent) == len(self._receivers):
-            self.signals.send_aside(self._send_aside, 0)
-        elif gives_back:
-            with suppress(IndexError):
-                for _ in range(len(self._running) - len(self._finished) + slow - self._slots):
-                    self._give_back(self._waiting.pop())
 
     def _give_back(self, message: Message) -> None:
         message.delivery.end()
@@ -212,7 +231,8 @@ class ThreadPool(Pool):
         self._is_closed = True
         for _ in range(self._slots):
             self._wakeups.put(False)
-        self.signals.send_aside(self._send_aside, self.save_timeout)
+        if self._unsent:
+            send_aside(self._using, partial(self._send_unsent, self._send_aside), self.save_timeout)
         if not self.is_busy:
             for thread in self._threads:
                 thread.join()
@@ -221,7 +241,7 @@ class ThreadPool(Pool):
 
     def _wake_thread(self) -> None:
         """Wake an idle thread if work waits, unless one is already waking."""
-        if (self._waiting or self.signals.unsent) and not self._is_waking:
+        if (self._waiting or self._unsent) and not self._is_waking:
             self._is_waking = True
             self._wakeups.put(True)
 
@@ -240,7 +260,7 @@ class ThreadPool(Pool):
 
     def _run_waiting(self) -> None:
         while True:
-            self.signals.send(self._send_signals)
+            self._send_unsent(self._send_signals)
             try:
                 message = self._waiting.popleft()
             except IndexError:
@@ -274,9 +294,10 @@ class ThreadPool(Pool):
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
-        if self._parent is None:  # a child learns of the settle from the main process
-            self.signals.divert(settlement)
-        if self.prefetch.messages and (successor := self._pass_slot(settlement)):
+        if may_have_receivers(settlement):
+            self.keep_slot(settlement)
+            self._report(settlement)
+        elif self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
             if is_in_loop:  # a handler thread would take the next message itself
                 self._wake_thread()
