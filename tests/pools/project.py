@@ -89,6 +89,12 @@ def hold_the_gil():
     ctypes.PyDLL(None).sleep(int(LONGEST_WAIT))
 
 
+def hold_the_gil_repeatedly(name, ms):
+    note(f"{name} in {os.getpid()}")
+    for _ in range(int(LONGEST_WAIT * 1_000 / ms)):
+        ctypes.PyDLL(None).usleep(ms * 1_000)
+
+
 def leak_files():
     note("damage")
     resource.setrlimit(resource.RLIMIT_NOFILE, (200, 200))

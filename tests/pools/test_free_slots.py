@@ -154,6 +154,27 @@ def test_task_for_a_stopped_child_runs_once_in_another(pool, database, set_const
     assert (notes().count("quick"), database.dead_letters()) == (3, [])
 
 
+@rule
+@pools("children")
+@pytest.mark.parametrize(
+    ("ms", "start_timeout"), [(50, 0), pytest.param(1_200, 1, marks=pytest.mark.exhaustive)]
+)
+def test_tasks_run_although_every_child_is_late(pool, database, set_constants, ms, start_timeout):
+    set_constants({"worker.processes.process_pool.START_TIMEOUT": start_timeout})
+    pool.start("--threads=8")
+    for name in "ab":
+        pool.call(project.hold_the_gil_repeatedly, name, ms)
+        process_of(name)
+
+    for number in range(4):
+        once.enqueue("note", f"quick {number}")
+
+    wait_until(lambda: len(notes()) == 6, "the quick tasks")
+    assert process_of("a") != process_of("b")
+    assert sorted(notes()[2:]) == [f"quick {number}" for number in range(4)]
+    assert [message.state for message in Message.objects.order_by("pk")[:2]] == ["locked"] * 2
+
+
 @pools("processes", rarely=["children"])
 def test_stopped_children_are_replaced(pool, database, set_constants):
     set_constants({f"{SUPERVISOR}.SILENT_AFTER": 1.5})
@@ -178,12 +199,12 @@ def test_stopped_child_is_not_idle_while_its_receiver_runs(pool, database, set_c
     worker = pool.start()
     project.call.enqueue("note", "slow receiver")
     busy = process_of("receiver")
-    (idle,) = set(worker.children) - {busy}
-    busy.suspend()
-    run_quick_tasks(pool)  # so that the idle child has been silent for less time
 
-    idle.suspend()
-    wait_all_gone([idle])
+    busy.suspend()
+    for count in (2, 3):  # the second idle child falls silent well after the busy one
+        (idle,) = set(worker.wait_ready(count).children) - {busy}
+        idle.suspend()
+        wait_all_gone([idle])
 
     busy.resume()
     database.go_on()

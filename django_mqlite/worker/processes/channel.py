@@ -4,6 +4,7 @@ import os
 import pickle
 import socket
 import struct
+from collections import deque
 from contextlib import suppress
 from threading import Lock
 from typing import Any
@@ -26,6 +27,7 @@ class Channel:
         end.setblocking(blocking)
         self._socket, self._pid = end, os.getpid()
         self._unsent, self._unread = bytearray(), bytearray()
+        self._posted: deque[bytes] = deque()
         self._guard = Lock()
 
     def fileno(self) -> int:
@@ -37,12 +39,22 @@ class Channel:
 
     def send(self, value: object) -> bool:
         """Return False if the other process is gone. A handler's fork sends nothing."""
-        data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
-        return os.getpid() == self._pid and self.flush(LENGTH.pack(len(data)) + data)
+        return os.getpid() == self._pid and self.flush(_framed(value))
+
+    def post(self, *values: object) -> None:
+        """Send the values, or leave them to a thread that is sending.
+
+        While a handler keeps taking the GIL, each thread that waits for its turn takes seconds.
+        """
+        self._posted.append(b"".join(map(_framed, values)))
+        if not self._guard.locked():
+            self.flush()
 
     def flush(self, more: bytes = b"") -> bool:
         """Send as much as the socket accepts; return False if the other process is gone."""
         with self._guard:
+            while self._posted:
+                self._unsent += self._posted.popleft()
             self._unsent += more
             try:
                 with suppress(BlockingIOError):
@@ -51,7 +63,7 @@ class Channel:
             except OSError:
                 self._unsent.clear()
                 return False
-        return True
+        return not self._posted or self.flush()
 
     def receive(self) -> list[Any]:
         """Read once, and return the objects that are complete.
@@ -85,3 +97,8 @@ class Channel:
     def close(self) -> None:
         with self._guard:
             self._socket.close()
+
+
+def _framed(value: object) -> bytes:
+    data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+    return LENGTH.pack(len(data)) + data

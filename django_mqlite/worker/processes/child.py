@@ -21,7 +21,7 @@ from .child_process import work
 from .fork_server import Fork, ForkServer
 
 START_TIMEOUT = 1.0
-"""Seconds in which a child has to start a message, plus a second for each 10 MB of its body."""
+"""Seconds in which a child should start a message, plus a second for each 10 MB of its body."""
 
 LATE_START, LATE_HEARTBEAT = 0.2, 1.5
 """Seconds without the expected report after which a child gets no further messages."""
@@ -77,6 +77,11 @@ class Child:
         return int(min(max(0, self._threads - len(self.load)), self.messages_left))
 
     @property
+    def is_accepting(self) -> bool:
+        """True if ordinary messages may use its free slots."""
+        return self.is_ready and not (self.is_retiring or self.is_extra)
+
+    @property
     def load(self) -> list[Message]:
         """The messages that use up its slots."""
         load = [*(self.messages | self.receivers).values()]
@@ -107,6 +112,10 @@ class Child:
         """False once its replacement may start, because that would have a free slot."""
         has_free_slot = len(self.messages) < self._threads
         return not (self.is_stuck or (self.is_ready and self.is_retiring and has_free_slot))
+
+    def late_messages(self, now: float) -> list[Message]:
+        """Return the messages that it should have started, and that have not been taken back."""
+        return [m for m in self.unfinished if self.unstarted.get(m.claimed_token, now) < now]
 
     def retire(self) -> None:
         """Send it no more messages, and let it exit after those that it has."""

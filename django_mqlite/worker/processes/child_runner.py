@@ -12,7 +12,9 @@ import time
 from collections import deque
 from concurrent.futures import Future
 from contextlib import suppress
+from datetime import datetime
 from functools import partial
+from queue import SimpleQueue
 from threading import Lock
 from typing import Any, cast
 
@@ -73,6 +75,7 @@ class ChildRunner:
         self._unanswered: dict[Token, Settlement] = {}
         self._deadlines: dict[Token, int | None] = {}
         self._start_by: dict[Token, float] = {}
+        self._late: dict[Token, SimpleQueue[datetime | None]] = {}
         self._reporting = Lock()
         self._side_thread: SyncThread | None = None
         self._side_call: Future[None] | None = None
@@ -144,6 +147,8 @@ class ChildRunner:
         match order:
             case protocol.Start():
                 self._start(order)
+            case protocol.MayStart(token, locked_until):
+                self._late.pop(token).put(locked_until)
             case protocol.Written():
                 self._accept_answer(order)
             case protocol.EndLease():
@@ -190,8 +195,7 @@ class ChildRunner:
                 if settlement.is_awaited:
                     self._report_commit(settlement)
                     continue
-                if settlement.outcome is UNSTARTED:
-                    self._channel.send(protocol.Declined(settlement.message.claimed_token))
+                if settlement.outcome is UNSTARTED:  # the main process has taken it back
                     continue
                 self._has_run = True
                 # Retire before reporting the end, or the main process could send another message.
@@ -235,10 +239,18 @@ class ChildRunner:
         self._channel.send(report)
         return None
 
-    def report_start(self, delivery: Delivery) -> bool:
-        start_by = self._start_by.pop(delivery.token)
-        self._channel.send(protocol.Started(delivery.token))
-        return time.monotonic() < start_by  # only after the report; see protocol.Start
+    def report_start(self, message: Message) -> bool:
+        token = message.claimed_token
+        start_by, unsent = self._start_by.pop(token), [protocol.Started(token)]
+        if time.monotonic() < start_by:
+            self._channel.send(unsent.pop())
+            if time.monotonic() < start_by:  # again after the report; see protocol.Start
+                return True
+        self._late[token] = answer = SimpleQueue[datetime | None]()
+        self._channel.post(*unsent, protocol.Late(token))
+        if locked_until := answer.get():
+            message.locked_until = locked_until
+        return locked_until is not None
 
     def report_signals_sent(self, delivery: Delivery) -> None:
         self._channel.send(protocol.SignalsSent(delivery.token))
@@ -253,7 +265,7 @@ class ChildRunner:
             )
 
     def _beat(self) -> None:
-        self._channel.send(protocol.Heartbeat(self._pool.stacks()))
+        self._channel.post(protocol.Heartbeat(self._pool.stacks()))
         report_stalled_writers()
         if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(

@@ -33,14 +33,22 @@ class Setup(NamedTuple):
 class Start(NamedTuple):
     """Run a claimed message, whose instance has the attributes in `message`.
 
-    After the monotonic time `start_by`, the main process takes the message back unless it has read
-    Started. The child checks the time after it has sent that report, so only one of them has it.
+    After the monotonic time `start_by`, the main process may take the message back unless it has
+    read Started. The child checks the time after it has sent that report, and asks with Late if the
+    time has passed, so only one of them has the message.
     """
 
     message: dict[str, Any]
     claim: "Claim"
     clock_offset_ms: int
     start_by: float
+
+
+class MayStart(NamedTuple):
+    """The answer to Late: the end of the renewed lease, or None if the message was taken back."""
+
+    token: Token
+    locked_until: datetime | None
 
 
 class EndLease(NamedTuple):
@@ -88,8 +96,8 @@ class Started(NamedTuple):
     token: Token
 
 
-class Declined(NamedTuple):
-    """The child has missed `start_by`, and does not run the message."""
+class Late(NamedTuple):
+    """The child has missed `start_by`, and asks whether the message is still its own."""
 
     token: Token
 

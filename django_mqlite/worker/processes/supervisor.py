@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from ... import timing
 from ...extensions.tasks import lost_run
+from ...models import Message
 from ...types import Death
 from ...utils.process_identity import resident_memory
 from ..brief_logger import logger
@@ -26,6 +27,7 @@ from . import protocol
 from .child import Child
 from .child_process import EXIT_TIMEOUT
 from .fork_server import UNKNOWN_CODE, ForkServer
+from .take_back import TakeBack
 
 FIRST_START_DELAY = 1.0
 MAX_START_DELAY = 30.0
@@ -74,6 +76,8 @@ class Deliveries(Protocol):
 
     def on_signals_sent(self, child: Child, token: protocol.Token) -> None: ...
 
+    def take_back(self, child: Child, message: Message) -> None: ...
+
     def on_exit(self, child: Child, end: str) -> None: ...
 
     def on_change(self) -> None:
@@ -102,6 +106,7 @@ class Supervisor:
         self._checked_at = time.monotonic()
         self._is_closing = self._has_stopped = False
         self._disconnected: set[Child] = set()
+        self._take_back = TakeBack()
         self._selector = selectors.DefaultSelector()
         self._wakeup, self._waker = socket.socketpair()
         self._waker.setblocking(False)
@@ -253,13 +258,19 @@ class Supervisor:
         for child in self.children:
             if gap > STALL:  # the children may have been frozen too, or have waited for an order
                 child.heard_at, child.kill_at = min(now, child.heard_at + gap), child.kill_at + gap
-            if self._reason_to_kill(child, now) or min(child.unstarted.values(), default=now) < now:
+            if self._reason_to_kill(child, now) or child.late_messages(now):
                 self._receive_all(child)
-                unstarted = {} if child in self._disconnected else child.unstarted
-                for token in (token for token, by in unstarted.items() if by < now):
-                    self._deliveries.on_report(child, protocol.Declined(token))
+                if child not in self._disconnected:
+                    self._take_back_late(child, now)
                 if reason := self._reason_to_kill(child, now):
                     child.kill(reason)
+
+    def _take_back_late(self, child: Child, now: float) -> None:
+        late, is_silent = child.late_messages(now), now - child.heard_at >= SILENT_AFTER
+        if not self._shutdown.requested:
+            late = self._take_back.choose(late, child, self.children, is_silent=is_silent)
+        for message in late:
+            self._deliveries.take_back(child, message)
 
     def _receive_all(self, child: Child) -> None:
         while child not in self._disconnected and self._receive(child):

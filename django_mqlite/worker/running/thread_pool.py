@@ -37,8 +37,8 @@ LARGE_BLOCK = 4 * 1024 * 1024
 class Parent(Protocol):
     """The reports of a child process to the main process, which can kill and replace it."""
 
-    def report_start(self, delivery: Delivery) -> bool:
-        """Return False if it is too late to start, so that the message must be given back."""
+    def report_start(self, message: Message) -> bool:
+        """Return False if the main process has taken the message back."""
 
     def report_signals_sent(self, delivery: Delivery) -> None: ...
 
@@ -273,7 +273,7 @@ class ThreadPool(Pool):
         delivery = message.delivery
         delivery.watch_deadline(self._watch)
         delivery.ending.commit_with(self._commit_in_batch)
-        if self._parent is not None and not self._parent.report_start(delivery):
+        if self._parent is not None and not self._parent.report_start(message):
             self._give_back(message)
             return
         try:
