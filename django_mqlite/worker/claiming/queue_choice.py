@@ -93,7 +93,8 @@ class QueueChoice:
 
         `knows_commits` is true if this poll has already called sweep().
         """
-        has_backlog, self._has_backlog = self._has_backlog, False
+        # The backlog is remembered until a slot is free, because receivers keep theirs.
+        has_backlog, self._has_backlog = self._has_backlog, self._has_backlog and not free
         full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
         if not self._skipped <= full:
             self.expect_messages()
@@ -111,7 +112,7 @@ class QueueChoice:
             return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
         # Go on with the backlog, or only settle if no slot is free.
-        if settlements and (has_backlog or not free):
+        if has_backlog if free else settlements:
             self._sweeps.run_soon()
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
 
