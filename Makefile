@@ -1,16 +1,19 @@
 PYTHON ?= python3
-# demo, serve, test and rule also take DATABASE=postgresql, and then start a temporary server.
+# demo, serve, test, rule and coverage take DATABASE=postgresql, and then start a temporary server.
 DATABASE = sqlite
-# test also takes AREA=all or a folder of tests such as AREA=celery, TIER=processes, and
+# test and coverage take AREA=all or a folder of tests such as AREA=celery, TIER=processes, and
 # options for pytest in ARGS.
 AREA = core
 TIER = quick
 BIN := .venv/bin
 DEMO := .venv/.demo
 INSTALLED := .venv/.installed
+ANALYSIS := .venv/.analysis
 # --no-compile halves the time: most installed modules are never imported.
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable
 PYTEST := $(BIN)/python -m pytest
+SELECTION = -q -n 2 --dist loadgroup $(addprefix --tier=,$(TIER)) --area=$(AREA) $(ARGS)
+COVERAGE := $(BIN)/python -m coverage
 MYPY_ON := $(BIN)/mypy --config-file= --strict --follow-imports=silent --cache-dir=/dev/null --platform=
 # pyenv hides the versions of Python that are not selected.
 NOX = PYENV_VERSION=$$(pyenv versions --bare 2>/dev/null | paste -sd: -) $(BIN)/python -m nox
@@ -19,7 +22,7 @@ NOX = PYENV_VERSION=$$(pyenv versions --bare 2>/dev/null | paste -sd: -) $(BIN)/
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test rule test-all nox serve lint docs schema links model fuzz crash soak screenshots clean
+.PHONY: help demo test rule test-all nox serve lint docs schema links mutants coverage model fuzz crash soak screenshots clean
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 20
@@ -29,7 +32,7 @@ demo: $(DEMO) ## Run the shop, kill a worker, and audit every order
 
 test: $(INSTALLED) ## Test the core and a sample of the rest; or AREA=celery, or AREA=all
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
-	$(PYTEST) -q -n 2 --dist loadgroup --tier=$(TIER) --area=$(AREA) $(ARGS)
+	$(PYTEST) $(SELECTION)
 	@$(if $(filter core,$(AREA)),echo "That was the core and a sample of the rest. Try AREA=celery or AREA=all.")
 
 rule: $(INSTALLED) ## Run the tests of a rule of docs/development/conformance.md, for example RULE=4.2
@@ -63,6 +66,15 @@ schema: $(INSTALLED) ## Rewrite the SQL in schema/ from the migrations; needs Po
 
 links: $(INSTALLED) ## Check the external links of the documentation over the network
 	$(BIN)/python -m sphinx -q -d build/doctrees -b linkcheck docs build/links
+
+mutants: $(ANALYSIS) ## Plant faults in the core, and check that the quick tests catch them
+	@$(BIN)/python -m tests.mutants $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+coverage: $(ANALYSIS) ## Report the branches that no test takes, in any process; options as for test
+	@$(COVERAGE) erase
+	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
+	$(COVERAGE) run -m pytest $(SELECTION); status=$$?; \
+	$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$status
 
 model: $(INSTALLED) ## Run the model test with many more examples
 	@seed=$${SEED:-$$(date +%s)}; echo "Seed $$seed: repeat this run with make model SEED=$$seed"; \
@@ -105,3 +117,8 @@ $(INSTALLED): pyproject.toml | $(BIN)/python
 	@echo "Installing the development tools into .venv ..."
 	@$(INSTALL) '.[demo,dev,docs]'
 	@touch $@ $(DEMO)
+
+$(ANALYSIS): $(INSTALLED)
+	@echo "Installing Cosmic Ray and Coverage.py into .venv ..."
+	@$(INSTALL) '.[analysis]'
+	@touch $@

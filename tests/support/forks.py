@@ -19,7 +19,10 @@ from functools import cache
 
 from tests.support.source import ROOT
 
-READ_AT_START = ("PYTHON", "LANG", "LC_", "LD_", "TZ", "MQLITE_TEST_ENGINE", "MQLITE_TEST_CURRENT")
+READ_AT_START = (
+    *("PYTHON", "LANG", "LC_", "LD_", "TZ", "COVERAGE_"),
+    *("MQLITE_TEST_ENGINE", "MQLITE_TEST_CURRENT"),
+)
 """The prefixes of the variables that a fork cannot change. Each combination gets its own server."""
 
 _may_fork = False
