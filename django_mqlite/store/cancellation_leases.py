@@ -9,6 +9,7 @@ from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
+from .base.fence import HAS_LEASE
 from .base.meta import MetaRows
 from .base.postgresql import PostgreSQL
 from .base.rows import CancellationLease, MessageRow
@@ -77,14 +78,14 @@ class Cancellations(MetaRows, Protocol):
         UPDATE mqlite_messages
            SET state = 'scheduled', visible_at = %(until)s, blocked = line IS NOT NULL,
                delivery_count = delivery_count - 1, {NO_LEASE}
-         WHERE id = %(id)s AND lock_token = %(lock_token)s
+         WHERE {HAS_LEASE}
     """)
 
     UNBLOCK: Statement = Statement("UPDATE mqlite_messages SET blocked = false WHERE id = %(id)s")
 
     def undo_claim(self, row: MessageRow, *, until: int) -> None:
         """Schedule a claimed follower for `until`, without a trace of its delivery."""
-        values = {"id": row.id, "lock_token": row.lock_token, "until": until}
+        values = {**row.lease._asdict(), "until": until}
         if self.UNDO_CLAIM.run(self.connection, **values) and row.line is not None:
             self.UNBLOCK.run(self.connection, id=row.id)
 

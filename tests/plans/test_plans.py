@@ -223,7 +223,7 @@ EXPECTED = {
     "dead_letters.SKIPPED_DUPLICATES": {BY_ID},
     "dead_letters.REDRIVE": {BY_ID, UNIQUE_KEY},
     "dead_letters.UNGROUPED_DEAD_LETTER": {BY_ID},
-    "leases.HELD_TOKEN": {BY_ID},
+    "leases.HELD_LEASE": {BY_ID},
     "leases.INTERRUPT": {BY_ID},
     "leases.RELEASE_LEASE": {BY_ID},
     "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix

@@ -130,10 +130,10 @@ class LeaseOperations(Operations[MessageT]):
             return False
         with write_transaction(using) as (connection, now):
             store = for_connection(connection)
-            token = store.leases.held_token(number)
-            if token is None or fingerprint(token) != seen:
+            lease = store.leases.held_lease(number)
+            if lease is None or fingerprint(lease.lock_token) != seen:
                 return False
-            released = store.leases.release_lease(number, token, reason=reason, now=now)
+            released = store.leases.release_lease(lease, reason=reason, now=now)
             send_released_after_commit(using, released, sender=self.model, now=now, reason=reason)
         return bool(released)
 

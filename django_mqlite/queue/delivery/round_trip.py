@@ -116,19 +116,15 @@ def _up_to_large(
     store = for_connection(connection)
     kept = [rows[first_large]]
     if later := rows[first_large + 1 :]:
-        with write_transaction(connection.alias):
+        with write_transaction(connection.alias) as (_, now):
             in_use = store.groups.groups_in_use([row.id for row in later if row.line is not None])
             for row in later:
                 if row.id in in_use:
                     kept.append(row)
                 else:
-                    store.settle.unclaim(_lease_of(row))
+                    store.settle.unclaim(row.lease, now=now)
             notify_after_commit(connection)
-    return rows[:first_large] + store.claim.claimed_rows(list(map(_lease_of, kept)))
-
-
-def _lease_of(row: MessageRow) -> Lease:
-    return Lease(queue=row.queue, id=row.id, lock_token=row.lock_token or "")
+    return rows[:first_large] + store.claim.claimed_rows([row.lease for row in kept])
 
 
 def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Completion] | None:

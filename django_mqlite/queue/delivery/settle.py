@@ -262,7 +262,7 @@ def _settle_one(
     connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
 ) -> bool:
     if settlement.outcome is UNSTARTED:
-        return _unclaim(connection, settlement.message, lease)
+        return _unclaim(connection, settlement.message, lease, now=now)
     result = _settle_in_store(connection, settlement, lease, now=now)
     if result is None or result.repeated:
         return result is not None
@@ -297,8 +297,10 @@ def _settle_one(
     return True
 
 
-def _unclaim(connection: BaseDatabaseWrapper, message: "Message", lease: Lease) -> bool:
-    if is_held := for_connection(connection).settle.unclaim(lease):
+def _unclaim(
+    connection: BaseDatabaseWrapper, message: "Message", lease: Lease, *, now: int
+) -> bool:
+    if is_held := for_connection(connection).settle.unclaim(lease, now=now):
         message.state = State.ACTIVE
         notify_after_commit(connection)
     return is_held

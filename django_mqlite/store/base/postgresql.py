@@ -48,12 +48,6 @@ ERRORS = """CASE WHEN errors IS NULL THEN '[]'::jsonb
                 ELSE errors END"""
 """The column `errors` as an array."""
 
-LEASE_INDEX = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
-"""The index of the lease of the message `m` in the arrays of lease_values(), or NULL."""
-
-HAS_GIVEN_LEASE = f"m.id = ANY (%(ids)s::bigint[]) AND {LEASE_INDEX} IS NOT NULL"
-"""The condition that the message `m` has one of the leases of lease_values()."""
-
 IN_ANY_QUEUE = "queue = ANY (ARRAY(SELECT name FROM mqlite_queues))"
 """An always-true condition that enables indexes that begin with `queue`: one lookup per queue."""
 

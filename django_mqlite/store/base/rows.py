@@ -43,6 +43,10 @@ class MessageRow(NamedTuple):
     dead_letter_description: str | None = None
     limit_key: str | None = None
 
+    @property
+    def lease(self) -> Lease:
+        return Lease(self.queue, self.id, self.lock_token or "")
+
 
 def ends_with_large(rows: Sequence[MessageRow]) -> bool:
     """Return whether a large message has ended the statement that claimed these rows."""

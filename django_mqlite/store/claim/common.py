@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from ...limits import UNLIMITED, QueueLimits
 from ...types import Lease
+from ..base.fence import HAS_LEASE
 from ..base.rows import MessageRow, in_claim_order
 from ..base.rules import ATTEMPT_LIFE_MS, UNFINISHED
 from ..base.statement import Connection, Statement, Template
@@ -152,10 +153,9 @@ class Claim(Subject, Protocol):
             or self.turns.may_have_turn(name, now=now)
         }
 
-    CLAIMED_ROW: Statement = Template("""
-        SELECT $message_columns FROM mqlite_messages
-         WHERE id = %(id)s AND lock_token = %(lock_token)s
-    """)
+    CLAIMED_ROW: Statement = Template(
+        f"SELECT $message_columns FROM mqlite_messages WHERE {HAS_LEASE}"
+    )
 
     def claimed_rows(self, leases: Sequence[Lease]) -> list[MessageRow]:
         """Return the messages that still have these leases, as their claim returned them."""

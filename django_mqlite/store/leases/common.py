@@ -5,8 +5,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from ...types import Lease
+from ..base.fence import FENCE
 from ..base.rows import HeldRow, LateLease, Released
-from ..base.rules import IS_HELD, MAX_UNCOUNTED_INTERRUPTIONS
+from ..base.rules import MAX_UNCOUNTED_INTERRUPTIONS
 from ..base.statement import Statement, Template
 from ..base.subject import Subject
 
@@ -59,8 +60,7 @@ class Leases(Subject, Protocol):
 
     SET_PROGRESS: Statement = Template(f"""
         UPDATE mqlite_messages SET progress = %(progress)s$as_json
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
     """)
 
     def set_progress(self, lease: Lease, progress: str, *, now: int) -> bool:
@@ -112,23 +112,23 @@ class Leases(Subject, Protocol):
         """Return the tokens of those leases that have ended, with the dead-letter reason if any."""
         return dict(self.ENDED_LEASES.all(self.connection, **self.lease_values(leases)))
 
-    HELD_TOKEN: Statement = Statement(
-        "SELECT lock_token FROM mqlite_messages WHERE id = %(id)s AND state = 'locked'"
+    HELD_LEASE: Statement = Statement(
+        "SELECT queue, id, lock_token FROM mqlite_messages WHERE id = %(id)s AND state = 'locked'"
     )
 
-    def held_token(self, id: int) -> str | None:
-        """Return the lock token of the message, or None if it is not locked."""
-        return self.HELD_TOKEN.text(self.connection, id=id)
+    def held_lease(self, id: int) -> Lease | None:
+        """Return the lease of the message, or None if it is not locked."""
+        row = self.HELD_LEASE.one(self.connection, id=id)
+        return None if row is None else Lease(*row)
 
-    def release_lease(self, id: int, lock_token: str, *, reason: str, now: int) -> list[Released]:
+    def release_lease(self, lease: Lease, *, reason: str, now: int) -> list[Released]:
         """Return the message to its queue or the dead letters; [] if the lease has ended."""
         rows = self.RELEASE_LEASE.all(
             self.connection,
-            id=id,
-            lock_token=lock_token,
             error_class="django_mqlite.exceptions.LeaseReleased",
             reason=reason,
-            now=self.lock_messages([id], now=now),
+            now=self.lock_messages([lease.id], now=now),
+            **lease._asdict(),
         )
         return released_rows(rows)
 

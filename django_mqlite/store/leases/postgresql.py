@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 
 from ...types import Lease
-from ..base.postgresql import HAS_GIVEN_LEASE, IN_ANY_QUEUE, PostgreSQL
+from ..base.fence import HAS_LEASE, POSTGRESQL_BATCH_FENCE, POSTGRESQL_HAS_ANY_LEASE
+from ..base.postgresql import IN_ANY_QUEUE, PostgreSQL
 from ..base.postgresql_locks import GROUP_IS_FREE
 from ..base.rows import Released
-from ..base.rules import CRASHED_AGAIN, IS_HELD, OF_WORKER
+from ..base.rules import CRASHED_AGAIN, OF_WORKER
 from ..base.statement import Statement
 from ..settle.postgresql import APPEND_ERROR
 from . import common
@@ -69,7 +70,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
                   FROM mqlite_queues WHERE name = m.queue)
           FROM mqlite_messages AS m
-         WHERE {HAS_GIVEN_LEASE}
+         WHERE {POSTGRESQL_HAS_ANY_LEASE}
     """)
 
     IN_USE_TO_UPDATE = Statement(f"{LEASES_IN_USE}FOR NO KEY UPDATE SKIP LOCKED)")
@@ -89,17 +90,14 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
     LOCK_LEASES = Statement(f"""
         SELECT greatest(%(now)s, mqlite_now())
           FROM (SELECT count(*)
-                  FROM (SELECT id FROM mqlite_messages
-                         WHERE id = ANY (%(ids)s::bigint[])
-                           AND lock_token = ANY (%(tokens)s::text[])
-                           AND {IS_HELD}
+                  FROM (SELECT id FROM mqlite_messages AS m
+                         WHERE {POSTGRESQL_BATCH_FENCE}
                          ORDER BY id
                            FOR NO KEY UPDATE) AS locked) AS finished
     """)
 
     def _lock_leases(self, leases: Sequence[Lease], *, now: int) -> int:
-        ids, tokens = [lease.id for lease in leases], [lease.lock_token for lease in leases]
-        return int(self.LOCK_LEASES.value(self.connection, ids=ids, tokens=tokens, now=now))
+        return int(self.LOCK_LEASES.value(self.connection, now=now, **self.lease_values(leases)))
 
     # Greatest: a renewal never shortens a lease that was granted for longer.
     RENEW = Statement(f"""
@@ -109,8 +107,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                    %(now)s + greatest(%(at_least)s::bigint, coalesce(
                        %(lock_duration)s::bigint,
                        (SELECT lock_duration_ms FROM mqlite_queues WHERE name = m.queue))))
-         WHERE {HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND {IS_HELD}
+         WHERE {POSTGRESQL_BATCH_FENCE}
         RETURNING m.queue, m.id, m.lock_token, m.locked_until
     """)
 
@@ -183,9 +180,9 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
         SELECT lease.token, m.dead_letter_reason
           FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
                AS lease (id, token, queue)
-          LEFT JOIN LATERAL (SELECT lock_token, dead_letter_reason FROM mqlite_messages
+          LEFT JOIN LATERAL (SELECT queue, lock_token, dead_letter_reason FROM mqlite_messages
                               WHERE id = lease.id OFFSET 0) AS m ON true
-         WHERE m.lock_token IS DISTINCT FROM lease.token
+         WHERE m.lock_token IS DISTINCT FROM lease.token OR m.queue <> lease.queue
     """)
 
     RELEASE_LEASE = Statement(f"""
@@ -195,7 +192,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                    CASE WHEN {AT_LIMIT}
                         THEN 'the lease of delivery ' || m.delivery_count
                              || ' was released manually' END
-         WHERE m.id = %(id)s AND m.lock_token = %(lock_token)s AND m.state || '' = 'locked'
+         WHERE {HAS_LEASE}
         RETURNING {RELEASED_COLUMNS}
     """)
 
@@ -211,7 +208,6 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
                              || m.interruptions || ' before' END,
                delivery_count = m.delivery_count - (m.interruptions < %(max_uncounted)s)::int,
                interruptions = m.interruptions + 1
-         WHERE {HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND {IS_HELD}
+         WHERE {POSTGRESQL_BATCH_FENCE}
         RETURNING {INTERRUPTED_COLUMNS}
     """)

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 
 from ...types import Lease
+from ..base.fence import HAS_LEASE, SQLITE_BATCH_FENCE, SQLITE_HAS_ANY_LEASE
 from ..base.rows import Released
-from ..base.rules import BATCH_ROWS, CRASHED_AGAIN, IS_HELD, OF_WORKER
+from ..base.rules import BATCH_ROWS, CRASHED_AGAIN, OF_WORKER
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
 from ..settle.sqlite import APPEND_ERROR
@@ -55,15 +56,13 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 
 
 class SQLiteLeases(SQLite, common.Leases):
-    HELD = Statement("""
+    HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
                m.delivery_count, m.locked_by, m.locked_at,
                (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
                   FROM mqlite_queues WHERE name = m.queue)
-          FROM json_each(%(leases)s) AS lease
-         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(lease.value, '$[0]')
-         WHERE m.lock_token = json_extract(lease.value, '$[1]')
-           AND m.queue = json_extract(lease.value, '$[2]')
+          FROM mqlite_messages AS m NOT INDEXED
+         WHERE {SQLITE_HAS_ANY_LEASE}
     """)
 
     def leases_in_use(
@@ -78,11 +77,7 @@ class SQLiteLeases(SQLite, common.Leases):
            SET locked_until = max(locked_until, %(now)s + max(%(at_least)s, coalesce(
                    %(lock_duration)s,
                    (SELECT lock_duration_ms FROM mqlite_queues WHERE name = queue))))
-         WHERE (id, lock_token, queue) IN (
-                   SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'),
-                          json_extract(value, '$[2]')
-                     FROM json_each(%(leases)s))
-           AND state = 'locked' AND {IS_HELD}
+         WHERE {SQLITE_BATCH_FENCE}
         RETURNING queue, id, lock_token, locked_until
     """)
 
@@ -136,6 +131,7 @@ class SQLiteLeases(SQLite, common.Leases):
           FROM json_each(%(leases)s) AS lease
           LEFT JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(lease.value, '$[0]')
          WHERE m.lock_token IS NOT json_extract(lease.value, '$[1]')
+            OR m.queue <> json_extract(lease.value, '$[2]')
     """)
 
     RELEASE_LEASE = Statement(f"""
@@ -145,19 +141,19 @@ class SQLiteLeases(SQLite, common.Leases):
                    CASE WHEN at_limit
                         THEN 'the lease of delivery ' || m.delivery_count
                              || ' was released manually' END
-          FROM (SELECT id AS target_id,
-                       delivery_count >=
+          FROM (SELECT delivery_count >=
                            coalesce(nullif(mqlite_messages.max_delivery_count, 0),
                                     mqlite_queues.max_delivery_count) AS at_limit
                   FROM mqlite_messages JOIN mqlite_queues ON name = queue
                  WHERE id = %(id)s)
-         WHERE m.id = target_id AND m.lock_token = %(lock_token)s AND m.state = 'locked'
+         WHERE {HAS_LEASE}
         RETURNING {RELEASED_COLUMNS}
     """)
 
     # The claim counted the delivery, and this statement undoes that: the message is not to blame
     # for a worker that has to stop. The limit is for a message that makes its worker stop each
-    # time. The statement returns the count as it was during the delivery.
+    # time. The statement returns the count as it was during the delivery. IS TRUE leaves the join
+    # as the only way to find a row.
     INTERRUPT = Statement(f"""
         UPDATE mqlite_messages AS m NOT INDEXED
            {END_LEASE},
@@ -168,8 +164,6 @@ class SQLiteLeases(SQLite, common.Leases):
                delivery_count = m.delivery_count - uncounted,
                interruptions = m.interruptions + 1
           FROM (SELECT e.id AS interrupted,
-                       json_extract(lease.value, '$[1]') AS token,
-                       json_extract(lease.value, '$[2]') AS lease_queue,
                        e.interruptions < %(max_uncounted)s AS uncounted,
                        e.interruptions >= %(max_uncounted)s AND e.delivery_count >=
                            coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count)
@@ -178,7 +172,6 @@ class SQLiteLeases(SQLite, common.Leases):
                  CROSS JOIN mqlite_messages AS e NOT INDEXED
                     ON e.id = json_extract(lease.value, '$[0]')
                   JOIN mqlite_queues AS q ON q.name = e.queue)
-         WHERE m.id = interrupted AND m.lock_token = token AND m.queue = lease_queue
-           AND m.state = 'locked' AND {IS_HELD}
+         WHERE m.id = interrupted AND ({SQLITE_BATCH_FENCE}) IS TRUE
         RETURNING {INTERRUPTED_COLUMNS}
     """)

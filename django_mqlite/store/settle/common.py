@@ -7,8 +7,9 @@ from typing import Protocol
 
 from ...types import Completion, Lease
 from ...utils.backoff import backoff_ms
+from ..base.fence import FENCE
 from ..base.rows import SettleResult
-from ..base.rules import IS_HELD, MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
+from ..base.rules import MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
 from ..base.statement import Statement, Template
 from ..base.subject import Subject
 from ..leases.common import NO_LEASE
@@ -26,6 +27,7 @@ RETRY_OR_DEAD_LETTER = """
 
 
 class Settle(Subject, Protocol):
+    WRITE_RECEIPTS: Statement
     REPLAYED: Statement
     ABANDON: Statement
     REJECT: Statement
@@ -102,8 +104,7 @@ class Settle(Subject, Protocol):
                delivery_count = delivery_count - 1, uncounted_retries = uncounted_retries + 1,
                errors = $errors,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
            AND (expires_at > 0 OR uncounted_retries < %(max_uncounted)s)
         RETURNING state, visible_at, dead_letter_reason
     """)
@@ -133,13 +134,13 @@ class Settle(Subject, Protocol):
     UNCLAIM: Statement = Statement(f"""
         UPDATE mqlite_messages
            SET state = 'active', delivery_count = delivery_count - 1, {NO_LEASE}
-         WHERE id = %(id)s AND queue || '' = %(queue)s AND lock_token = %(lock_token)s
+         WHERE {FENCE}
     """)
 
-    def unclaim(self, lease: Lease) -> bool:
+    def unclaim(self, lease: Lease, *, now: int) -> bool:
         """Return a message to its place as if it had not been claimed; False for a lost lease."""
-        self.lock_messages([lease.id])
-        return bool(self.UNCLAIM.run(self.connection, **lease._asdict()))
+        now = self.lock_messages([lease.id], now=now)
+        return bool(self.UNCLAIM.run(self.connection, now=now, **lease._asdict()))
 
     def _backoff(self, lease: Lease, chance: float) -> int:
         row = self.BACKOFF.one(self.connection, id=lease.id)
@@ -168,8 +169,7 @@ class Settle(Subject, Protocol):
         UPDATE mqlite_messages
            SET state = 'deferred',
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
@@ -191,9 +191,17 @@ class Settle(Subject, Protocol):
         if row is None:
             repeated = self.replayed([lease], verb, arguments, now=now)
             return SettleResult("", repeated=True) if repeated else None
-        self._write_receipt(lease, verb, arguments, now=now)
+        self._write_receipts([lease], verb, arguments, now=now)
         return SettleResult(*row)
 
-    @abstractmethod
-    def _write_receipt(self, lease: Lease, verb: str, arguments: str, *, now: int) -> None:
-        """Record that `verb` settled the lease with these arguments."""
+    def _write_receipts(
+        self, leases: Sequence[Lease], verb: str, arguments: str, *, now: int
+    ) -> None:
+        """Record that `verb` settled the leases with these arguments."""
+        self.WRITE_RECEIPTS.run(
+            self.connection,
+            verb=verb,
+            arguments=arguments,
+            expires_at=now + RECEIPT_LIFE_MS,
+            **self.lease_values(leases),
+        )

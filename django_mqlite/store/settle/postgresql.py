@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 
 from ...types import Completion, Lease, State
-from ..base.postgresql import ERRORS, HAS_GIVEN_LEASE, LEASE_INDEX, PostgreSQL
+from ..base.fence import FENCE, LEASE_INDEX, POSTGRESQL_BATCH_FENCE
+from ..base.postgresql import ERRORS, PostgreSQL
 from ..base.rows import SettleResult
-from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
+from ..base.rules import MAX_ERRORS, RECEIPT_LIFE_MS
 from ..base.statement import Statement
 from . import common
 from .common import RETRY_OR_DEAD_LETTER
@@ -20,11 +21,6 @@ APPEND_ERROR = f"""CASE WHEN jsonb_array_length({ERRORS}) >= {MAX_ERRORS}
 RETENTION = f"""coalesce((%(retains)s::bigint[])[{LEASE_INDEX}],
                         (SELECT retain_completed_ms FROM mqlite_queues WHERE name = m.queue))"""
 
-COMPLETIONS = f"""{HAS_GIVEN_LEASE}
-           AND m.state || '' = 'locked' AND {IS_HELD}
-           AND {RETENTION}"""
-"""The live leases of a batch; a statement continues it with a condition on their retention."""
-
 INSERT_RECEIPTS = """INSERT INTO mqlite_settlement_receipts
                (message, lock_token, queue, verb, arguments, expires_at)
         SELECT id, lock_token, queue, 'complete', '', %(expires_at)s"""
@@ -38,15 +34,6 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
           FROM unnest(%(ids)s::bigint[], %(tokens)s::text[], %(queues)s::text[])
                AS lease (id, token, queue)
     """)
-
-    def _write_receipt(self, lease: Lease, verb: str, arguments: str, *, now: int) -> None:
-        self.WRITE_RECEIPTS.run(
-            self.connection,
-            verb=verb,
-            arguments=arguments,
-            expires_at=now + RECEIPT_LIFE_MS,
-            **self.lease_values([lease]),
-        )
 
     # Runs after the fenced write, which waits for another transaction that settles the same lease:
     # the receipt of that transaction is visible by then. Expired receipts are ignored; the reaper
@@ -64,13 +51,11 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
     """)
 
     # A single message is completed as a batch of one, so there is one statement and one query plan.
-    # A completion may set how long its message is kept; otherwise the queue decides. The token,
-    # state and deadline are checked on the row that is deleted, not only in a sub-select: after a
-    # wait only that row is checked again.
+    # A completion may set how long its message is kept; otherwise the queue decides.
     COMPLETE = Statement(f"""
         WITH done AS (
             DELETE FROM mqlite_messages AS m
-             WHERE {COMPLETIONS} = 0
+             WHERE {POSTGRESQL_BATCH_FENCE} AND {RETENTION} = 0
             RETURNING m.id, m.lock_token, m.queue)
         {INSERT_RECEIPTS} FROM done
         RETURNING queue, message, lock_token
@@ -83,7 +68,7 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
                SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
                    result = (%(results)s::text[])[{LEASE_INDEX}]::json,
                    lock_token = NULL, locked_until = 0
-             WHERE {COMPLETIONS} > 0
+             WHERE {POSTGRESQL_BATCH_FENCE} AND {RETENTION} > 0
             RETURNING m.id)
         {INSERT_RECEIPTS}
           FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))
@@ -125,13 +110,11 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
                errors = CASE WHEN %(error)s::jsonb IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR}%(error)s::jsonb) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-          FROM (SELECT id AS target_id,
-                       coalesce(nullif(mqlite_messages.max_delivery_count, 0),
+          FROM (SELECT coalesce(nullif(mqlite_messages.max_delivery_count, 0),
                                 mqlite_queues.max_delivery_count) AS delivery_limit
                   FROM mqlite_messages JOIN mqlite_queues ON name = queue
                  WHERE id = %(id)s) AS target
-         WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
-           AND m.state || '' = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
@@ -143,7 +126,6 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
                errors = CASE WHEN %(error)s::jsonb IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR}%(error)s::jsonb) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state || '' = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
         RETURNING state, visible_at, dead_letter_reason
     """)

@@ -2,11 +2,12 @@
 
 import json
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 from ...types import Completion, Lease, State
+from ..base.fence import FENCE, SQLITE_BATCH_FENCE
 from ..base.rows import SettleResult
-from ..base.rules import IS_HELD, MAX_ERRORS, RECEIPT_LIFE_MS
+from ..base.rules import MAX_ERRORS
 from ..base.sqlite import ERRORS, SQLite
 from ..base.statement import Connection, Statement
 from ..leases.common import Leases
@@ -33,25 +34,10 @@ class SQLiteSettle(SQLite, common.Settle):
     WRITE_RECEIPTS = Statement("""
         INSERT INTO mqlite_settlement_receipts
                (message, lock_token, queue, verb, arguments, expires_at)
-        SELECT CAST(key AS INTEGER), value, %(queue)s, %(verb)s, %(arguments)s, %(expires_at)s
-          FROM json_each(%(tokens)s)
+        SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'),
+               json_extract(value, '$[2]'), %(verb)s, %(arguments)s, %(expires_at)s
+          FROM json_each(%(leases)s)
     """)
-
-    def _write_receipt(self, lease: Lease, verb: str, arguments: str, *, now: int) -> None:
-        self._write_receipts(lease.queue, _tokens([lease]), verb=verb, arguments=arguments, now=now)
-
-    def _write_receipts(
-        self, queue: str, tokens: str, *, verb: str, arguments: str = "", now: int
-    ) -> None:
-        """Record that `verb` settled the leases in `tokens` with these arguments."""
-        self.WRITE_RECEIPTS.run(
-            self.connection,
-            queue=queue,
-            tokens=tokens,
-            verb=verb,
-            arguments=arguments,
-            expires_at=now + RECEIPT_LIFE_MS,
-        )
 
     # Expired receipts are ignored; the reaper deletes them later.
     REPLAYED = Statement("""
@@ -68,23 +54,20 @@ class SQLiteSettle(SQLite, common.Settle):
     # A single message is completed as a batch of one, so there is one statement and one query plan.
     COMPLETE = Statement(f"""
         DELETE FROM mqlite_messages NOT INDEXED
-         WHERE (id, lock_token) IN (SELECT CAST(key AS INTEGER), value FROM json_each(%(tokens)s))
-           AND queue = %(queue)s AND state = 'locked' AND {IS_HELD}
-           AND {RETENTION} = 0
+         WHERE {SQLITE_BATCH_FENCE} AND {RETENTION} = 0
         RETURNING id
     """)
 
+    # IS TRUE leaves the join as the only way to find a row.
     RETAIN = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + done.retain,
                result = done.result, lock_token = NULL, locked_until = 0
-          FROM (SELECT m.id AS completed, json_extract(lease.value, '$[1]') AS token,
-                       json_extract(lease.value, '$[2]') AS result, {RETENTION} AS retain
-                  FROM json_each(%(leases)s) AS lease
+          FROM (SELECT m.id AS completed, given.value AS result, {RETENTION} AS retain
+                  FROM json_each(%(results)s) AS given
                  CROSS JOIN mqlite_messages AS m NOT INDEXED
-                    ON m.id = json_extract(lease.value, '$[0]')) AS done
-         WHERE id = done.completed AND lock_token = done.token AND queue = %(queue)s
-           AND state = 'locked' AND {IS_HELD} AND done.retain > 0
+                    ON m.id = CAST(given.key AS INTEGER)) AS done
+         WHERE id = done.completed AND ({SQLITE_BATCH_FENCE}) IS TRUE AND done.retain > 0
         RETURNING id
     """)
 
@@ -92,7 +75,7 @@ class SQLiteSettle(SQLite, common.Settle):
         self, completions: Mapping[Lease, Completion], *, now: int
     ) -> dict[Lease, SettleResult]:
         pending = completions
-        if len({lease.id for lease in pending}) < len(pending):  # the statements use only the id
+        if len({lease.id for lease in pending}) < len(pending):  # the results have only the id
             held = self.leases.held(list(completions))
             pending = {lease: completions[lease] for lease in held}
         batches: defaultdict[tuple[str, int | None], list[Lease]] = defaultdict(list)
@@ -112,18 +95,17 @@ class SQLiteSettle(SQLite, common.Settle):
         self, batch: list[Lease], completions: Mapping[Lease, Completion], *, now: int
     ) -> list[Lease]:
         """Complete leases that have the same queue and retention; return those that were held."""
-        queue, retain, tokens = batch[0].queue, completions[batch[0]].retain_ms, _tokens(batch)
-        values = {"queue": queue, "retain": retain, "now": now}
-        rows = [] if retain else self.COMPLETE.all(self.connection, tokens=tokens, **values)
+        queue, retain = batch[0].queue, completions[batch[0]].retain_ms
+        values = {"queue": queue, "retain": retain, "now": now, **self.lease_values(batch)}
+        rows = [] if retain else self.COMPLETE.all(self.connection, **values)
         if len(rows) < len(batch):
-            kept = [(lease.id, lease.lock_token, completions[lease].result) for lease in batch]
-            rows += self.RETAIN.all(self.connection, leases=json.dumps(kept), **values)
+            results = json.dumps({lease.id: completions[lease].result for lease in batch})
+            rows += self.RETAIN.all(self.connection, results=results, **values)
         if len(rows) < len(batch):
             ids = {id for (id,) in rows}
             batch = [lease for lease in batch if lease.id in ids]
-            tokens = _tokens(batch)
         if batch:
-            self._write_receipts(queue, tokens, verb="complete", now=now)
+            self._write_receipts(batch, "complete", "", now=now)
         return batch
 
     # The delivery limit is the message's own, or else the queue's. The head of an ordering group
@@ -138,13 +120,11 @@ class SQLiteSettle(SQLite, common.Settle):
                errors = CASE WHEN %(error)s IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR} json(%(error)s)) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-          FROM (SELECT id AS target_id,
-                       coalesce(nullif(mqlite_messages.max_delivery_count, 0),
+          FROM (SELECT coalesce(nullif(mqlite_messages.max_delivery_count, 0),
                                 mqlite_queues.max_delivery_count) AS delivery_limit
                   FROM mqlite_messages JOIN mqlite_queues ON name = queue
                  WHERE id = %(id)s)
-         WHERE m.id = target_id AND m.queue = %(queue)s AND m.lock_token = %(lock_token)s
-           AND m.state = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
         RETURNING state, visible_at, dead_letter_reason
     """)
 
@@ -155,12 +135,6 @@ class SQLiteSettle(SQLite, common.Settle):
                errors = CASE WHEN %(error)s IS NULL THEN {ERRORS_OR_NULL}
                              ELSE {APPEND_ERROR} json(%(error)s)) END,
                lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0
-         WHERE id = %(id)s AND queue = %(queue)s AND lock_token = %(lock_token)s
-           AND state = 'locked' AND {IS_HELD}
+         WHERE {FENCE}
         RETURNING state, visible_at, dead_letter_reason
     """)
-
-
-def _tokens(leases: Iterable[Lease]) -> str:
-    """Return the JSON object from id to token, which SQLite reads without json_extract()."""
-    return json.dumps({lease.id: lease.lock_token for lease in leases})

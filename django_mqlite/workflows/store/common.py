@@ -5,10 +5,11 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from ...store import for_connection
+from ...store.base.fence import FENCE, HAS_LEASE
 from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from .rows import BATCH, CANCEL, EVENT, Counts, Row
-from .sql import COLUMNS, HELD, INSERT, RELEASE, RESET, STEP, VALUES
+from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
 
 
 class Steps(Protocol):
@@ -91,7 +92,7 @@ class Steps(Protocol):
     CANCEL_STATE: Statement = Statement(f"""
         SELECT (SELECT state FROM mqlite_steps
                  WHERE run = %(id)s AND name = '{CANCEL}' AND position = 0)
-          FROM mqlite_messages WHERE id = %(id)s AND lock_token = %(lock_token)s
+          FROM mqlite_messages WHERE {HAS_LEASE}
     """)
 
     def is_cancelled(self, lease: Lease) -> bool | None:
@@ -101,7 +102,7 @@ class Steps(Protocol):
 
     # Writing under the run's lease
 
-    LOCK_AND_RESET: Statement = Statement(f"{RESET} WHERE {HELD}")
+    LOCK_AND_RESET: Statement = Statement(f"{RESET} WHERE {FENCE}")
 
     def lock_and_reset(self, lease: Lease, *, now: int) -> bool:
         """Lock the run and reset its attempts; return False if the lease is lost."""
@@ -165,13 +166,13 @@ class Steps(Protocol):
         """
 
     RESTART: Statement = Statement(
-        f"{RELEASE}, state = 'active', visible_at = %(now)s, body = %(body)s WHERE {HELD}"
+        f"{RELEASE}, state = 'active', visible_at = %(now)s, body = %(body)s WHERE {FENCE}"
     )
 
     def restart(self, lease: Lease, body: bytes, *, now: int) -> None:
         """Delete the steps of a run that save() has locked, and queue it again with this body."""
-        self.DELETE_HISTORY.run(self.connection, run=lease.id)
-        self.RESTART.run(self.connection, body=body, now=now, **lease._asdict())
+        if self.RESTART.run(self.connection, body=body, now=now, **lease._asdict()):
+            self.DELETE_HISTORY.run(self.connection, run=lease.id)
 
     # Writing from outside the run
 

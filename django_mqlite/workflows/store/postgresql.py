@@ -6,8 +6,8 @@ the row of a gather, which a discard of the run writes. The sweep waits for no l
 
 from collections.abc import Sequence
 
+from ...store.base.fence import FENCE, HAS_LEASE
 from ...store.base.postgresql_locks import GROUP_IS_FREE
-from ...store.base.rules import OF_WORKER
 from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
@@ -16,8 +16,8 @@ from .sql import FROM_OPEN, INSERT, IS_STOPPING, STEP, VALUES
 
 IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%(rows)s::tid[])"
 
-HELD = f"""id = %(id)s AND lock_token = %(lock_token)s
-           AND ({OF_WORKER} OR locked_until > coalesce(nullif(%(now)s::bigint, 0), mqlite_now()))"""
+HELD = FENCE.replace("%(now)s", "coalesce(nullif(%(now)s::bigint, 0), mqlite_now())")
+"""The fence of a statement that reads the server's time if `now` is 0."""
 
 LOCK_IF_FREE = f"SELECT true FROM mqlite_messages AS e WHERE {GROUP_IS_FREE} AND e.id ="
 SKIP = "FOR NO KEY UPDATE SKIP LOCKED"
@@ -73,9 +73,11 @@ class PostgreSQLSteps(common.Steps):
     def save(self, lease: Lease, row: Row, *, now: int) -> bool:
         return bool(self.SAVE.all(self.connection, now=now, **lease._asdict(), **row._asdict()))
 
-    SUSPEND = Statement("""
+    # The function checks the token and the deadline once it has the lock, but not the queue.
+    SUSPEND = Statement(f"""
         SELECT mqlite_steps_suspend(
             %(id)s, %(lock_token)s, %(name)s, %(due)s, %(knows_cancel)s, %(now)s)
+          FROM mqlite_messages WHERE {HAS_LEASE}
     """)
 
     def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:

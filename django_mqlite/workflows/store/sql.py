@@ -1,7 +1,6 @@
 """The parts of statements that both databases share."""
 
 from ...message.task_properties import WORKFLOW_ROLE
-from ...store.base.rules import IS_HELD
 from ...store.leases.common import NO_LEASE
 from .rows import BATCH, CANCEL, STATE, Row
 
@@ -13,8 +12,6 @@ INSERT = """INSERT INTO mqlite_steps
                (run, name, kind, state, ordinal, started_at, due, finished_at, value)"""
 VALUES = """%(name)s, %(kind)s, %(state)s, %(ordinal)s, %(started_at)s, %(due)s, %(finished_at)s,
                %(value)s"""
-
-HELD = f"id = %(id)s AND lock_token = %(lock_token)s AND {IS_HELD}"
 
 RESET = "UPDATE mqlite_messages SET delivery_count = 1, interruptions = 0, uncounted_retries = 0"
 """The statement that locks a run, and makes this delivery the first attempt of the next step."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from ...store.base.fence import FENCE
 from ...store.base.statement import Connection, Statement
 from ...types import Lease
 from . import common, sql
@@ -36,7 +37,7 @@ class SQLiteSteps(common.Steps):
 
     CHECK_STEP = Statement(CHECK_STEP)
 
-    SUSPEND = Statement(f"{sql.RELEASE}, state = %(state)s, visible_at = %(at)s WHERE {sql.HELD}")
+    SUSPEND = Statement(f"{sql.RELEASE}, state = %(state)s, visible_at = %(at)s WHERE {FENCE}")
 
     def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
         state = "scheduled" if step.due else "deferred"
@@ -60,7 +61,7 @@ class SQLiteSteps(common.Steps):
             self.end(lease.id, step.name, "done", now=step.finished_at)
         return is_held
 
-    KEEP = Statement(f"{sql.KEEP} WHERE {sql.HELD}")
+    KEEP = Statement(f"{sql.KEEP} WHERE {FENCE}")
 
     SAVE = Statement(f"{INSERT} VALUES (%(run)s, {VALUES}) {sql.OR_REPLACE}")
 

@@ -16,6 +16,7 @@ from tests.support.operations import (
     claim_one,
     enqueue_and_claim,
     overwrite,
+    reap,
     row_of,
     state_of,
 )
@@ -110,7 +111,21 @@ def test_group_waits_for_its_head_that_was_put_off(clock, queue):
 
 
 @pytest.mark.rule("18.2")
-def test_uncounted_retry_is_fenced_and_can_be_repeated(clock, queue):
+def test_uncounted_retry_is_fenced(clock, queue):
+    lost = enqueue_and_claim("jobs")
+    clock.advance(queue.lock_duration)
+    reap()
+    held = claim_one("jobs")
+    before = row_of(held)
+
+    assert not snooze(lost)
+
+    assert row_of(held) == before
+    assert snooze(held)
+
+
+@pytest.mark.rule("18.2")
+def test_uncounted_retry_can_be_repeated(clock, queue):
     message = enqueue_and_claim("jobs")
     assert snooze(message)
     before = row_of(message)

@@ -106,6 +106,12 @@ def test_interruption_is_fenced_in_both_directions(clock, queue):
 
     with pytest.raises(LockLost):
         message.complete()
+    claimed_again = row_of(claim_one("jobs"))
+    assert claimed_again["id"] == message.pk
+    assert interrupt_one(message) == set()
+    with pytest.raises(LockLost):
+        message.complete()
+    assert row_of(message) == claimed_again
     clock.advance(queue.lock_duration)
     before = row_of(lost)
     assert interrupt_one(lost) == set()

@@ -134,7 +134,7 @@ def use_statements(clock):
     assert not store.leases.ended_leases(leases)
     assert not store.leases.leases_in_use(leases)
     assert len(store.leases.held(leases)) == 15
-    assert store.leases.held_token(claimed[0].pk)
+    assert store.leases.held_lease(claimed[0].pk)
     for _ in range(2):
         assert messages.complete_many(claimed[:2]) == [True, True]
     messages.settle(claimed[2], Completion(retain_ms=1_000))

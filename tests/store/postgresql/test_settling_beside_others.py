@@ -87,8 +87,7 @@ FENCED = {
         for_connection(c).leases.interrupt([lease], reason="", now=now_ms()) or None
     ),
     "release_lease": lambda c, lease: (
-        for_connection(c).leases.release_lease(lease.id, lease.lock_token, reason="", now=now_ms())
-        or None
+        for_connection(c).leases.release_lease(lease, reason="", now=now_ms()) or None
     ),
 }
 
