@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from ..limits import UNLIMITED, Bucket, KeyLimits, QueueLimits, Rate
 from .base.postgresql import PostgreSQL
@@ -30,9 +30,23 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
                        WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END"""
 """The columns that queue_limits() reads, for a statement on mqlite_queues."""
 
+RATES = """SELECT rate_count, rate_period_ms, rate_tokens, rate_updated_at,
+               key_rate_count, key_rate_period_ms, updated_at
+          FROM mqlite_queues
+         WHERE name = %(queue)s AND (rate_count > 0 OR key_rate_count > 0)"""
+
+
+class Rates(NamedTuple):
+    """A queue's bucket as it is stored, its rate per key, and the time of its last change."""
+
+    bucket: Bucket | None
+    per_key: Rate | None
+    since: int
+
 
 class Limits(Subject, Protocol):
     LIMITS: Statement
+    LOCK_RATES: Statement
 
     def limits_of(self, queues: Iterable[str], *, now: int) -> dict[str, QueueLimits]:
         """Return the limits of those queues that exist."""
@@ -42,6 +56,15 @@ class Limits(Subject, Protocol):
     @abstractmethod
     def limits_for_claim(self, queue: str, *, now: int, wait: bool = True) -> QueueLimits | None:
         """Return the limits of the queue; no other claim changes their use before the commit."""
+
+    def lock_rates(self, queue: str) -> Rates | None:
+        """Return the rates of the queue, if any; no claim takes a token before the commit."""
+        row = self.LOCK_RATES.one(self.connection, queue=queue)
+        return None if row is None else Rates(_bucket(*row[:4]), _rate(*row[4:6]), row[6])
+
+    @abstractmethod
+    def rates_in_use(self, queue: str) -> bool:
+        """Return whether lock_rates() would have to wait; otherwise take its lock."""
 
     WRITE_BUCKET: Statement = Statement("""
         UPDATE mqlite_queues SET rate_tokens = %(level)s, rate_updated_at = %(updated_at)s
@@ -61,23 +84,29 @@ class Limits(Subject, Protocol):
 def queue_limits(columns: Iterable[Any], *, now: int) -> QueueLimits:
     """Return the values of LIMIT_COLUMNS as limits, with the bucket refilled to `now`."""
     max_in_flight, count, period_ms, tokens, updated_at, *per_key, in_flight, first_expiry = columns
-    bucket = None
-    if count > 0 and period_ms > 0:  # other programs may have written anything
-        rate = Rate(count=count, period_ms=period_ms)
-        bucket = Bucket(rate=rate, level=tokens, updated_at=updated_at).at(now)
+    bucket = _bucket(count, period_ms, tokens, updated_at)
     return QueueLimits(
         at=now,
         max_in_flight=max_in_flight,
         in_flight=in_flight,
         first_expiry=first_expiry,
-        bucket=bucket,
+        bucket=bucket and bucket.at(now),
         keys=_key_limits(*per_key) if any(per_key) else None,
     )
 
 
 def _key_limits(max_in_flight: int, count: int, period_ms: int, fair: int) -> KeyLimits:
-    rate = Rate(count=count, period_ms=period_ms) if count > 0 and period_ms > 0 else None
-    return KeyLimits(max_in_flight=max_in_flight, rate=rate, fair=bool(fair))
+    return KeyLimits(max_in_flight=max_in_flight, rate=_rate(count, period_ms), fair=bool(fair))
+
+
+def _bucket(count: int, period_ms: int, level: int, updated_at: int) -> Bucket | None:
+    rate = _rate(count, period_ms)
+    return rate and Bucket(rate=rate, level=level, updated_at=updated_at)
+
+
+def _rate(count: int, period_ms: int) -> Rate | None:
+    is_set = count > 0 and period_ms > 0  # other programs may have written anything
+    return Rate(count=count, period_ms=period_ms) if is_set else None
 
 
 class SQLiteLimits(SQLite, Limits):
@@ -93,6 +122,12 @@ class SQLiteLimits(SQLite, Limits):
         With the write lock held, there is nothing to `wait` for.
         """
         return self.limits_of([queue], now=now).get(queue)
+
+    LOCK_RATES = Statement(RATES)
+
+    def rates_in_use(self, queue: str) -> bool:
+        """Return False: with the write lock held, no other transaction holds a row."""
+        return False
 
 
 # NO KEY, because storing a message locks the key of its queue. After a wait, the inner query has
@@ -114,6 +149,15 @@ class PostgreSQLLimits(PostgreSQL, Limits):
           FROM mqlite_queues
          WHERE name = ANY (%(queues)s::text[])
     """)
+
+    LOCK_RATES = Statement(f"{RATES} FOR NO KEY UPDATE")
+
+    RATES_IN_USE = Statement(
+        f"SELECT EXISTS ({RATES}) AND NOT EXISTS ({RATES} FOR NO KEY UPDATE SKIP LOCKED)"
+    )
+
+    def rates_in_use(self, queue: str) -> bool:
+        return bool(self.RATES_IN_USE.value(self.connection, queue=queue))
 
     LOCK_LIMITS = Statement(f"{LIMITED_QUEUE}) AS locked")
 

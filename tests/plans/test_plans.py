@@ -282,6 +282,7 @@ EXPECTED = {
     "turns.TOGGLE_ADMISSION": {BY_ID},
     "turns.TAKE_DIRTY_KEYS": {KEY_IN_STATE, KEY_BELOW_TURN},
     "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
+    "turns.END_RESERVATION": {BY_ID, KEY_BELOW_TURN},
     "turns.RESERVE": {BY_ID},
     "turns.WITHDRAW": {BY_ID},
     "turns.UNTRACKED": {HEADS},

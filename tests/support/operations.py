@@ -9,6 +9,7 @@ from django.db import OperationalError, connection, models
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
+from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted, Settlement
 from django_mqlite.queue.workers import register
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import Released
@@ -26,6 +27,12 @@ def claim_one(queue: Queue | str, **options: Any) -> Message:
 def claim_as_worker(queue: Queue | str, limit: int = 1) -> list[Message]:
     options = {"limit": limit, "worker": "w1", "secret": new_secret()}
     return Message.objects.settle_and_claim([], [str(queue)], **options)[1]
+
+
+def give_back(*messages: Message, outcome: NotStarted = UNSTARTED) -> list[bool | None]:
+    """Return claimed messages that have not started, as a worker does."""
+    settlements = [Settlement(message, outcome) for message in messages]
+    return list(Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")[0])
 
 
 def outage() -> OperationalError:

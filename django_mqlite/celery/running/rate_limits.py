@@ -7,11 +7,11 @@ from celery.utils.time import rate
 
 from ...exceptions import Reject, Retry
 from ...models import Message
-from ...queue.delivery.settle import Settlement, restoring_states
+from ...queue.delivery.settle import NotStarted, Settlement, restoring_states
 from ...queue.delivery.under_lease import holds_lease, retrying
 from ...queue.support.decorator import operation
 from ...transactions import write_transaction
-from ...types import Abandonment, Completion
+from ...types import Completion
 from ..runs import TaskRun
 from ..store import Records
 
@@ -57,7 +57,7 @@ def _postpone(using: str, run: TaskRun, interval: int) -> bool:
         retry_at = min(token_at if is_near else max(token_at, last + interval), now + LONGEST_WAIT)
         records.set_rate(name, taken, max(last, retry_at))
         records.forget_postponements(message.pk)
-        run.outcome = Abandonment(delay_ms=math.ceil((retry_at - now) / 1000), counts=False)
+        run.outcome = NotStarted(delay_ms=math.ceil((retry_at - now) / 1000))
         cause = Retry(f"the task's rate_limit is {run.task.rate_limit}")
         Message.objects.db_manager(using).settle(message, run.outcome, error=cause)
     message.delivery.mark_settled(suspended=True)

@@ -8,6 +8,7 @@ from copy import copy
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
+from itertools import compress
 from random import random
 from typing import TYPE_CHECKING, Any, cast
 
@@ -42,6 +43,7 @@ from .failure_logs import traceback_for_log, traceback_if_new
 from .leases import LeaseOperations, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
 from .progress import keep_newest_progress
+from .refunds import refund_tokens
 from .state import Delivery
 
 if TYPE_CHECKING:
@@ -49,7 +51,15 @@ if TYPE_CHECKING:
 
 ContextValues = Mapping[ContextVar[Any], object]
 
-UNSTARTED = Abandonment(delay_ms=0, counts=False)
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NotStarted(Abandonment):
+    """An uncounted retry of a message whose code has not run, so its rate tokens are refunded."""
+
+    counts: bool = False
+
+
+UNSTARTED = NotStarted(delay_ms=0)
 """The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
 
 
@@ -136,14 +146,18 @@ def settle(
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases, completions = [], {}
+    leases, completions, unstarted = [], {}, []
     for settlement in settlements:
         leases.append(lease := settlement.message.lease)
         if lease is not None and isinstance(settlement.outcome, Completion):
             completions[lease] = settlement
-    if len(settlements) > max(1, len(completions)):  # several statements follow
+        elif lease is not None and isinstance(settlement.outcome, NotStarted):
+            unstarted.append(lease)
+    if unstarted or len(settlements) > max(1, len(completions)):  # several statements follow
         # In one order, so that two such batches cannot deadlock.
         for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
+    # A repeated settle succeeds too, so only the leases that are held now get a refund.
+    claims = for_connection(connection).leases.held(unstarted) if unstarted else {}
     completed = _complete(connection, completions, now=now) if completions else {}
     if len(completed) == len(settlements):
         held = [True] * len(settlements)
@@ -154,6 +168,9 @@ def settle(
             else lease is not None and _settle_one(connection, settlement, lease, now=now)
             for settlement, lease in zip(settlements, leases, strict=True)
         ]
+    if claims:
+        settled = set(compress(leases, held))
+        refund_tokens(connection, [claims[lease] for lease in claims if lease in settled], now=now)
     notify_for_settled(connection, settlements)
     return held
 
@@ -191,6 +208,8 @@ def settle_or_postpone(
     if checked:
         held_rows = store.leases.leases_in_use(checked, to_delete=True)
         in_use |= {lease.id for lease in held_rows}
+        unstarted = _leases(s for s in settlements if isinstance(s.outcome, NotStarted))
+        in_use |= {lease.id for lease in unstarted if store.limits.rates_in_use(lease.queue)}
     if not in_use:
         return settle(connection, settlements, now=now)
     leases = _leases(s for s in settlements if s.message.id in in_use)

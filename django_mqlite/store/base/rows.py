@@ -101,6 +101,7 @@ class HeldRow(NamedTuple):
     delivery_count: int
     locked_by: str | None
     locked_at: int
+    limit_key: str | None
     in_flight_limited: int
 
 

@@ -66,7 +66,7 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 class PostgreSQLLeases(PostgreSQL, common.Leases):
     HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
-               m.delivery_count, m.locked_by, m.locked_at,
+               m.delivery_count, m.locked_by, m.locked_at, m.limit_key,
                (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
                   FROM mqlite_queues WHERE name = m.queue)
           FROM mqlite_messages AS m

@@ -131,9 +131,11 @@ class Settle(Subject, Protocol):
             return result
         return self.abandon(lease, now=now, delay=delay, chance=0, error=error)
 
+    # It was this message's turn, so it is admitted with the lowest one: see turns/common.py.
     UNCLAIM: Statement = Statement(f"""
         UPDATE mqlite_messages
-           SET state = 'active', delivery_count = delivery_count - 1, {NO_LEASE}
+           SET state = 'active', delivery_count = delivery_count - 1, {NO_LEASE},
+               turn = CASE WHEN turn IS NOT NULL THEN 1 END
          WHERE {FENCE}
     """)
 

@@ -19,7 +19,7 @@ the change, so a crash loses none, and a sender does not need to lock the key.
 
 import json
 from abc import abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from ...limits import Bucket, Rate
@@ -62,6 +62,7 @@ class Turns(Subject, Protocol):
     DELETE_CHOSEN: Statement
     WITHDRAW: Statement
     RESERVE: Statement
+    END_RESERVATION: Statement
     ACTIVATE_RESERVED: Statement
     MARK_IN_FLIGHT_DIRTY: Statement
     BUCKETS: Statement
@@ -208,21 +209,32 @@ class Turns(Subject, Protocol):
         """Make each admitted candidate reserved until the time of its key's next token."""
         self.RESERVE.run(self.connection, ids=self.array(times), times=json.dumps(times))
 
+    def end_reservation(self, queue: str, limit_key: str, *, now: int) -> None:
+        """Return the key's reserved message to its backlog, because a token was refunded."""
+        self.END_RESERVATION.run(self.connection, queue=queue, key=f"key:{limit_key}", now=now)
+
     def apply_options(self, queue: str, *, now: int) -> None:
         """Mark the keys that wait for a lease or a token dirty, because their limits changed."""
         self.ACTIVATE_RESERVED.run(self.connection, queue=queue, now=now)
         self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
 
-    def buckets(self, queue: str, keys: Iterable[str], rate: Rate, now: int) -> dict[str, Bucket]:
+    def buckets(self, queue: str, keys: Collection[str], rate: Rate, now: int) -> dict[str, Bucket]:
         """Return the token bucket of each limit key at `now`. Without a row, it is full."""
         full = Bucket(rate=rate, level=rate.count * rate.period_ms, updated_at=now)
-        buckets = dict.fromkeys(keys, full)
-        names = self.array(f"rate:{key}" for key in buckets)
+        stored = self.stored_buckets(queue, keys, rate, now)
+        return {key: stored.get(key, full).at(now) for key in keys}
+
+    def stored_buckets(
+        self, queue: str, keys: Iterable[str], rate: Rate, now: int
+    ) -> dict[str, Bucket]:
+        """Return the buckets that have a row, as their last claim has left them."""
+        buckets = {}
+        names = self.array(f"rate:{key}" for key in keys)
         for name, stored in self.BUCKETS.all(self.connection, queue=queue, names=names, now=now):
             count, period_ms, level, updated_at = json.loads(stored)
             then = Rate(count=count, period_ms=period_ms)
             bucket = Bucket(rate=then, level=level, updated_at=updated_at)
-            buckets[name.removeprefix("rate:")] = bucket.with_rate(rate).at(now)
+            buckets[name.removeprefix("rate:")] = bucket.with_rate(rate)
         return buckets
 
     def write_buckets(self, queue: str, buckets: Mapping[str, Bucket]) -> None:

@@ -13,7 +13,7 @@ from ..base.rules import IS_LARGE
 from ..base.statement import Statement
 from ..claim.postgresql import DELETED_COLUMNS, IS_OPEN, LOCK
 from . import common
-from .common import KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
+from .common import IN_KEY_INDEX, IS_RESERVED, KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
 
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
@@ -91,6 +91,17 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
         UPDATE mqlite_messages
            SET state = 'scheduled', visible_at = {TIME}, turn = -{TIME}
          WHERE id = ANY (%(ids)s::bigint[]) AND state || '' = 'active'
+    """)
+
+    # Served by mqlite_messages_key.
+    END_RESERVATION = Statement(f"""
+        UPDATE mqlite_messages
+           SET state = 'active', visible_at = least(visible_at, %(now)s), turn = 0
+         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages AS m
+                                WHERE m.queue = %(queue)s AND {OWN_KEY} = %(key)s AND {IN_KEY_INDEX}
+                                  AND m.state || '' = 'scheduled' AND {IS_RESERVED}
+                                ORDER BY m.turn
+                                  FOR NO KEY UPDATE SKIP LOCKED))
     """)
 
     # Served by mqlite_messages_scheduled (queue, visible_at). `turn = -visible_at` means reserved.

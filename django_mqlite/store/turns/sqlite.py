@@ -148,6 +148,13 @@ class SQLiteTurns(SQLite, common.Turns):
          WHERE id = withdrawn AND state = 'active'
     """)
 
+    END_RESERVATION = Statement(f"""
+        UPDATE mqlite_messages NOT INDEXED
+           SET state = 'active', visible_at = min(visible_at, %(now)s), turn = 0
+         WHERE id IN (SELECT id FROM {OF_KEY.format("%(key)s")}
+                         AND m.state || '' = 'scheduled' AND {IS_RESERVED})
+    """)
+
     # Served by mqlite_messages_scheduled (queue, visible_at). `+turn = -visible_at` means reserved;
     # the plus sign keeps the planner from searching an index by `turn`.
     ACTIVATE_RESERVED = Statement("""

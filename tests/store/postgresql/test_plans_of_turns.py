@@ -10,6 +10,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
 from tests.support.engines import execute
+from tests.support.operations import give_back
 from tests.support.reads import reads
 
 pytestmark = [
@@ -77,6 +78,7 @@ def use_statements(clock):
     deferred.defer()
     assert messages.claim_deferred("jobs", [deferred.pk])
     Queue.objects.configure("jobs", rate_per_key="1/s")
+    assert all(give_back(*messages.claim("jobs", limit=2)))
     messages.claim("jobs", limit=2)
     assert queues_waiting_for_keys("default") == ["jobs"]
     clock.advance(1)
