@@ -225,6 +225,8 @@ class Connection:
     def _result_of(self, reply: StreamReply, *, left_out: int) -> Json:
         if left_out and (not reply.error or reply.error.get("code") == "TRANSACTION_TIMEOUT"):
             raise RequestFailure(TOOK_TOO_LONG, ends_stream=True)
+        if reply.error and reply.error.get("code") == "BLOCKED":  # by an operator or a quota
+            raise RequestFailure(reply.error["message"], is_final=True)
         self._has_begun, self._unsent = self.in_transaction, []
         if reply.error is None:
             return reply.results[-1]

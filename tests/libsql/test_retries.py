@@ -2,7 +2,7 @@
 
 import os
 import socket
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from django.db import IntegrityError, transaction
@@ -32,6 +32,7 @@ READ, WRITE, OTHER = "SELECT x FROM t", "INSERT INTO t VALUES (1)", "DELETE FROM
 EXPIRED = 400, b'{"message":"The stream has expired due to inactivity","code":"STREAM_EXPIRED"}'
 BUSY = 429, b'{"error":"Timed out while opening database connection"}'
 TIMEOUT = {"message": "Transaction timed out", "code": "TRANSACTION_TIMEOUT"}
+BLOCKED = {"message": "Operation was blocked: quota", "code": "BLOCKED"}
 NO_ROW_WRITTEN = pipeline_reply([RESULT | {"affected_row_count": 0}] * 9)
 
 UNCERTAIN = {
@@ -114,6 +115,19 @@ def test_commit_of_an_ended_transaction_is_known_to_have_failed(remote, stub, fa
         write_despite_rollback("remote", lambda: execute(remote, WRITE))
 
     assert (stub.count(OTHER), stub.count(WRITE)) == (1, 2)
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_blocked_database_is_unavailable(remote, stub, is_atomic):
+    stub.fail(WRITE, pipeline_reply([None, RESULT, RESULT], [BLOCKED]))
+    block = transaction.atomic("remote") if is_atomic else nullcontext()
+
+    with pytest.raises(ServerUnavailable, match="blocked: quota"), block:
+        execute(remote, OTHER)
+        execute(remote, WRITE)
+
+    assert (stub.count(WRITE), stub.count("COMMIT")) == (1, 0)
+    assert execute(remote, READ)
 
 
 @pytest.mark.sample
