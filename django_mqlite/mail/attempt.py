@@ -1,7 +1,7 @@
 """Pass a mail to the real backend, and find out which recipients it was sent to."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from email.utils import parseaddr
 from smtplib import SMTP, SMTPRecipientsRefused
@@ -12,12 +12,14 @@ from .failures import (
     Failure,
     NotAccepted,
     Verdict,
+    before_transmission,
     failure_of,
     recipient_verdict,
     refusal_of_recipients,
     summary_of,
 )
 from .stored import StoredEmail
+from .traffic import Traffic
 
 ACCEPTED = {"sent", "queued", "unknown"}
 """Anymail's statuses of a recipient whose mail the provider has taken."""
@@ -58,9 +60,10 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
     recipients, headers = email.recipients(), dict(email.extra_headers)
     connection = getattr(backend, "connection", None)
     replies = smtp.SmtpReplies(connection, timeout) if isinstance(connection, SMTP) else None
+    traffic = Traffic()
     count = error = None
     try:
-        with replies.recording() if replies else nullcontext():
+        with (replies or traffic).recording():
             count = backend.send_messages([email])
     except Exception as raised:  # noqa: BLE001 - the mail may have been sent nonetheless
         error = raised
@@ -74,6 +77,8 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
         attempt = _plain_attempt(email, count, error)
     if attempt.sent:
         attempt.late_error = error
+    elif attempt.failure and traffic.has_stopped_early:
+        attempt.failure = before_transmission(attempt.failure)
     return _as_written(attempt, recipients)
 
 
@@ -96,8 +101,7 @@ def _smtp_attempt(replies: smtp.SmtpReplies, error: Exception | None) -> Attempt
         refusal = SMTPRecipientsRefused(dict(replies.refused))  # type: ignore[arg-type]
         attempt.failure = refusal_of_recipients(refusal, replies.refused.values())
     else:
-        failure = failure_of(error)  # a lost reply before the end of the data leaves no doubt
-        attempt.failure = failure._replace(verdict=min(failure.verdict, Verdict.UNAVAILABLE))
+        attempt.failure = before_transmission(failure_of(error))
     return attempt
 
 

@@ -4,8 +4,16 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from enum import IntEnum, auto
 from smtplib import SMTPRecipientsRefused, SMTPResponseException, SMTPSenderRefused
-from traceback import walk_tb
 from typing import Any, NamedTuple
+
+from .replies import (
+    ABOUT_MAILBOX,
+    FULL_MAILBOX,
+    blames_account,
+    blames_mail,
+    without_names,
+    wording_of,
+)
 
 Reply = tuple[int, bytes | str]
 
@@ -40,33 +48,12 @@ class NotAccepted(Exception):
     """The real backend raised no error, but did not get the mail accepted."""
 
 
-# These common faults are recognized at the first mail. refusals.py finds all others by repetition.
-ACCOUNT_FAULT = re.compile(
-    r"quota|credits|limit|throttl|too many (?!recip)|suspen|paused|authenticat|api.?(key|token)"
-    r"|to relay|relay(ing)? (access|den|not)|not verified|SendAsDenied|magnificent api"
-    r"|sender (address rejected|signature|identity)",
-    re.IGNORECASE,
-)
-MAIL_FAULT = re.compile(
-    r"(?<![\w.])5\.(1\.(10|[12367])|2\.[13]|3\.4)\b|\bsize\b|too (big|large|long)|recipient count",
-    re.IGNORECASE,
-)
-UNKNOWN_ADDRESS = re.compile(
-    r"unroute?able address|(unknown|no such) user|user unknown", re.IGNORECASE
-)
-"""The words of servers that send no enhanced status code, such as Exim."""
-PLAIN_WORD = re.compile(r"(?<![\w.-])[A-Z]?[a-z]+(?![\w-]|\.\w)")
-"""A word that is not part of an id or a host name, which differ from mail to mail."""
-FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full|quota)|over.?quota", re.IGNORECASE)
-ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account)", re.IGNORECASE)
 ERROR_WITH_200 = re.compile(
     r'\A\s*{\s*"status":\s*"(parameter-)?error"'  # Postal
     r'|\A(?!.*"MessageID").*"ErrorCode":\s*[1-9]'  # a batch of which Postmark has sent nothing
     r"|\AMailgun Magnificent API",  # a wrong URL
     re.DOTALL,
 )
-ADDRESS = re.compile(r"[^\s\"'@]{0,256}@[^\s\"']*")
-MAX_REPLY = 2_000
 
 SES_REFUSALS = {
     "BadRequestException", "InvalidParameterValue", "MessageRejected",
@@ -81,7 +68,8 @@ NEVER_CONNECTED = {
 }  # fmt: skip
 REPLY_LOST = {
     "BadStatusLine", "ChunkedEncodingError", "ConnectionClosedError", "ConnectionResetError",
-    "IncompleteRead", "ProtocolError", "ReadTimeout", "ReadTimeoutError", "TimeoutError",
+    "IncompleteRead", "ProtocolError", "ReadTimeout", "ReadTimeoutError", "SMTPServerDisconnected",
+    "TimeoutError",
 }  # fmt: skip
 INVALID = {"AnymailRecipientsRefused", "TypeError", "ValueError"}
 
@@ -91,7 +79,7 @@ def failure_of(error: Exception, response: Any = None) -> Failure:
     if isinstance(error, SMTPRecipientsRefused):
         return refusal_of_recipients(error, error.recipients.values())
     if isinstance(error, SMTPResponseException):
-        wording = _wording(_last_line(error.smtp_error))
+        wording = wording_of(_last_line(error.smtp_error))
         return Failure(_smtp_verdict(error), error, summary_of(error), wording)
     response = getattr(error, "response", None) if response is None else response
     if isinstance(response, Mapping) and "ResponseMetadata" in response:
@@ -101,6 +89,15 @@ def failure_of(error: Exception, response: Any = None) -> Failure:
     if isinstance(status := getattr(error, "status_code", None), int):
         return _http_failure(error, status, str(getattr(error, "body", "")))
     return Failure(_verdict_by_class(error), error, summary_of(error))
+
+
+def before_transmission(failure: Failure) -> Failure:
+    """Return the failure of a mail that was not transmitted, so a lost reply leaves no doubt."""
+    # httpx bypasses http.client, and a backend may have turned to it after another one failed.
+    is_unseen = any(type(link).__module__ == "httpx" for link in _chain(failure.error))
+    if failure.verdict != Verdict.UNCONFIRMED or is_unseen:
+        return failure
+    return failure._replace(verdict=Verdict.UNAVAILABLE)
 
 
 def summary_of(error: Exception) -> str:
@@ -115,39 +112,39 @@ def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failu
     """Judge the replies of an SMTP server that has accepted none of the recipients."""
     verdict = max((recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
     codes = sorted({code for code, _ in replies})
-    wording = max((_wording(_last_line(text)) for _, text in replies), default="")
+    wording = max((wording_of(_last_line(text)) for _, text in replies), default="")
     return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}", wording)
 
 
 def is_recipient_limit(code: int, reply: bytes | str) -> bool:
     """Return whether the server takes no more recipients for this mail (RFC 5321, 4.5.3.1.10)."""
-    text = _words(reply)
+    text = without_names(reply)
     is_explicit = re.search(r"\b[45]\.5\.3\b|too many recipients", text, re.IGNORECASE)
     return code != 421 and (bool(is_explicit) or (code == 452 and not FULL_MAILBOX.search(text)))
 
 
 def recipient_verdict(code: int, reply: bytes | str) -> Verdict:
     """Judge the refusal of one recipient."""
-    text = _words(reply)
+    text = without_names(reply)
     if code in (421, 530):
         return Verdict.UNAVAILABLE
     if FULL_MAILBOX.search(text):
         return Verdict.DEFERRED
-    if _blames_account(text):  # "This mailbox is suspended" must not pause other mail
+    if blames_account(text):  # "This mailbox is suspended" must not pause other mail
         return Verdict.DEFERRED if ABOUT_MAILBOX.search(text) else Verdict.UNAVAILABLE
     return Verdict.REFUSED if code >= 500 else Verdict.DEFERRED
 
 
 def _smtp_verdict(error: SMTPResponseException) -> Verdict:
     """Judge the refusal of the sender or of the data."""
-    code, text = error.smtp_code, _words(error.smtp_error)
+    code, text = error.smtp_code, without_names(error.smtp_error)
     if code != 421 and FULL_MAILBOX.search(text):
         return Verdict.DEFERRED
-    if code < 500 or code in (530, 534, 535, 538) or _blames_account(text):
+    if code < 500 or code in (530, 534, 535, 538) or blames_account(text):
         return Verdict.UNAVAILABLE
     # A sender is refused for its syntax or the announced size, or else for the account's rights.
     if isinstance(error, SMTPSenderRefused) and code not in (501, 552):
-        return Verdict.REFUSED if MAIL_FAULT.search(text) else Verdict.UNAVAILABLE
+        return Verdict.REFUSED if blames_mail(text) else Verdict.UNAVAILABLE
     return Verdict.REFUSED
 
 
@@ -156,11 +153,11 @@ def _http_failure(error: Exception, status: int, text: str) -> Failure:
         verdict = Verdict.UNCONFIRMED
     elif status < 300 and not ERROR_WITH_200.search(text):
         verdict = Verdict.UNREADABLE
-    elif status in (200, 400, 406, 409, 413, 415, 422) and not _blames_account(_words(text)):
+    elif status in (200, 400, 406, 409, 413, 415, 422) and not blames_account(without_names(text)):
         verdict = Verdict.REFUSED
     else:
         verdict = Verdict.UNAVAILABLE
-    return Failure(verdict, error, f"HTTP {status}", _wording(_words(text)))
+    return Failure(verdict, error, f"HTTP {status}", wording_of(without_names(text)))
 
 
 def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
@@ -177,18 +174,15 @@ def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
     else:
         verdict = Verdict.UNAVAILABLE
     summary = f"SES {', '.join(sorted(map(str, codes)))}"
-    return Failure(verdict, error, summary, _wording(_words(text)))
+    return Failure(verdict, error, summary, wording_of(without_names(text)))
 
 
 def _verdict_by_class(error: Exception) -> Verdict:
     own = {kind.__name__ for kind in type(error).__mro__}
     names = {kind.__name__ for link in _chain(error) for kind in type(link).__mro__}
-    # The class of a timeout or a reset does not show how far the request had got.
-    frames = (frame for link in _chain(error) for frame, _ in walk_tb(link.__traceback__))
-    calls = {(frame.f_globals.get("__name__"), frame.f_code.co_name) for frame in frames}
-    if names & NEVER_CONNECTED or ("ssl", "do_handshake") in calls:
+    if names & NEVER_CONNECTED:
         return Verdict.UNAVAILABLE
-    if names & REPLY_LOST or ("smtplib", "data") in calls:
+    if names & REPLY_LOST:
         return Verdict.UNCONFIRMED
     if "OSError" in names:  # before INVALID, because a bad certificate is also a ValueError
         return Verdict.UNAVAILABLE
@@ -203,22 +197,6 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__ or error.__context__
 
 
-def _blames_account(text: str) -> bool:
-    return bool(ACCOUNT_FAULT.search(text)) and not MAIL_FAULT.search(text)
-
-
-def _wording(text: str) -> str:
-    if MAIL_FAULT.search(text) or UNKNOWN_ADDRESS.search(text):
-        return ""
-    return " ".join(PLAIN_WORD.findall(text)) or "no words"
-
-
 def _last_line(reply: bytes | str) -> str:
     """Skip details: Exim explains a refused sender once per session, as if it were a recipient."""
-    return _words(reply).rpartition("\n")[2]
-
-
-def _words(reply: bytes | str) -> str:
-    """Return the text of a reply without its addresses, which may contain any word."""
-    text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
-    return ADDRESS.sub("", text[:MAX_REPLY])
+    return without_names(reply).rpartition("\n")[2]

@@ -5,7 +5,7 @@ A mail that was kept fails only on evidence, so a new process, which has none, k
 """
 
 from collections import Counter
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import timing
 from ..models import Message
@@ -14,6 +14,8 @@ from .outages import MAX_FAILURES, Mail
 
 KEPT = "the account may be at fault"
 """The part of an error's text by which later attempts recognize a kept mail."""
+
+KEPT_WITH_OTHERS = f"{KEPT}, because other mail was refused too"
 
 MAX_ATTEMPTS_ALONE = 8
 """The refusals of one recipient after which its mail fails, if others are not refused too."""
@@ -28,37 +30,61 @@ QUIET_MS = 3_600_000
 MAX_REMEMBERED = 1_000
 
 
+class KeptRefusal(NamedTuple):
+    """An earlier refusal after which the mail was retried."""
+
+    at: int
+    with_others: bool
+
+
 class Refusals:
     """The refusals of one server that do not show who is at fault, and its successes."""
 
     def __init__(self) -> None:
         self._series: dict[str, Counter[int]] = {}
         """For each wording, the refusals of the first few recipients since the last success."""
+        self._in_series_at: dict[int, int] = {}
+        """For the recipients of each full series, the time at which it became full."""
         self._accepted: dict[str, dict[str, int]] = {}
         """For each sender, the last few domains that it has reached, and when."""
-        self._count = self._counted_at = self._recovered_at = 0
+        self._count = self._counted_at = self._recovered_at = self._succeeded_at = 0
         self._pause_at = MAX_FAILURES
 
     def note_success(self, mail: Mail) -> None:
-        self._series, self._count = {}, 0
+        self._series, self._count, self._succeeded_at = {}, 0, timing.now_ms()
         domains = self._accepted.get(mail.sender, {})
         _remember(domains, mail.domain, timing.now_ms(), ENOUGH_DOMAINS)
         _remember(self._accepted, mail.sender, domains, MAX_REMEMBERED)
-        if _kept_at(mail.message):
+        if _kept_refusals(mail.message):
             self._recovered_at = timing.now_ms()
 
-    def keeps(self, mail: Mail, wording: str, *, has_other_mail: bool) -> bool:
-        """Note a refusal; return whether to retry the mail."""
-        series, kept_at = self._series.get(wording, Counter()), _kept_at(mail.message)
+    def reason_to_keep(self, mail: Mail, wording: str, *, has_other_mail: bool) -> str | None:
+        """Note a refusal; return why the mail is retried, or None if it fails."""
+        series, earlier = self._series.get(wording, Counter()), _kept_refusals(mail.message)
         if len(series) == MAX_FAILURES:
-            return True
-        if kept_at and self._has_worked(mail, since=kept_at):
-            return False
+            return KEPT_WITH_OTHERS
+        if earlier and self._has_worked(mail, since=earlier[0].at):
+            return None
         series[mail.recipients_hash] += 1
         _remember(self._series, wording, series, MAX_REMEMBERED)
-        if kept_at:
-            return series[mail.recipients_hash] < MAX_ATTEMPTS_ALONE
-        return has_other_mail or len(series) == MAX_FAILURES
+        if len(series) == MAX_FAILURES:
+            for recipients in series:
+                _remember(self._in_series_at, recipients, timing.now_ms(), MAX_REMEMBERED)
+            return KEPT_WITH_OTHERS
+        if not earlier:
+            return KEPT if has_other_mail else None
+        if series[mail.recipients_hash] >= MAX_ATTEMPTS_ALONE:
+            return None
+        return self._reason_to_keep_again(mail, earlier)
+
+    def _reason_to_keep_again(self, mail: Mail, earlier: list[KeptRefusal]) -> str | None:
+        """Count the refusals that are stored with the mail, because each success ends a series."""
+        enqueued_at = timing.epoch_ms(mail.message.enqueued_at)
+        if earlier[0].with_others or self._in_series_at.get(mail.recipients_hash, 0) >= enqueued_at:
+            return KEPT_WITH_OTHERS
+        count = 1 + sum(refusal.at > self._recovered_at for refusal in earlier)
+        accepts_others = self._succeeded_at >= earlier[-1].at
+        return None if accepts_others and count >= MAX_ATTEMPTS_ALONE else KEPT
 
     def _has_worked(self, mail: Mail, *, since: int) -> bool:
         """If a kept mail has succeeded, the fault comes and goes, as an hourly quota does."""
@@ -77,13 +103,17 @@ class Refusals:
         return True
 
 
-def _kept_at(message: Message) -> int:
-    """Return when the mail was last kept after a refusal, or 0. A redrive starts afresh."""
+def _kept_refusals(message: Message) -> list[KeptRefusal]:
+    """Return the mail's earlier refusals, newest first. A redrive starts afresh."""
     errors = stored_failures(message.errors)[::-1][: message.delivery_count - 1]
-    return next((e.get("failed_at", 0) for e in errors if KEPT in e.get("message", "")), 0)
+    return [
+        KeptRefusal(error.get("failed_at", 0), KEPT_WITH_OTHERS in error["message"])
+        for error in errors
+        if KEPT in error.get("message", "")
+    ]
 
 
-def _remember(entries: dict[str, Any], key: str, value: object, limit: int) -> None:
+def _remember(entries: dict[Any, Any], key: object, value: object, limit: int) -> None:
     """Store the value as the newest entry, and drop the oldest beyond the limit."""
     entries.pop(key, None)
     entries[key] = value

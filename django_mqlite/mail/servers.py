@@ -18,7 +18,7 @@ from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
 from .outages import MAX_FAILURES, MAX_PAUSE_MS, Mail, Outage
-from .refusals import KEPT, Refusals
+from .refusals import Refusals
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -124,11 +124,14 @@ class Server:
             return failure
         has_other_mail = has_other_messages(mail.message)  # their replies will decide
         with self._changed:
-            is_kept = self._refusals.keeps(mail, failure.wording, has_other_mail=has_other_mail)
+            reason = self._refusals.reason_to_keep(
+                mail, failure.wording, has_other_mail=has_other_mail
+            )
             if mail.message.delivery_count == 1 and self._refusals.needs_pause(failure.wording):
                 self._outage.record(mail, failure, affects_all=False, count=MAX_FAILURES)
-        kept = Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}; {KEPT}")
-        return kept if is_kept else failure
+        if reason is None:
+            return failure
+        return Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}; {reason}")
 
     def _acquire(self, mail: Mail, new: Session) -> Session:
         """Return an idle session, or open the new one. Raises NotConnected and Retry."""

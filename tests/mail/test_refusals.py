@@ -1,5 +1,6 @@
 """Refusals in unknown words: a fault of the account keeps the mails, and a bad address fails."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 from random import Random
 
@@ -139,6 +140,38 @@ def test_success_of_another_sender_does_not_fail_the_mails(server, clock):
         run_for_hours(clock)
 
     assert (received(server), unsent()) == ([ANN] * 3, {"waiting": news})
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("sender", ["shop@example.com", "other@example.com"])
+def test_eighth_refusal_is_final_beside_other_mail(server, clock, sender, restarts):
+    refuse(server, [BOB])
+    send(BOB)
+
+    for hour in range(9):
+        with servers.remembered() if restarts else nullcontext():
+            send_mail("Hi", "", sender, ["staff@local.example"])
+            drain(retries=False)
+            run_for_hours(clock, min(hour, 1))
+
+    assert (unsent(), Message.objects.get().delivery_count) == ({"MailRefused": [BOB]}, 8)
+
+
+def test_mails_once_refused_in_a_row_outlast_eight_refusals(server, clock):
+    refuse(server, news := send_many(3))
+    drain(retries=False)
+    server.replies[news[2]] = ["450 Later"] * 99  # so that no three are in a row again
+
+    for _ in range(2):
+        send(ANN)
+        drain(retries=False)
+        run_for_hours(clock)
+    with servers.remembered():
+        for _ in range(8):
+            send(ANN)
+            run_for_hours(clock)
+
+    assert unsent() == {"waiting": news}
 
 
 def test_kept_mail_fails_once_its_sender_has_had_a_success(server, clock):
