@@ -49,12 +49,15 @@ class UnsupportedDatabase(MqliteError):
 class MessageTooLarge(MqliteError):
     """The body exceeds MQLITE['MAX_BODY_BYTES'], or the limit of a libSQL server."""
 
-    def __init__(self, size: int, limit: int, *, is_fixed: bool = False) -> None:
+    def __init__(
+        self, size: int, limit: int, *, is_fixed: bool = False, is_exact: bool = True
+    ) -> None:
         self.size = size
         self.limit = limit
         alternative = "" if is_fixed else ", or raise MQLITE['MAX_BODY_BYTES']"
+        amount = f"{size:,}" if is_exact else f"at least {size:,}"
         super().__init__(
-            f"A body of {size:,} bytes is over the limit of {limit:,}. Store the content elsewhere "
+            f"A body of {amount} bytes is over the limit of {limit:,}. Store the content elsewhere "
             f"and enqueue a reference{alternative}."
         )
 

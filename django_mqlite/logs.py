@@ -16,6 +16,8 @@ from django.conf import settings
 from django.utils.log import RequireDebugTrue
 
 from .message import CELERY, TASK
+from .utils.error_text import ErrorTooLarge, formattable, storable
+from .utils.expansion import ValueTooLarge
 from .utils.formatting import printable
 
 if TYPE_CHECKING:
@@ -96,11 +98,12 @@ def _escape_arguments(record: logging.LogRecord) -> bool:
     """Replace the texts and errors among the arguments that have control characters."""
     if isinstance(record.args, tuple):
         with suppress(Exception):  # as in _escape_traceback()
+            values = (formattable(v) if isinstance(v, Exception) else v for v in record.args)
             record.args = tuple(
                 printable(str(value))
                 if isinstance(value, str | Exception) and not str(value).isprintable()
                 else value
-                for value in record.args
+                for value in values
             )
     return True
 
@@ -114,9 +117,21 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
         record.exc_text = text
     elif record.exc_info:
         with suppress(Exception):  # errors are foreign code; the log handler reports it
+            if (error := record.exc_info[1]) is not None and _replace_if_too_large(record, error):
+                return True
             parts = format_exception(*record.exc_info)
             if (escaped := escaped_traceback(parts)) != "".join(parts).rstrip():
                 record.exc_text = escaped
+    return True
+
+
+def _replace_if_too_large(record: logging.LogRecord, error: BaseException) -> bool:
+    """Pass the frames only as text: Django's mail to ADMINS would format their variables."""
+    shown = formattable(error)
+    if shown is error and not {ErrorTooLarge, ValueTooLarge} & {type(error), type(error.__cause__)}:
+        return False
+    record.exc_text = escaped_traceback(format_exception(shown))
+    record.exc_info = type(shown), ErrorTooLarge(storable(shown)), None
     return True
 
 

@@ -33,6 +33,7 @@ from .results import chords
 from .results.storage import forget, put, stored_group, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
+from .sizes import check_result
 
 logger = get_logger("django_mqlite")
 
@@ -79,6 +80,8 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             store(result)
 
     def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
+        has_value = state not in states.EXCEPTION_STATES
+        check_result(result if has_value else None)
         meta = self._get_result_meta(result, state, traceback, request)
         value = as_text(self, {**meta, "task_id": task_id})
         limit = get_settings().max_body_bytes
@@ -87,7 +90,6 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         run = current_run.get()
         if is_large and run is not None and len(run.message.body) > limit:
             limit *= PASSED_RESULTS_FACTOR  # the body of a chord may return what it has received
-        has_value = state not in states.EXCEPTION_STATES
         if is_large and has_value and (size := len(as_text(self, result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))
         if run is not None and task_id == run.request["id"]:

@@ -19,6 +19,7 @@ from .callers import from_anywhere
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
 from .sending.publishing import bound_queue, publish
+from .sizes import check_call
 
 POOL_SIZE = 1_000
 """Kombu's producers. With Celery's ten, threads that wait for SQLite's write lock would take them
@@ -98,14 +99,16 @@ def skip_declarations() -> None:
     """Keep Kombu's producer from declaring the queue of each task, and from preparing to retry.
 
     Neither has an effect on mqlite://, and the declaration copies the queue several times.
+    This is also the last chance to measure a call before Kombu serializes it.
     """
     producer_publish = Producer.publish
 
     @wraps(producer_publish)
-    def publish_once(producer: Any, *args: Any, **options: Any) -> Any:
+    def publish_once(producer: Any, body: Any, *args: Any, **options: Any) -> Any:
         if isinstance(getattr(producer.connection, "transport", None), Transport):
+            check_call([body, options.get("headers")])
             options.update(declare=None, retry=False)
-        return producer_publish(producer, *args, **options)
+        return producer_publish(producer, body, *args, **options)
 
     Producer.publish = publish_once  # type: ignore[method-assign, assignment]
 

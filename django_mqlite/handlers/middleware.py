@@ -139,7 +139,7 @@ def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessag
     if not added:
         return message
     properties = {**added, **json.loads(message.properties or "{}")}
-    encoded = encode_json(properties, f"the result of {hook}")
+    encoded = encode_json(properties, f"the result of {hook}", limit=MAX_PROPERTIES)
     if (size := len(encoded.encode())) > MAX_PROPERTIES:
         raise ValueError(
             f"With those of {hook}, the properties take {size:,} bytes as JSON; at most "

@@ -15,9 +15,10 @@ from django.core import mail
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 
 from ..message.mail import MAX_MAIL_BYTES, read_envelope
+from ..utils.expansion import check_size
 from .credentials import MAX_DEPTH, has_credential
 from .mailers import ROUTING
-from .values import decode, encode, flatten
+from .values import decode, encode, flatten, parts_of
 
 VERSION, REMAINDER_VERSION = 1, 2
 """A worker of 0.3.0 refuses the second. Through an HTTP API, it would send to everyone again."""
@@ -115,6 +116,7 @@ def _attributes(email: EmailMessage) -> dict[str, Any]:
         # Anymail marks an attribute as unset with a class, which is callable.
         if value is default or callable(value) or name in credentials:
             continue
+        check_size(value, f"The mail's attribute {name!r}", MAX_MAIL_BYTES, parts_of)
         try:
             attributes[name] = encode(value)
         except (TypeError, RecursionError) as error:

@@ -4,7 +4,7 @@ Strings, numbers, booleans and None stay as they are. Any other value becomes `[
 """
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime
 from decimal import Decimal
 from email import message_from_bytes
@@ -20,6 +20,8 @@ from uuid import UUID
 
 from django.core.mail import EmailMessage
 from django.utils.functional import Promise
+
+from ..utils.expansion import normalized_parts
 
 MAX_PLAIN_TEXT = 100_000
 """A longer text is stored as base64, because JSON's escapes could multiply its size."""
@@ -57,6 +59,13 @@ def encode(value: object) -> Any:
         case Mapping():
             return ["dict", [*map(encode, value.items())]]
     return _encode_object(value.message() if isinstance(value, EmailMessage) else value)
+
+
+def parts_of(value: object) -> Iterable[Any]:
+    """Return the parts by which check_size() measures a value. Raises TypeError like encode()."""
+    if isinstance(value, str | bytes | int | float | list | tuple | Mapping):
+        return normalized_parts(value)
+    return () if isinstance(value, Message | EmailMessage) else [encode(value)]
 
 
 def _encode_object(value: object) -> Any:

@@ -98,7 +98,7 @@ def new_message(
     """Validate a message; raise a ValueError or TypeError that names the argument."""
     fields = _fields(queue, options) if options else {}
     content_type = fields.pop("content_type", None)
-    body, default_type = encode(data, content_type, encoder)
+    body, default_type = encode(data, content_type, encoder, limit=max_body_bytes)
     check_body_size(body, max_body_bytes)
     return NewMessage(checked_text(queue, "queue"), body, content_type or default_type, **fields)
 
@@ -157,7 +157,7 @@ def _properties(value: Mapping[str, str], name: str) -> str:
             raise TypeError(
                 f"properties must map str to str, not {safe_repr(key)} to {safe_repr(item)}"
             )
-    encoded = encode_json(dict(value), "properties")
+    encoded = encode_json(dict(value), "properties", limit=MAX_PROPERTIES)
     check_properties_size(encoded)
     return encoded
 

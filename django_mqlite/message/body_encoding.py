@@ -4,8 +4,10 @@ import json
 import re
 from typing import Any
 
+from ..utils.expansion import MAX_STORABLE, ValueTooLarge
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import codec_name, encode_text
+from .size_limits import body_too_large
 from .strict_json import Encoder, encode_json
 
 TEXT = "text/plain; charset=utf-8"
@@ -23,7 +25,11 @@ BINARY = (bytes, bytearray, memoryview)
 
 
 def encode(
-    data: object, content_type: str | None = None, encoder: Encoder | None = None
+    data: object,
+    content_type: str | None = None,
+    encoder: Encoder | None = None,
+    *,
+    limit: int = MAX_STORABLE,
 ) -> tuple[bytes, str | None]:
     """Return the body and content type of `data`: bytes, str as text, other values as strict JSON.
 
@@ -31,13 +37,16 @@ def encode(
     become arrays. `encoder` is the class of MQLITE['ENCODER'], for values that JSON cannot
     represent. Raises ValueError (NaN, infinity, lone surrogates, circular references, characters
     that the charset cannot encode) or TypeError (keys that are not strings, values that JSON cannot
-    represent).
+    represent), or MessageTooLarge for JSON that would be far over `limit`.
     """
     if isinstance(data, BINARY):
         return bytes(data), None
     if isinstance(data, str):
         return _encode_text(data, charset_of(content_type)), TEXT
-    return encode_json(data, "data", encoder).encode(), JSON
+    try:
+        return encode_json(data, "data", encoder, limit=limit).encode(), JSON
+    except ValueTooLarge as error:
+        raise body_too_large(error) from error
 
 
 def _encode_text(text: str, charset: str) -> bytes:
@@ -87,14 +96,18 @@ def decode(body: bytes, content_type: str | None) -> Any:
 
 
 def encode_again(
-    data: object, content_type: str | None, encoder: Encoder | None = None
+    data: object,
+    content_type: str | None,
+    encoder: Encoder | None = None,
+    *,
+    limit: int = MAX_STORABLE,
 ) -> tuple[bytes, str | None]:
     """Return the body and content type of `data` that replaces a body of this content type.
 
     The content type is kept if it fits the data, for example the type of a task. Raises the errors
     of encode().
     """
-    body, default_type = encode(data, content_type, encoder)
+    body, default_type = encode(data, content_type, encoder, limit=limit)
     fits = {
         None: not (is_json(content_type) or is_text(content_type)),
         TEXT: is_text(content_type),

@@ -1,6 +1,7 @@
 """The size limits of a message's body and of its properties."""
 
 from ..exceptions import MessageTooLarge
+from ..utils.expansion import ValueTooLarge
 
 DEFAULT_MAX_BODY_BYTES = 1024 * 1024
 """The default of MQLITE['MAX_BODY_BYTES']."""
@@ -13,6 +14,11 @@ def check_body_size(body: bytes, limit: int) -> None:
     """Raise MessageTooLarge if the encoded body has more than `limit` bytes."""
     if len(body) > limit:
         raise MessageTooLarge(len(body), limit)
+
+
+def body_too_large(error: ValueTooLarge) -> MessageTooLarge:
+    """Return the error for a body that was refused before it was encoded."""
+    return MessageTooLarge(error.size, error.limit, is_exact=False)
 
 
 def check_properties_size(encoded: str) -> None:

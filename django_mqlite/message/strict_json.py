@@ -2,7 +2,9 @@
 
 import json
 import re
+from functools import partial
 
+from ..utils.expansion import MAX_STORABLE, check_size, json_parts, once_per_object
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text, walk
 
@@ -55,15 +57,28 @@ def _strict(encoder: Encoder) -> json.JSONEncoder:
 
 
 _PLAIN = _strict(json.JSONEncoder)
+_PLAIN_PARTS = partial(json_parts, _PLAIN.default)
 
 CONVERTED_KEY = re.compile(r'"(?:-?[0-9][0-9.e+-]*|true|false|null)":')
 """A key that may have been a number, a bool or None before it was encoded."""
 
 
-def encode_json(value: object, name: str, encoder: Encoder | None = None) -> str:
-    """Return `value` as compact, strict JSON; errors contain the path of the value in `name`."""
+def encode_json(
+    value: object, name: str, encoder: Encoder | None = None, *, limit: int | None = MAX_STORABLE
+) -> str:
+    """Return `value` as compact, strict JSON; errors contain the path of the value in `name`.
+
+    Raises ValueTooLarge if it is far over `limit`, which is None for a value that was measured.
+    """
+    instance, parts_of = _PLAIN, _PLAIN_PARTS
+    if encoder is not None:
+        instance = _strict(encoder)
+        vars(instance)["default"] = once_per_object(instance.default)
+        parts_of = partial(json_parts, instance.default)
+    if limit is not None:
+        check_size(value, name, limit, parts_of)
     try:
-        text = (_PLAIN if encoder is None else _strict(encoder)).encode(value)
+        text = instance.encode(value)
         text.encode()
     except RecursionError as error:
         raise ValueError(f"{name} is nested too deeply for JSON") from error

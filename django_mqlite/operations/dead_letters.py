@@ -198,7 +198,9 @@ class DeadLetterOperations(Operations[MessageT]):
         number = sequence_number(self.connection, id, DEAD)
         settings, letters = get_settings(), self.using(self.database)
         types = letters.filter(pk=number).values_list("content_type", flat=True)
-        body, content_type = encode_again(data, types.first(), settings.encoder)
+        body, content_type = encode_again(
+            data, types.first(), settings.encoder, limit=settings.max_body_bytes
+        )
         check_body_size(body, settings.max_body_bytes)
         return None if number is None else self._redrive_with(number, body, content_type)
 

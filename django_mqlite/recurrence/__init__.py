@@ -9,9 +9,9 @@ from typing import Any, TypedDict
 from ..exceptions import MqliteError
 from ..message import encode_json, new_message
 from ..timing import Duration, moment
+from ..utils.expansion import MAX_STORABLE
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (
-    MAX_INTEGER,
     check_options,
     checked_choice,
     checked_name,
@@ -198,7 +198,7 @@ def _message(options: Mapping[str, Any], where: str) -> dict[str, Any]:
         if name in options and name not in ("queue", "data")
     }
     try:
-        new_message(options["queue"], options.get("data"), max_body_bytes=MAX_INTEGER, **own)
+        new_message(options["queue"], options.get("data"), max_body_bytes=MAX_STORABLE, **own)
     except (TypeError, ValueError) as error:
         raise type(error)(f"{where}: {error}") from error
     except MqliteError as error:

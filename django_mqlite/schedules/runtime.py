@@ -181,7 +181,8 @@ def _as_json(name: str, option: str, value: Any) -> Any:
     if option in ("every", "phase", "ttl") and isinstance(value, timedelta):
         return value.total_seconds()
     try:
-        return json.loads(encode_json(dict(value) if isinstance(value, Mapping) else value, where))
+        plain = dict(value) if isinstance(value, Mapping) else value
+        return json.loads(encode_json(plain, where, limit=MAX_OPTIONS_BYTES))
     except TypeError as error:
         if option not in ("args", "kwargs", "data"):
             return value  # read_schedule() says what the option accepts

@@ -1,4 +1,4 @@
-"""A task's call: encode it, hash it, and check it against the signature."""
+"""A task's call: encode it and its result, hash it, and check it against the signature."""
 
 import inspect
 import json
@@ -9,15 +9,20 @@ from hashlib import sha256
 from typing import Any
 
 from ..exceptions import MessageTooLarge
+from ..message.size_limits import body_too_large
 from ..message.strict_json import encode_json
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
+from ..utils.expansion import ValueTooLarge, check_size, normalized_parts
 from ..utils.foreign_code import safe_repr, signature_of
 from ..utils.signatures import without_transparent_wrappers
 from .calls import CallOptions
-from .compat import AnyTask
+from .compat import AnyTask, normalize_json
 from .values import Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))
+
+FEW_ARGUMENTS = 20
+"""This many scalars cannot expand much, even if all are the same string."""
 
 OPTION_NAMES = frozenset((*CallOptions.__annotations__, "countdown", "delay", "eta", "queue"))
 """The options of a call, here and in other task queues."""
@@ -39,23 +44,61 @@ def encoded_call(
         if not isinstance(name, str):
             raise TypeError(f"kwargs has the key {safe_repr(name)}, which is not a str")
     check_shape(task.func, len(args), tuple(kwargs), task.takes_context)
+    call = {"args": list(args), "kwargs": dict(kwargs)}
     if _are_scalars(args, kwargs):
+        limit = max_bytes if len(args) + len(kwargs) > FEW_ARGUMENTS else None
         with suppress(ValueError):  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
-            body = encode_json({"args": list(args), "kwargs": dict(kwargs)}, "the call").encode()
+            body = encode_json(call, "the call", limit=limit).encode()
             if len(body) <= max_bytes:
                 return body
-    return _checked_body(_call_document(args, kwargs, conversion), max_bytes)
+    encoder = Encoder(conversion, "the call")
+    try:
+        encoder.check_size([*args, *kwargs.values()], max_bytes)
+        return _checked_body(_call_document(args, kwargs, encoder), max_bytes)
+    except ValueTooLarge as error:
+        raise _naming_argument(body_too_large(error), call, encoder) from error
+
+
+def _naming_argument(
+    error: MessageTooLarge, call: Mapping[str, Any], encoder: Encoder
+) -> MessageTooLarge:
+    """Add a note if one of the first arguments is too large by itself."""
+    try:
+        for part, key, name in _arguments(call)[:FEW_ARGUMENTS]:
+            encoder.for_part(name).check_size(call[part][key], error.limit)
+    except ValueTooLarge as cause:
+        error.add_note(f"The largest of the arguments is {cause.name}.")
+    return error
+
+
+def encoded_result(value: object, name: str, *, typed: bool, max_bytes: int) -> str:
+    """Return a result as JSON. Raises TypeError, or ValueError, also if it is far too large."""
+    if value is None:
+        return "null"
+    if not typed:
+        if type(value) not in SCALARS:
+            check_size(value, name, max_bytes, normalized_parts)
+        with suppress(TypeError, ValueError):  # the encoder can store it, or names the part
+            return encode_json(document_of(normalize_json(value), []), name, limit=None)
+    encoder = Encoder(Conversion(typed=typed), name)
+    encoder.check_size(value, max_bytes)
+    return _document_as_json(encoder.document(value), name, max_bytes)
+
+
+def _document_as_json(document: Any, name: str, max_bytes: int) -> str:
+    """Measure the notes too, because each one repeats the keys of its path."""
+    return encode_json(document, name, limit=max_bytes if has_notes(document) else None)
 
 
 def _are_scalars(args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
     return SCALARS.issuperset(map(type, (*args, *kwargs.values())))
 
 
-def _call_document(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conversion) -> Any:
+def _call_document(args: Sequence[Any], kwargs: Mapping[str, Any], whole: Encoder) -> Any:
     call: dict[str, Any] = {"args": list(args), "kwargs": dict(kwargs)}
     notes: list[Note] = []
     for part, key, name in _arguments(call):
-        encoder = Encoder(conversion, name)
+        encoder = whole.for_part(name)
         call[part][key] = encoder.plain(call[part][key])
         notes += [note._replace(path=[part, key, *note.path]) for note in encoder.notes]
     return document_of(call, notes)
@@ -71,7 +114,7 @@ def _arguments(call: Mapping[str, Any]) -> list[tuple[str, int | str, str]]:
 
 def _checked_body(document: Any, max_bytes: int) -> bytes:
     try:
-        body = encode_json(document, "the call").encode()
+        body = _document_as_json(document, "the call", max_bytes).encode()
     except ValueError:
         _sizes(plain_value(document))  # raises with the name of the argument
         raise
@@ -125,7 +168,7 @@ def call_digest(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conv
     """Return a hash of the arguments that does not depend on the order of keys."""
     parts: list[Any] = [args, kwargs]
     if not _are_scalars(args, kwargs):
-        document = _call_document(args, kwargs, conversion)
+        document = _call_document(args, kwargs, Encoder(conversion, "the call"))
         parts = list(plain_value(document).values())
         if has_notes(document):
             parts.append(sorted(json.dumps(note, sort_keys=True) for note in document[TYPES]))

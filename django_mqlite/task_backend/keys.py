@@ -10,6 +10,7 @@ from typing import Any
 
 from django.apps import apps
 
+from ..conf import get_settings
 from ..message.former_names import original_path
 from ..message.task_properties import key_with_models
 from ..utils.signatures import (
@@ -174,6 +175,7 @@ class _PlainFormatter(Formatter):
         if not format_spec:
             with suppress(TypeError):  # a default or an attribute, which need not be storable
                 encoder = Encoder(self._conversion, "the key")
+                encoder.check_size(value, get_settings().max_body_bytes)
                 value = encoder.plain(value)
                 self.models += [
                     _model_label(*detail) for _, name, detail in encoder.notes if name == MODEL.name

@@ -3,15 +3,16 @@
 import json
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import asdict, astuple, dataclass, fields, is_dataclass
 from functools import cached_property, reduce
 from operator import getitem
-from typing import Any
+from typing import Any, cast
 
 from ..message.strict_json import hint_for
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
+from ..utils.expansion import check_size, normalized_parts, once_per_object
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import path_text
 from .value_errors import InstanceDoesNotExist, Missing
@@ -56,14 +57,34 @@ class Encoder:
     Errors are TypeError or ValueError, and name the part of the value.
     """
 
-    def __init__(self, conversion: Conversion, name: str) -> None:
+    def __init__(
+        self, conversion: Conversion, name: str, simplify: Callable[[Any], Any] | None = None
+    ) -> None:
         self.notes: list[Note] = []
         self._conversion = conversion
         self._name = name
+        self._simplify = simplify or once_per_object(_simplified)
+
+    def for_part(self, name: str) -> "Encoder":
+        """Return an encoder with its own notes, which repeats no call of a registered `encode`."""
+        return Encoder(self._conversion, name, self._simplify)
+
+    def check_size(self, value: object, limit: int) -> None:
+        """Raise ValueTooLarge if the value would be far over the limit. Call this first."""
+        check_size(value, self._name, limit, self._parts_of)
+
+    def _parts_of(self, value: object) -> Iterable[Any]:
+        if self._conversion.typed and (kind := type_of(value)):
+            if kind.encode in (asdict, astuple):  # they would copy all levels at once
+                return _field_values(value)
+            return [self._simplify(value)]
+        if is_dataclass(type(value)) and not isinstance(value, Mapping | Sequence):
+            return _field_values(value)  # asdict() also converts classes that are not registered
+        return normalized_parts(value)
 
     def document(self, value: object, path: Path = (), depth: int = 0) -> Any:
         """Return a document for the value, which is at this path in errors."""
-        encoder = Encoder(self._conversion, self._name)
+        encoder = self.for_part(self._name)
         plain = encoder.plain(value, path, depth)
         notes = [note._replace(path=note.path[len(path) :]) for note in encoder.notes]
         return document_of(plain, notes)
@@ -100,7 +121,8 @@ class Encoder:
 
     def _typed(self, kind: ValueType, value: Any, path: Path, depth: int) -> Any:
         try:
-            simpler, detail = kind.encode(value), kind.detail(value)
+            simpler = kind.encode(value) if type(value) in (str, float) else self._simplify(value)
+            detail = kind.detail(value)
         except ValueError as error:
             raise ValueError(f"{self._is(value, path)}: {error}") from error
         plain: Any
@@ -159,6 +181,15 @@ class Encoder:
 
     def _is(self, value: object, path: Path) -> str:
         return f"{path_text(self._name, path)} is {safe_repr(value)}"
+
+
+def _simplified(value: object) -> Any:
+    """Return the result of `encode` for a value that has a type."""
+    return cast("ValueType", type_of(value)).encode(value)
+
+
+def _field_values(instance: Any) -> list[Any]:
+    return [getattr(instance, field.name) for field in fields(instance)]
 
 
 def _has_surrogates(text: str) -> bool:

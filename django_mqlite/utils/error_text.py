@@ -8,6 +8,7 @@ from itertools import groupby
 from typing import Any, TypeGuard
 
 from ..exceptions import Interrupted, Retry
+from .expansion import expands_as_text
 from .foreign_code import call_guarded
 
 MAX_TEXT = 1_000
@@ -19,6 +20,7 @@ MAX_PARTS = 200
 MAX_MEMBERS = 10
 """Distinct members of an exception group that its text shows."""
 
+TOO_LARGE = "<too large to show>"
 
 DEATHS = ("django_mqlite.exceptions.WorkerDied", "django_mqlite.exceptions.LeaseExpired")
 """The errors of a delivery whose worker died. Another machine only sees the lease expire."""
@@ -41,6 +43,23 @@ class RedactedError(Exception):
 
     It is stored with the class of the cause, and only the traceback has the text of that error.
     """
+
+
+class ErrorTooLarge(Exception):
+    """A stand-in for an error that repeats its parts so often that it cannot be formatted."""
+
+
+def is_too_large(error: object, *, with_causes: bool = True) -> bool:
+    """Return whether formatting the error would take too much time and memory. Never raises."""
+    return call_guarded(lambda: expands_as_text(error, with_causes=with_causes), lambda _: False)
+
+
+def formattable(error: BaseException) -> BaseException:
+    """Return the error, or if it is too large, a stand-in with its name, summary and frames."""
+    if not is_too_large(error):
+        return error
+    stand_in = ErrorTooLarge(f"{type(error).__name__}: {storable(error)}")
+    return stand_in.with_traceback(error.__traceback__)
 
 
 def details_json(error: ErrorDetails, **facts: Any) -> str:
@@ -153,11 +172,24 @@ def is_requested(error: object) -> bool:
 
 def text_of(error: object) -> str:
     """Return the text of the error, and of a group's members, even if a `__str__` raises."""
-    text = call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))
+    if is_too_large(error, with_causes=False):
+        text = TOO_LARGE
+    else:
+        text = call_guarded(lambda: _plain_str(str(error)), _broken("__str__"))
     if is_error(error) and (members := members_of(error))[0] is not error:
-        texts = (f"{type(member).__name__}: {storable(member)}" for member in members)
-        return f"{'; '.join(list(dict.fromkeys(texts))[:MAX_MEMBERS])} [{text}]"
+        return f"{'; '.join(_texts_of_members(members))} [{text}]"
     return text
+
+
+def _texts_of_members(members: list[BaseException]) -> list[str]:
+    """Return the first distinct texts. Stop at a huge one, because all members may share it."""
+    texts: dict[str, None] = {}
+    for member in members:
+        text = storable(member)
+        texts[f"{type(member).__name__}: {text}"] = None
+        if len(texts) == MAX_MEMBERS or text == TOO_LARGE:
+            break
+    return list(texts)
 
 
 def _plain_str(text: str) -> str:
@@ -167,7 +199,8 @@ def _plain_str(text: str) -> str:
 
 def _parts_of(error: BaseException) -> list[str]:
     """Format the traceback with each message truncated, so that the frames remain."""
-    return [_truncate_line(_plain_str(line)) for line in traceback.format_exception(error)]
+    lines = traceback.format_exception(formattable(error))
+    return [_truncate_line(_plain_str(line)) for line in lines]
 
 
 def _joined(parts: list[str]) -> str:

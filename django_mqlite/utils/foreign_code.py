@@ -15,6 +15,8 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from .expansion import expands_as_text
+
 T = TypeVar("T")
 
 
@@ -49,10 +51,11 @@ def call_briefly(function: Callable[[], object], seconds: float) -> None:
 
 
 def safe_repr(value: object) -> str:
-    """Return the `repr` of a value for an error message, even if its `__repr__` raises."""
+    """Return the `repr` of a value for an error message, even if that raises or is too large."""
+    fallback = f"a value of type {type(value).__name__}"
     return call_guarded(
-        lambda: str.__str__(repr(value))[:100],
-        lambda error: f"a value of type {type(value).__name__}",
+        lambda: fallback if expands_as_text(value) else str.__str__(repr(value))[:100],
+        lambda error: fallback,
     )
 
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from ..message import MAX_PROPERTIES
 from ..types import NewMessage
-from .error_text import is_requested
+from .error_text import formattable, is_requested
 from .foreign_code import call_guarded, run_guarded, safe_repr
 
 if TYPE_CHECKING:
@@ -222,6 +222,6 @@ def _record(span: "Span", error: BaseException | None) -> None:
         return
     trace, *_ = _api()
     kind = type(error)
-    span.record_exception(error)
+    span.record_exception(formattable(error))
     span.set_attribute("error.type", f"{kind.__module__}.{kind.__qualname__}")
     span.set_status(trace.Status(trace.StatusCode.ERROR))

@@ -15,6 +15,7 @@ from django_mqlite.libsql.errors import TransactionTooLarge
 from django_mqlite.queue.support.decorator import operation
 from django_mqlite.transactions import libsql as transactions
 from django_mqlite.transactions import schema_check
+from django_mqlite.transactions.outages import is_outage
 from django_mqlite.transactions.rollbacks import write_despite_rollback
 from tests.libsql.relay import (
     DROP_REPLY,
@@ -122,10 +123,11 @@ def test_blocked_database_is_unavailable(remote, stub, is_atomic):
     stub.fail(WRITE, pipeline_reply([None, RESULT, RESULT], [BLOCKED]))
     block = transaction.atomic("remote") if is_atomic else nullcontext()
 
-    with pytest.raises(ServerUnavailable, match="blocked: quota"), block:
+    with pytest.raises(ServerUnavailable, match="blocked: quota") as raised, block:
         execute(remote, OTHER)
         execute(remote, WRITE)
 
+    assert is_outage("remote", raised.value)
     assert (stub.count(WRITE), stub.count("COMMIT")) == (1, 0)
     assert execute(remote, READ)
 

@@ -14,6 +14,7 @@ from django.utils import translation
 
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
+from tests.support.expanding import doubled
 
 from .conftest import ANN, BOB, EVE, SMTP_BACKEND, parsed, smtp_settings, uses_deprecated_api
 
@@ -144,3 +145,11 @@ def test_unsupported_attribute_is_refused_by_name():
 def test_mail_above_the_limit_is_refused():
     with pytest.raises(ValueError, match="at most 50,000,000"):
         EmailMessage(to=[ANN], attachments=[("big.bin", bytes(38_000_000))]).send()
+
+
+def test_attribute_that_expands_is_refused(queued):
+    email = EmailMessage(to=["ann@example.com"])
+    email.context = doubled(lambda part: [part] * 100)
+
+    with pytest.raises(ValueError, match="'context' would take at least"):
+        email.send()

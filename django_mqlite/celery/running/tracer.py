@@ -12,6 +12,7 @@ from celery import signals
 from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
+from celery.exceptions import Retry
 from celery.utils.functional import arity_greater, maybe_list
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from celery.worker import strategy
@@ -20,13 +21,16 @@ from celery.worker.request import Request
 from ...logs import log_name
 from ...store.base.rules import MAX_UNCOUNTED_RETRIES
 from ...types import Abandonment, Completion, Rejection
-from ...utils.error_text import describe_error, is_error, text_of
+from ...utils.error_text import describe_error, formattable, is_error, is_too_large, text_of
+from ...utils.expansion import MAX_STORABLE
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
+from ..backend import ResultBackend
 from ..exceptions import NotSupported
 from ..monitoring.nodes import celery_worker
 from ..results.other_backends import is_external, record
 from ..runs import TaskRun, current_run, write_records
+from ..sizes import check_result
 from .time_limits import call_within_limits
 from .worker_signals import Worker
 
@@ -116,6 +120,11 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
         run.has_started = run.is_in_body = True
         try:
             result = call_within_limits(run, partial(call, task, *args, **kwargs))
+        except Exception as error:
+            if not is_too_large(error):  # Celery formats it before any hook runs
+                raise
+            error.__cause__ = error.__context__ = None
+            raise (error if isinstance(error, Retry) else formattable(error)) from None
         finally:
             run.is_in_body, run.is_collecting = False, True
             if run.live_states is not None:
@@ -204,8 +213,11 @@ def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
     if run is None or not run.has_started or _ending(task_id) is None:  # the project's own call
         call()
         return
-    _, request, is_stored = args
+    result, request, is_stored = args
     if request.chord or (is_stored and not isinstance(backend, DisabledBackend)):
+        is_checked = is_stored and isinstance(backend, ResultBackend)
+        if not is_checked and "json" in backend.content_type:
+            check_result(result, MAX_STORABLE)
         record(backend, call)
     if _is_observed(run.task):
         run.commit()

@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 
+from ...conf import get_settings
 from ...message.former_names import original_path
 from ...models import DeadLetter
 from ...queue.support.batches import change_ids
@@ -129,7 +130,9 @@ def digests_of(calls: Sequence[Call]) -> str | None:
 
 def _digest(value: object) -> str | None:
     with suppress(TypeError, ValueError):  # a replay does not store its calls
-        plain = Encoder(Conversion(typed=True), "the call").plain(value)
+        encoder = Encoder(Conversion(typed=True), "the call")
+        encoder.check_size(value, get_settings().max_body_bytes)
+        plain = encoder.plain(value)
         return blake2b(json.dumps(plain, sort_keys=True).encode(), digest_size=6).hexdigest()
     return None
 
