@@ -128,7 +128,9 @@ def test_wait_inside_a_query_is_excluded_once(delivery, clock):
 
 
 @pytest.mark.parametrize(
-    "step", [Delivery.finish, lambda d: d.start(9_000), lambda d: d.exclude_wait(60)]
+    "step",
+    [Delivery.finish, lambda d: d.start(9_000), lambda d: d.exclude_wait(60)],
+    ids=["finish", "start", "wait"],
 )
 def test_expired_timeout_stays_expired(delivery, clock, step):
     clock.advance(2)

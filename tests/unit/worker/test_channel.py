@@ -36,3 +36,20 @@ def test_closed_end_is_reported_to_both_directions(ends):
     assert (receiver.receive(), receiver.send(1), sender.send(1)) == (["last"], False, False)
     with pytest.raises(EOFError):
         receiver.receive()
+
+
+def test_value_that_is_posted_during_a_send_follows_it():
+    class Interrupted(socket.socket):
+        def send(self, data):
+            while posts:
+                sender.post(*posts.pop(0))
+            return super().send(data)
+
+    posts = [(2, 3), (4,)]
+    first, second = socket.socketpair()
+    with Interrupted(fileno=first.detach()) as end, second:
+        sender, receiver = Channel(end, blocking=True), Channel(second, blocking=False)
+
+        sender.post(1)
+
+        assert receiver.receive() == [1, 2, 3, 4]
