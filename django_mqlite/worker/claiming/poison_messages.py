@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 
 from ...models import Message
-from ...queue.delivery.settle import Settlement
+from ...queue.delivery.settle import NotStarted, Settlement
 from ...types import Abandonment
 from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_failures
 
@@ -33,7 +33,7 @@ def crashed(message: Message, reason: str) -> Settlement:
 
 def give_back(candidate: Message) -> Settlement:
     """Return the settlement that postpones a poison candidate without counting its delivery."""
-    uncounted = Abandonment(delay_ms=round(MAX_WAIT * 1_000), counts=False)
+    uncounted = NotStarted(delay_ms=round(MAX_WAIT * 1_000))
     reason = "its worker has died twice, so it waits until it can run alone"
     return Settlement(candidate, uncounted, reason)
 

@@ -6,8 +6,8 @@ from ... import timing
 from ...handlers import Handler
 from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ...models import Message
-from ...queue.delivery.settle import ContextValues, Settlement
-from ...types import Abandonment, Completion, HandlerResult, Outcome, State
+from ...queue.delivery.settle import ContextValues, NotStarted, Settlement
+from ...types import Completion, HandlerResult, Outcome, State
 from ...utils.error_text import ErrorDetails, describe_error
 
 COMPLETION = Completion()
@@ -35,7 +35,7 @@ class DeliveryResult:
             self.outcome = self.returned or COMPLETION
             return
         if (delay_ms := self.message.delivery.ending.postponed_ms) is not None:
-            self.outcome = Abandonment(delay_ms=delay_ms, counts=False)
+            self.outcome = NotStarted(delay_ms=delay_ms)
         else:
             attempt = self.message.delivery_count
             self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
