@@ -221,7 +221,7 @@ class ChildRunner:
                 outcome = pickle.dumps((settlement.outcome, delivery.ending.follow_up))
             except Exception as error:  # noqa: BLE001 - it fails only this delivery
                 delivery.ending.follow_with(None)
-                self._pool.keep_slot(settlement := DeliveryResult(message, error).settlement())
+                self._pool.signals.divert(settlement := DeliveryResult(message, error).settlement())
                 return self._report_end(settlement)
         if wants_answer := settlement.on_written is not None:
             self._unanswered[delivery.token] = settlement
@@ -267,6 +267,7 @@ class ChildRunner:
     def _beat(self) -> None:
         self._channel.post(protocol.Heartbeat(self._pool.stacks()))
         report_stalled_writers()
+        self._pool.send_stranded_signals()
         if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(
                 lambda _: self._shutdown.exit_now(1), self._options.using

@@ -125,6 +125,9 @@ class Pool(ABC):
     def lend_slot(self, message: Message) -> None:  # noqa: B027 - a pool need not have receivers
         """Free the slot that a message keeps for its receivers, while its settle is postponed."""
 
+    def send_stranded_signals(self) -> None:  # noqa: B027 - each child does this itself
+        """Send the signals whose threads have all moved on to other messages."""
+
     def wait_for_all(self, seconds: float) -> int:
         """Wait until all running handlers have ended, at most this long; return how many have.
 

@@ -1,19 +1,25 @@
 """The signals that follow a settle: `task_finished`, and `message_dead_lettered` after an error.
 
 A handler thread of the task's process sends them, and its slot is busy until the receivers return.
+Only a prefetched message and a postponed settle free the slot earlier.
 """
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from django.db import connections
 
 from ...extensions.tasks import extension_for
+from ...models import Message
 from ...queue.delivery.settle import Settlement, send_dead_lettered
 from ...types import State
 from ...utils.foreign_code import call_briefly
 from .handler_connections import handler_thread
 from .result import is_settled
+
+Caller = Callable[[Callable[[], object]], None]
 
 
 def may_have_receivers(settlement: Settlement) -> bool:
@@ -53,6 +59,59 @@ class Signals:
             send_dead_lettered(self._using, self._settlement, *self._dead_letter)
         elif self._on_completed is not None:
             self._on_completed([self.message])
+
+
+class SignalQueue:
+    """The signals that wait for their settle or for a thread. `on_sent` frees the slot."""
+
+    def __init__(
+        self, using: str, wake_thread: Callable[[], None], on_sent: Callable[[Message], None]
+    ) -> None:
+        self.in_slots: dict[int, Message] = {}
+        """The finished messages that use up a slot until their receivers have returned."""
+        self.unsent: deque[Signals] = deque()
+        self._using, self._wake_thread, self._on_sent = using, wake_thread, on_sent
+        self._is_sending_aside = False
+
+    def keep_slot(self, message: Message) -> None:
+        self.in_slots[id(message)] = message
+
+    def free_slot(self, message: Message) -> None:
+        self.in_slots.pop(id(message), None)
+
+    def divert(self, settlement: Settlement) -> None:
+        """Make the settle add its signals here, instead of sending them in the main loop."""
+        settlement.on_written = partial(self._add, Signals(self._using, settlement))
+
+    def _add(self, signals: Signals, is_committed: bool) -> None:
+        if signals.are_due:
+            self.keep_slot(signals.message)
+            self.unsent.append(signals)
+            self._wake_thread()
+        else:
+            self._on_sent(signals.message)
+
+    def send(self, call: Caller) -> None:
+        """Send the waiting signals in this thread."""
+        while self.unsent:
+            try:
+                signals = self.unsent.popleft()
+            except IndexError:
+                return
+            self._wake_thread()
+            call(signals.send)
+            self._on_sent(signals.message)
+
+    def send_aside(self, call: Caller, seconds: float) -> None:
+        """Send the waiting signals in one further thread, and wait for it at most this long."""
+
+        def send() -> None:
+            self.send(call)
+            self._is_sending_aside = False
+
+        if self.unsent and not self._is_sending_aside:
+            self._is_sending_aside = True
+            send_aside(self._using, send, seconds)
 
 
 def send_aside(using: str, send: Callable[[], None], seconds: float) -> None:

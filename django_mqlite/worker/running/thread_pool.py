@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -21,14 +20,13 @@ from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
-from .receivers import Signals, may_have_receivers, send_aside
+from .receivers import Caller, SignalQueue, may_have_receivers
 from .result import DeliveryResult
 from .stacks import sample_stacks
 from .watcher import Watcher
 
 logger = get_logger("django_mqlite.worker")
 
-Caller = Callable[[Callable[[], object]], None]
 
 LARGE_BLOCK = 4 * 1024 * 1024
 """After a body of this size, a process returns freed blocks of this size to the system."""
@@ -76,9 +74,8 @@ class ThreadPool(Pool):
         self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
         self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
         self._send_aside = send_signals
-        self._receivers: dict[int, Message] = {}
-        """The finished messages that keep their slots until their receivers have returned."""
-        self._unsent: deque[Signals] = deque()
+        self.signals = SignalQueue(using, self._wake_thread, self._on_signals_sent)
+        self._receivers = self.signals.in_slots
         self._run = run
         self._is_async = is_async
         self._loop = loop
@@ -167,39 +164,21 @@ class ThreadPool(Pool):
         self._waiting.append(message)
         self._wake_thread()
 
-    def keep_slot(self, settlement: Settlement) -> None:
-        """Keep the slot busy until the receivers that follow the settle have returned."""
-        self._receivers[id(settlement.message)] = settlement.message
-        signals = Signals(self._using, settlement)
-        settlement.on_written = lambda _: self._queue_signals(signals)
-
     def lend_slot(self, message: Message) -> None:
-        self._receivers.pop(id(message), None)
+        self.signals.free_slot(message)
 
-    def _queue_signals(self, signals: Signals) -> None:
-        self._receivers[id(signals.message)] = signals.message  # again, if it has lent its slot
-        if signals.are_due:
-            self._unsent.append(signals)
-            self._wake_thread()
-        else:
-            self._on_signals_sent(signals.message)
-
-    def _send_unsent(self, call: Caller) -> None:
-        while self._unsent:
-            try:
-                signals = self._unsent.popleft()
-            except IndexError:
-                return
-            self._wake_thread()
-            call(signals.send)
-            self._on_signals_sent(signals.message)
+    def send_stranded_signals(self) -> None:
+        if self.signals.unsent and self._threads:
+            in_threads = (m for m in self.running if id(m) not in self._in_loop)
+            if sum(not m.delivery.has_ended for m in in_threads) >= self._slots:
+                self.signals.send_aside(self._send_aside, 0)
 
     def _on_signals_sent(self, message: Message) -> None:
-        self.may_have_enqueued = True
-        del self._receivers[id(message)]
+        self.may_have_enqueued = True  # first, or a burst could end
+        self.signals.free_slot(message)
         if self._parent is not None:
             self._parent.report_signals_sent(message.delivery)
-        else:
+        elif self.free or not self._receivers:
             self._on_finished()
 
     def _give_back(self, message: Message) -> None:
@@ -231,8 +210,7 @@ class ThreadPool(Pool):
         self._is_closed = True
         for _ in range(self._slots):
             self._wakeups.put(False)
-        if self._unsent:
-            send_aside(self._using, partial(self._send_unsent, self._send_aside), self.save_timeout)
+        self.signals.send_aside(self._send_aside, self.save_timeout)
         if not self.is_busy:
             for thread in self._threads:
                 thread.join()
@@ -241,7 +219,7 @@ class ThreadPool(Pool):
 
     def _wake_thread(self) -> None:
         """Wake an idle thread if work waits, unless one is already waking."""
-        if (self._waiting or self._unsent) and not self._is_waking:
+        if (self._waiting or self.signals.unsent) and not self._is_waking:
             self._is_waking = True
             self._wakeups.put(True)
 
@@ -260,7 +238,7 @@ class ThreadPool(Pool):
 
     def _run_waiting(self) -> None:
         while True:
-            self._send_unsent(self._send_signals)
+            self.signals.send(self._send_signals)
             try:
                 message = self._waiting.popleft()
             except IndexError:
@@ -294,15 +272,16 @@ class ThreadPool(Pool):
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
-        if may_have_receivers(settlement):
-            self.keep_slot(settlement)
-            self._report(settlement)
-        elif self.prefetch.messages and (successor := self._pass_slot(settlement)):
+        if has_receivers := may_have_receivers(settlement):
+            self.signals.divert(settlement)
+        if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
             if is_in_loop:  # a handler thread would take the next message itself
                 self._wake_thread()
-        else:
-            self._report(settlement)
+            return
+        if has_receivers:
+            self.signals.keep_slot(finished.message)
+        self._report(settlement)
 
 
 def _log_failed_after_settle(finished: DeliveryResult) -> None:
