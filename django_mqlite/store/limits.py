@@ -101,7 +101,7 @@ def _key_limits(max_in_flight: int, count: int, period_ms: int, fair: int) -> Ke
 
 def _bucket(count: int, period_ms: int, level: int, updated_at: int) -> Bucket | None:
     rate = _rate(count, period_ms)
-    return rate and Bucket(rate=rate, level=level, updated_at=updated_at)
+    return None if rate is None else Bucket(rate=rate, level=level, updated_at=updated_at)
 
 
 def _rate(count: int, period_ms: int) -> Rate | None:

@@ -167,7 +167,7 @@ def confirm_lease(message: "Message") -> None:
 def holds_lease(message: "Message") -> bool:
     """Query whether the message still has the lease that this instance was claimed under."""
     store = for_connection(connections[str(message._state.db)])
-    return store.leases.held_token(message.pk) == message.claimed_token
+    return store.leases.held_lease(message.pk) == message.lease
 
 
 def has_other_messages(message: "Message") -> bool:
