@@ -52,6 +52,7 @@ def _letter_of(failed: FailedTask) -> "Message | None":
     """Return the message as its failure has left it.
 
     It is rebuilt if someone has retried or deleted it since, or if this thread cannot connect.
+    After a sweep or an operator, only the row is available for that.
     """
     letter = failed.letter
     stored: Message | None = None
@@ -65,7 +66,8 @@ def _letter_of(failed: FailedTask) -> "Message | None":
         return stored
     if (letter := letter or stored) is None:
         return None
-    letter.finished_at = letter.finished_at or moment(now_ms())
+    if letter is stored:
+        letter.finished_at = moment(now_ms())
     letter.state, letter.result = State.DEAD_LETTERED, None
     letter.dead_letter_reason, letter.dead_letter_description = failed.reason, failed.description
     return letter

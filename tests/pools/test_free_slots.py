@@ -192,7 +192,7 @@ def test_stopped_children_are_replaced(pool, database, set_constants):
     assert (len(notes()), database.dead_letters()) == (2, [])
 
 
-@pools("processes", rarely=["children"])
+@pools(rarely=["processes", "children"])
 def test_stopped_child_is_not_idle_while_its_receiver_runs(pool, database, set_constants):
     set_constants({f"{SUPERVISOR}.SILENT_AFTER": 1.5})
     database.queue("default", lock_duration=HOUR)

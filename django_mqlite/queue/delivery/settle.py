@@ -331,7 +331,8 @@ def send_dead_lettered(
     """Send the signal about a committed settle that has made its message a dead letter."""
     message = settlement.message
     exception = settlement.error if is_error(settlement.error) else None
-    letter = _rebuild_letter(settlement) if isinstance(message, Model) else None
+    is_claimed_task = isinstance(message, Model) and message.content_type == TASK
+    letter = _rebuild_letter(settlement) if is_claimed_task else None
     signals.send_dead_letter_now(
         message,
         FailedTask(using, message.id, reason, description, exception, letter),

@@ -266,8 +266,9 @@ class Supervisor:
                     child.kill(reason)
 
     def _take_back_late(self, child: Child, now: float) -> None:
-        late, is_silent = child.late_messages(now), now - child.heard_at >= SILENT_AFTER
-        if not self._shutdown.requested:
+        late, silence = child.late_messages(now), now - child.heard_at
+        if not self._shutdown.requested and silence < LONG_SILENT_AFTER:
+            is_silent = silence >= SILENT_AFTER
             late = self._take_back.choose(late, child, self.children, is_silent=is_silent)
         for message in late:
             self._deliveries.take_back(child, message)
@@ -356,9 +357,9 @@ class Supervisor:
         silence = now - child.heard_at
         if silence < SILENT_AFTER or child.is_leaving or not child.is_ready:
             return ""
-        is_busy = unfinished or child.receivers
-        is_frozen = silence >= (child.lease_seconds if is_busy else 0) and child.is_stopped
-        if is_frozen or (silence >= LONG_SILENT_AFTER and not is_busy):
+        patience = child.lease_seconds if unfinished or child.receivers else 0
+        is_hung = silence >= LONG_SILENT_AFTER and not unfinished
+        if silence >= patience and (is_hung or child.is_stopped):
             return "it does not respond"
         if child.is_stuck and silence < RETIRING_SILENT_AFTER:
             return ""

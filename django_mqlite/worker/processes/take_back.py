@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Iterable
+from datetime import datetime
 
 from ...models import Message
 from .child import Child
@@ -16,7 +17,8 @@ class TakeBack:
     """
 
     def __init__(self) -> None:
-        self._tried: deque[int] = deque(maxlen=REMEMBERED)
+        self._tried: deque[tuple[int, datetime]] = deque(maxlen=REMEMBERED)
+        """The id and the due time of each, because a retry gets another chance."""
 
     def choose(
         self, late: list[Message], child: Child, children: Iterable[Child], *, is_silent: bool
@@ -25,8 +27,9 @@ class TakeBack:
         others = [c for c in children if c is not child and c.is_accepting and c.is_responsive]
         if child.is_stopped or any(other.free and not other.load for other in others):
             return late
-        if not (others or is_silent):  # after a long silence, another worker gets a chance
+        # After a silence, another worker gets a chance.
+        if not (is_silent or any(other.free for other in others)):
             return []
-        untried = [message for message in late if message.pk not in self._tried]
-        self._tried += (message.pk for message in untried)
+        untried = [m for m in late if (m.pk, m.visible_at) not in self._tried]
+        self._tried += ((m.pk, m.visible_at) for m in untried)
         return untried

@@ -4,12 +4,12 @@ An exception fails only the delivery that raised it, even if its attributes or `
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
 from threading import Thread
-from weakref import WeakKeyDictionary
+from typing import Any
 
 from django.db import connections
 
@@ -45,7 +45,7 @@ class Executor:
     contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
     in_main_thread: bool = False
     """True if handlers run in the main thread, where each of them can be interrupted."""
-    _found: WeakKeyDictionary[Delivery, Handler] = field(default_factory=WeakKeyDictionary)
+    _found: dict[Delivery, Handler] = field(default_factory=dict)
     """The handlers that is_async() has looked up, until they run."""
 
     def is_async(self, message: Message) -> bool:
@@ -115,20 +115,26 @@ class Executor:
             activity.kill_processes()
         return result
 
-    async def run_async(self, message: Message) -> DeliveryResult:
+    def coroutine_of(self, message: Message) -> Coroutine[Any, Any, DeliveryResult]:
+        """Return the call of run_async(), which may be cancelled before it starts."""
+        return self.run_async(message, self._found.pop(message.delivery, None))
+
+    async def run_async(self, message: Message, handler: Handler | None = None) -> DeliveryResult:
         """Run a coroutine handler, in a context from `contexts.new_context()`; return the result.
 
         Cancellation is returned as an error.
         """
         own_thread = self.contexts.enter(message)
         with delivery_span(message) as finish:
-            result = await self._run_async(message, own_thread)
+            handler = handler or handler_of(message, self.handlers)
+            result = await self._run_async(handler, message, own_thread)
             finish(result.error)
         self._leave(result)
         return result
 
-    async def _run_async(self, message: Message, own_thread: DeliveryThread) -> DeliveryResult:
-        handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
+    async def _run_async(
+        self, handler: Handler, message: Message, own_thread: DeliveryThread
+    ) -> DeliveryResult:
         message.delivery.start(timeout_of(handler, self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:

@@ -50,7 +50,7 @@ def local_pool(
             handlers=handlers, using=using, contexts=contexts, in_main_thread=in_main_thread
         )
         loop = EventLoop(
-            executor.run_async,
+            executor.coroutine_of,
             new_context=contexts.new_context,
             on_broken=partial(shutdown.request, failed=True),
             has_thread=not in_main_thread,

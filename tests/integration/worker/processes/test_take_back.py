@@ -1,11 +1,13 @@
 """A message that a child is late to start is taken back only if that can help it."""
 
+import pickle
 from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
 
 from django_mqlite.models import Message
+from django_mqlite.types import Completion
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, process_pool, protocol, supervisor
@@ -88,6 +90,7 @@ def worker(queue, monkeypatch):
         pytest.param(4, [], [False], id="all children are slow"),
         pytest.param(2, [1], [True, False], id="a busy child responds"),
         pytest.param(5, [], [True, False], id="only another worker could help"),
+        pytest.param(30, [], [True, True], id="long silence"),
     ],
 )
 def test_message_is_taken_back_once_if_that_may_help(worker, seconds, responsive, expected):
@@ -130,3 +133,20 @@ def test_late_child_retires_only_if_it_runs_its_last_message(worker, responsive)
 
     assert worker.is_taken_back(message) == bool(responsive)
     assert first.is_retiring == (not responsive)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["hung", "frozen"])
+def test_silent_child_with_receivers_has_its_lock_duration(worker, monkeypatch, is_stopped):
+    kills = []
+    monkeypatch.setattr(child.Child, "kill", lambda *_: kills.append(worker.now))
+    monkeypatch.setattr(child.Child, "is_stopped", is_stopped)
+    (message,) = Message.objects.claim("jobs", lock_duration=45)
+    worker.pool.start(message)
+    token, outcome = message.claimed_token, pickle.dumps((Completion(), None))
+    worker.report(0, protocol.Started(token))
+    summary = message.delivery.summary()
+    worker.report(0, protocol.Ended(token, outcome, None, False, 0, "locked", summary, True))
+
+    worker.wait(45, responsive=[1])
+
+    assert kills == [45]
