@@ -92,6 +92,7 @@ def escape_tracebacks() -> None:
     for name in TASK_LOGGERS:
         logging.getLogger(name).addFilter(_escape_traceback)
         logging.getLogger(name).addFilter(_escape_arguments)
+    logging.getLogger("django.dispatch").addFilter(_limit_traceback)
 
 
 def _escape_arguments(record: logging.LogRecord) -> bool:
@@ -115,24 +116,40 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
     """
     if text := vars(record).pop("mqlite_traceback", None):
         record.exc_text = text
-    elif record.exc_info:
+    elif record.exc_info and not _replace_if_too_large(record):
         with suppress(Exception):  # errors are foreign code; the log handler reports it
-            if (error := record.exc_info[1]) is not None and _replace_if_too_large(record, error):
-                return True
             parts = format_exception(*record.exc_info)
             if (escaped := escaped_traceback(parts)) != "".join(parts).rstrip():
                 record.exc_text = escaped
     return True
 
 
-def _replace_if_too_large(record: logging.LogRecord, error: BaseException) -> bool:
-    """Pass the frames only as text: Django's mail to ADMINS would format their variables."""
-    shown = formattable(error)
-    if shown is error and not {ErrorTooLarge, ValueTooLarge} & {type(error), type(error.__cause__)}:
-        return False
-    record.exc_text = escaped_traceback(format_exception(shown))
-    record.exc_info = type(shown), ErrorTooLarge(storable(shown)), None
+def _limit_traceback(record: logging.LogRecord) -> bool:
+    """Filter the error of a signal receiver, whose context may be the error of a task."""
+    _replace_if_too_large(record)
     return True
+
+
+def _replace_if_too_large(record: logging.LogRecord) -> bool:
+    """Pass the frames only as text: Django's mail to ADMINS would format their variables."""
+    if not record.exc_info or (error := record.exc_info[1]) is None:
+        return False
+    with suppress(Exception):  # as in _escape_traceback()
+        if _is_about_size(shown := formattable(error)):
+            record.exc_text = escaped_traceback(format_exception(shown))
+            record.exc_info = type(shown), ErrorTooLarge(storable(shown)), None
+            return True
+    return False
+
+
+def _is_about_size(error: BaseException | None) -> bool:
+    seen = set()
+    while error is not None and id(error) not in seen:
+        if isinstance(error, ErrorTooLarge | ValueTooLarge):
+            return True
+        seen.add(id(error))
+        error = error.__cause__ or error.__context__
+    return False
 
 
 def escaped_traceback(parts: list[str]) -> str:

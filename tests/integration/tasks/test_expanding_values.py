@@ -8,7 +8,7 @@ import pytest
 from django_mqlite import MessageTooLarge, enqueue
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_backend import Call, enqueue_tasks, register_type, value_types
-from django_mqlite.task_backend.compat import task
+from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.testing import drain
 from django_mqlite.utils.error_text import describe_error
 from django_mqlite.utils.expansion import MAX_REPEATED
@@ -136,3 +136,16 @@ def test_repr_of_lists_that_all_contain_each_other_is_replaced():
         member.extend(lists)
 
     assert safe_repr(Pair(lists, 0)) == "a value of type Pair"
+
+
+def test_failing_receiver_does_not_log_the_whole_error(request, caplog):
+    def broken(**_):
+        raise LookupError("in the receiver")
+
+    signals.task_finished.connect(broken)
+    request.addfinalizer(lambda: signals.task_finished.disconnect(broken))
+    fail.using(max_attempts=1).enqueue("group")
+
+    drain("default")
+
+    assert "LookupError: in the receiver" in caplog.text
