@@ -19,22 +19,20 @@ from ..extensions import extensions, workflow_extensions
 from ..extensions.tasks import add_scheduled_for
 from ..handlers import Handler, check_has_run, is_generator_function
 from ..handlers.retries import postpone, retry_policy
-from ..message import encode_json, timeout_ms_of
+from ..message import timeout_ms_of
 from ..message.task_properties import WORKFLOW_ROLE
-from ..message.typed_json import document_of
 from ..queue.delivery.under_lease import retrying
 from ..task_facts import CallFacts, call_facts, task_facts
 from ..timing import milliseconds
 from ..types import Completion, HandlerResult, Rejection
 from ..utils.foreign_code import get_logger, is_interrupt
-from .codec import check_shape
+from .codec import check_shape, encoded_result
 from .compat import (
     AnyTask,
     ReturnValueRefused,
     UnknownTask,
     asend_signal,
     is_observed,
-    normalize_json,
     send_signal,
 )
 from .finished import send_succeeded
@@ -42,7 +40,7 @@ from .from_messages import named_task, result_from, shared_backend, task_of
 from .options import TaskOptions, options_of, stored_options
 from .results import BatchLike, MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType
-from .values import Conversion, Encoder, decoded
+from .values import decoded
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -262,25 +260,16 @@ def _completed_with_none(retain_ms: int) -> HandlerResult:
     return HandlerResult(outcome=Completion(result="null", retain_ms=retain_ms))
 
 
-def _result_as_json(value: object, name: str, *, typed: bool) -> str:
-    if value is None:
-        return "null"
-    if not typed:
-        with suppress(TypeError, ValueError):  # the encoder can store it, or names the part
-            return encode_json(document_of(normalize_json(value), []), name)
-    return encode_json(Encoder(Conversion(typed=typed), name).document(value), name)
-
-
 def encoded_value(value: object, *, typed: bool, name: str = "the return value") -> str:
     """Return the task's return value as JSON, converted like an argument, but never strictly.
 
     Raise ReturnValueRefused if it cannot be converted or exceeds the size limit.
     """
+    limit = get_settings().max_body_bytes
     try:
-        encoded = _result_as_json(value, name, typed=typed)
+        encoded = encoded_result(value, name, typed=typed, max_bytes=limit)
     except Exception as error:  # methods of the value can raise anything
         raise ReturnValueRefused(f"{type(error).__name__}: {error}") from error
-    limit = get_settings().max_body_bytes
     if (size := len(encoded.encode())) > limit:
         raise ReturnValueRefused(
             f"it is {size:,} bytes long, over the limit of {limit:,}. Store it "
