@@ -9,7 +9,7 @@ MAX_REPLY = 2_000
 
 NAME = re.compile(
     r"""
-      (?:"[^"]{0,64}" | [^\s"@]{0,256}) @ [^\s"]*        # an address
+      (?:"[^"]{0,64}" | [^\s"@]{0,256}) @ [^\s"']*       # an address
     | \b\w+ :\\?/\\?/ [^\s"]*                            # a URL, whose slashes JSON may escape
     | < [^\s<>]* >
     | (?P<kept>
@@ -20,16 +20,17 @@ NAME = re.compile(
     """,
     re.VERBOSE,
 )
+ESCAPED_SPACE = re.compile(r"\\[nrt]")
 STATUS = re.compile(r"\b[45]\.\d+\.\d+\b")
 
 MAIL_STATUSES = {"5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.7", "5.1.10", "5.2.1", "5.2.3", "5.3.4"}
 """A bad address, a disabled mailbox, or a mail that is too large."""
-ACCOUNT_STATUSES = {"5.1.8", "5.1.90", "5.2.252", "5.4.5", "5.7.8", "5.7.9", "5.7.13", "5.7.26"}
+ACCOUNT_STATUSES = {"5.1.8", "5.1.90", "5.2.252", "5.4.5", "5.7.8", "5.7.9", "5.7.26"}
 """A blocked sender, a used-up quota, or missing authentication."""
 
 # These common faults are recognized at the first mail. refusals.py finds all others by repetition.
 ACCOUNT_FAULT = re.compile(
-    r"quota(?!tion)|credits|limit(?!e[dr])|(rate|is|are|was|been|being|ly).?limite[dr]|throttl"
+    r"quota(?!tion)|credits|throttl|rate.?limit|(?<!\bde)(?!(?-i:Limited))limit"  # not a company
     r"|too many (?!recip)|unusual sending|suspen|paused|authenticat|api.?(key|token)"
     r"|to relay|relay(ing)? (access|den|not)|not verified|SendAsDenied|magnificent api"
     r"|sender (address rejected|signature|identity)",
@@ -49,7 +50,7 @@ ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account
 def without_names(reply: bytes | str) -> str:
     """Return the reply without its addresses, hosts and URLs, which may contain any word."""
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
-    return NAME.sub(r"\g<kept>", text[:MAX_REPLY])
+    return NAME.sub(r"\g<kept>", ESCAPED_SPACE.sub(" ", text[:MAX_REPLY]))
 
 
 def blames_mail(text: str) -> bool:

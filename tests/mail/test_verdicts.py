@@ -15,7 +15,7 @@ from .conftest import ANN, DROP, LOST, send, unsent, uses_deprecated_api
 pytestmark = pytest.mark.usefixtures("login")
 
 NAMES = (
-    "acme-limited.example", "Acme Limited", "mx.quota.example[5.2.2.1]:25", "size.example",
+    "acme-limited.example", "Family Limited", "mx.quota.example[5.2.2.1]:25", "size.example",
     "https://example.com/a,(limit)?size=5.1.1", "example.com/over-quota", "http://wiki/paused",
     '"rate limit"@example.com', "quota'n@example.com", "<credits>", "5.1.1.example", "5.1.1.9",
 )  # fmt: skip
@@ -26,6 +26,9 @@ ACCOUNT_FAULTS = (
     "550 5.1.8 Access denied, bad outbound sender",
     "550 5.4.6 Unusual sending activity detected. See https://example.com/rates-and-limits.html",
     "550 5.7.1 Mail from 192.0.2.1 has been rate limited.",
+    "550 Sending limited for this account",
+    r'550 {"message":"Sending failed.\nQuota exceeded"}',
+    "550 {'to':'a@b.example','error':'quota_exceeded'}",
     "550 Sendelimit erreicht",
     "550 Ratelimit(example.com)",
     f"{EXCHANGE}SendAsDeniedException.MapiExceptionSendAsDenied; Failed to process message",
