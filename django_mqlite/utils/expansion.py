@@ -3,7 +3,7 @@
 A list that contains one sublist twice, 40 levels deep, has a trillion items as JSON or in repr().
 """
 
-from collections import UserDict, UserList, deque
+from collections import ChainMap, UserDict, UserList, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from itertools import chain
@@ -23,7 +23,7 @@ MAX_CONVERSIONS = 1_000
 MAX_REPEATED = 50_000_000
 """The characters that repetition may add to a repr() or a traceback."""
 
-CONTAINER_COST, ERROR_COST = 100, 10_000
+CONTAINER_COST, ERROR_COST = 100, 2_000
 """The time to format a container or an exception, expressed in characters."""
 
 COLLECTIONS: tuple[Any, ...] = (
@@ -57,7 +57,7 @@ def check_size(value: object, name: str, limit: int, parts_of: PartsOf) -> None:
         return
     try:
         size = _least_size(value, limit + MARGIN, parts_of)
-    except (TypeError, ValueError):
+    except (AttributeError, LookupError, TypeError, ValueError):
         return
     if size > limit + MARGIN:
         raise ValueTooLarge(name, size, limit)
@@ -192,10 +192,9 @@ def _shown_parts(value: Any) -> tuple[int, Iterable[Any]]:
         return len(value) if len(value) > CONTAINER_COST else 0, ()
     if issubclass(kind, BaseException):
         own = value.exceptions if issubclass(kind, BaseExceptionGroup) else value.args
-        has_own_text = hasattr(kind.__str__, "__code__")
-        attributes = vars(value) if has_own_text else vars(value).get("__notes__")
-        return ERROR_COST, (*own, attributes)
-    if issubclass(kind, (dict, UserDict, MappingProxyType)):
+        files = (value.filename, value.filename2) if issubclass(kind, OSError) else ()
+        return ERROR_COST, (*own, *files, vars(value).get("__notes__"))
+    if issubclass(kind, (dict, ChainMap, UserDict, MappingProxyType)):
         parts = [*chain.from_iterable(value.items())]
     elif issubclass(kind, COLLECTIONS):
         parts = value

@@ -149,3 +149,14 @@ def test_failing_receiver_does_not_log_the_whole_error(request, caplog):
     drain("default")
 
     assert "LookupError: in the receiver" in caplog.text
+
+
+def test_error_keeps_its_text_despite_an_attribute_that_expands():
+    class BadRow(Exception):
+        def __str__(self):
+            return "row 7 is bad"
+
+    error = BadRow()
+    error.rows = ["x" * 60_000] * 1_000
+
+    assert describe_error(error).message == "row 7 is bad"
