@@ -31,13 +31,16 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
 """The columns that queue_limits() reads, for a statement on mqlite_queues."""
 
 RATES = """SELECT rate_count, rate_period_ms, rate_tokens, rate_updated_at,
-               key_rate_count, key_rate_period_ms, updated_at
+               key_rate_count, key_rate_period_ms, CASE WHEN paused THEN 0 ELSE updated_at END
           FROM mqlite_queues
          WHERE name = %(queue)s AND (rate_count > 0 OR key_rate_count > 0)"""
 
 
 class Rates(NamedTuple):
-    """A queue's bucket as it is stored, its rate per key, and the time of its last change."""
+    """A queue's bucket as it is stored, its rate per key, and the time of its last change.
+
+    A pause does not count as a change, because workers often stop right after one.
+    """
 
     bucket: Bucket | None
     per_key: Rate | None

@@ -3,11 +3,12 @@
 from dataclasses import dataclass, field
 
 from ... import timing
+from ...extensions import workflow_extensions
 from ...handlers import Handler
 from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
 from ...models import Message
 from ...queue.delivery.settle import ContextValues, NotStarted, Settlement
-from ...types import Completion, HandlerResult, Outcome, State
+from ...types import Abandonment, Completion, HandlerResult, Outcome, State
 from ...utils.error_text import ErrorDetails, describe_error
 
 COMPLETION = Completion()
@@ -35,7 +36,9 @@ class DeliveryResult:
             self.outcome = self.returned or COMPLETION
             return
         if (delay_ms := self.message.delivery.ending.postponed_ms) is not None:
-            self.outcome = NotStarted(delay_ms=delay_ms)
+            # A workflow can be postponed after it has run steps, so it gets no refund.
+            kind = Abandonment if workflow_extensions(self.message) else NotStarted
+            self.outcome = kind(delay_ms=delay_ms, counts=False)
         else:
             attempt = self.message.delivery_count
             self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)

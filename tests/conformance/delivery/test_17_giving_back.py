@@ -10,6 +10,8 @@ from django_mqlite.limits import Bucket, Rate
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted
+from django_mqlite.worker.claiming import poison_messages
+from django_mqlite.worker.inline.worker import deliver
 from tests.support.operations import (
     activate,
     claim_as_worker,
@@ -87,6 +89,19 @@ def test_tokens_of_several_claims_are_refunded(backlog, clock, option):
     give_back(*reversed(claimed))
 
     assert claim_ids("jobs") == [1, 2, 3]
+
+
+@each_rate
+def test_token_is_refunded_during_a_pause(backlog, clock, option):
+    backlog(**{option: "1/h"})
+    claimed = claim_as_worker("jobs")
+    clock.advance(1)
+    Queue.objects.get(name="jobs").pause()
+
+    give_back(*claimed)
+
+    Queue.objects.get(name="jobs").resume()
+    assert claim_ids("jobs") == [1]
 
 
 @each_rate
@@ -213,3 +228,16 @@ def test_random_refunds_never_let_the_starts_exceed_the_rate(count):
 
         for (i, start), (j, end) in combinations(enumerate(claims[-10:]), 2):
             assert (j - i + 1 - count) * rate.period_ms <= (end - start) * count
+
+
+@pytest.mark.parametrize("reason", ["no handler", "poison candidate"])
+def test_worker_refunds_a_message_that_it_postpones(backlog, reason):
+    backlog(rate="1/h")
+    (message,) = claim_as_worker("jobs")
+
+    if reason == "no handler":
+        deliver(message, {}, "default")
+    else:
+        give_back(message, outcome=poison_messages.give_back(message).outcome)
+
+    assert claim_ids("jobs") == [2]
