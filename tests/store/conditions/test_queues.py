@@ -1,0 +1,70 @@
+"""The rows that a change or the deletion of a queue affects."""
+
+import pytest
+
+from django_mqlite.types import QueueConfig
+from tests.store.conditions.rows import (
+    KEY_OPTIONS,
+    NOW,
+    changes_only,
+    configure,
+    dedup_row,
+    in_states_except,
+    insert,
+    message,
+    select,
+)
+
+sqlite_only = pytest.mark.sqlite_only("PostgreSQL leaves the deletion to its foreign keys")
+
+
+@pytest.mark.parametrize("option", KEY_OPTIONS, ids=" ".join)
+def test_queue_remembers_a_removed_option_for_keys(store, option):
+    configure(**option)
+
+    assert store.queues.declare_queue("jobs", QueueConfig(), now=NOW)
+
+    assert select("queues", "name, last_turn") == [("another", 1), ("jobs", 2)]
+
+
+def test_pause_changes_one_queue_once(store):
+    with changes_only("jobs", table="queues"):
+        assert store.queues.set_paused("jobs", paused=True, now=NOW)
+        assert not store.queues.set_paused("jobs", paused=True, now=NOW)
+
+
+def test_each_batch_of_an_emptied_queue_is_full(store):
+    in_states_except(queue="another")
+    first, *others = in_states_except()
+
+    with changes_only(first):
+        assert store.queues.empty_queue("jobs", limit=1) == 1
+    with changes_only(*others):
+        assert store.queues.empty_queue("jobs", limit=len(others)) == len(others)
+
+
+@pytest.mark.parametrize(
+    "delete", ["delete_queue", pytest.param("delete_unused", marks=sqlite_only)]
+)
+def test_deletion_affects_only_the_queue_of_that_name_and_kind(store, delete):
+    in_states_except(queue="another")
+    insert("subscriptions", subscription="another", topic="topic", created_at=0)
+    for queue in ("another", "jobs"):
+        dedup_row("key", queue=queue)
+        insert("receive_attempts", queue=queue, attempt_id="", leases="[]", expires_at=0)
+
+    with changes_only("jobs", table="queues"):
+        assert not getattr(store.queues, delete)("jobs", kind="subscription")
+        assert getattr(store.queues, delete)("jobs", kind="queue")
+
+    assert select("dedup", "queue") == select("receive_attempts", "queue") == [("another",)]
+
+
+@sqlite_only
+def test_queue_with_a_message_or_a_topic_is_not_unused(store):
+    message("completed")
+    insert("subscriptions", subscription="another", topic="topic", created_at=0)
+
+    with changes_only(table="queues"):
+        for queue in ("jobs", "another"):
+            store.queues.delete_unused(queue, kind="queue")
