@@ -128,7 +128,6 @@ class Claim(Subject, Protocol):
             now=now,
             limit=limit,
             within_limits=within_limits,
-            with_large=True,
         )
         return in_claim_order(rows)
 

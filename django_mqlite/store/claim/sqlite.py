@@ -20,21 +20,19 @@ IS_OPEN = f"""(SELECT paused = 0 AND
 # In a WHERE clause, SQLite would test the condition for each message of the backlog.
 LIMIT_IF_OPEN = f"iif({IS_OPEN}, %(limit)s, 0)"
 
-HEADS = f"""SELECT id, {IS_LARGE} AS is_large FROM mqlite_messages
+FROM_HEADS = """FROM mqlite_messages
                  WHERE queue = %(queue)s AND state = 'active' AND blocked = 0
-                   AND (expires_at = 0 OR expires_at > %(now)s)
-                   AND (%(with_large)s OR NOT {IS_LARGE})
-                 ORDER BY priority DESC, id"""
+                   AND (expires_at = 0 OR expires_at > %(now)s)"""
+
+BATCH = f"SELECT {IS_LARGE} AS is_large {FROM_HEADS} ORDER BY priority DESC, id LIMIT %(limit)s"
 
 # Numbering the rows needs a temporary table, so EXISTS first tests whether it is necessary.
-NEXT_IDS = f"""SELECT id FROM ({HEADS}) LIMIT
-        CASE WHEN {IS_OPEN} IS NOT true THEN 0
-             WHEN NOT EXISTS (SELECT 1 FROM ({HEADS} LIMIT %(limit)s) WHERE is_large) THEN %(limit)s
+UP_TO_LARGE = f"""
+        CASE WHEN NOT EXISTS (SELECT 1 FROM ({BATCH}) WHERE is_large) THEN %(limit)s
              ELSE (SELECT place
-                     FROM (SELECT row_number() OVER () AS place, is_large
-                             FROM ({HEADS} LIMIT %(limit)s))
+                     FROM (SELECT row_number() OVER () AS place, is_large FROM ({BATCH}))
                     WHERE is_large) END"""
-"""The next `limit` claimable messages, up to and including the first large one."""
+"""The size of a batch that ends with the first large message, at most `limit`."""
 
 LOCK = f"""SET state = 'locked',
                locked_at = %(now)s,
@@ -69,7 +67,12 @@ class SQLiteClaim(SQLite, common.Claim):
     CLAIM = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            {LOCK}
-         WHERE id IN ({NEXT_IDS}) AND state = 'active' AND blocked = 0
+         WHERE id IN (SELECT id {FROM_HEADS} AND (%(with_large)s OR NOT {IS_LARGE})
+                       ORDER BY priority DESC, id
+                       LIMIT CASE WHEN {IS_OPEN} IS NOT true THEN 0
+                                  WHEN %(with_large)s THEN {UP_TO_LARGE}
+                                  ELSE %(limit)s END)
+           AND state = 'active' AND blocked = 0
         RETURNING {MESSAGE_COLUMNS}
     """)
 
@@ -109,7 +112,10 @@ class SQLiteClaim(SQLite, common.Claim):
     # Served by mqlite_messages_active, like CLAIM.
     CLAIM_AND_DELETE = Statement(f"""
         DELETE FROM mqlite_messages NOT INDEXED
-         WHERE id IN ({NEXT_IDS}) AND state = 'active' AND blocked = 0
+         WHERE id IN (SELECT id {FROM_HEADS}
+                       ORDER BY priority DESC, id
+                       LIMIT CASE WHEN {IS_OPEN} THEN {UP_TO_LARGE} ELSE 0 END)
+           AND state = 'active' AND blocked = 0
         RETURNING {DELETED_COLUMNS}
     """)
 

@@ -61,6 +61,7 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
         RETURNING queue, message, lock_token
     """)
 
+    # For the messages that COMPLETE has left, even if their queue's retention has changed since.
     # The statement still sees the rows as they were before its own write, with their tokens.
     RETAIN = Statement(f"""
         WITH done AS (
@@ -68,7 +69,7 @@ class PostgreSQLSettle(PostgreSQL, common.Settle):
                SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + {RETENTION},
                    result = (%(results)s::text[])[{LEASE_INDEX}]::json,
                    lock_token = NULL, locked_until = 0
-             WHERE {POSTGRESQL_BATCH_FENCE} AND {RETENTION} > 0
+             WHERE {POSTGRESQL_BATCH_FENCE}
             RETURNING m.id)
         {INSERT_RECEIPTS}
           FROM mqlite_messages WHERE id = ANY (ARRAY(SELECT id FROM done))

@@ -58,7 +58,7 @@ class SQLiteSettle(SQLite, common.Settle):
         RETURNING id
     """)
 
-    # IS TRUE leaves the join as the only way to find a row.
+    # For the messages that COMPLETE has left. With IS TRUE, only the join can find a row.
     RETAIN = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
            SET state = 'completed', finished_at = %(now)s, kept_until = %(now)s + done.retain,
@@ -67,7 +67,7 @@ class SQLiteSettle(SQLite, common.Settle):
                   FROM json_each(%(results)s) AS given
                  CROSS JOIN mqlite_messages AS m NOT INDEXED
                     ON m.id = CAST(given.key AS INTEGER)) AS done
-         WHERE id = done.completed AND ({SQLITE_BATCH_FENCE}) IS TRUE AND done.retain > 0
+         WHERE id = done.completed AND ({SQLITE_BATCH_FENCE}) IS TRUE
         RETURNING id
     """)
 

@@ -40,6 +40,8 @@ IS_ADMITTED = "m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked"
 # The first comparison is the range that mqlite_messages_key serves.
 IS_RESERVED = "m.turn < 0 AND m.turn = -m.visible_at"
 
+IS_UNPAUSED = "(SELECT NOT paused FROM mqlite_queues WHERE name = %(queue)s)"
+
 IS_DIRTY_KEY = "key >= 'turn:' AND key < 'turn;'"
 
 # A message is untracked if it is older than the queue's options, or an earlier release stored it.
@@ -184,7 +186,6 @@ class Turns(Subject, Protocol):
             queue=queue,
             ids=self.array(ids),
             now=now,
-            within_limits=True,
             secret=secret,
             worker=worker,
             lock_duration=lock_duration,
@@ -193,9 +194,7 @@ class Turns(Subject, Protocol):
 
     def delete_chosen(self, queue: str, ids: Sequence[int], *, now: int) -> list[MessageRow]:
         """Delete candidates and return them, as claim.claim_and_delete() does."""
-        rows = self.DELETE_CHOSEN.all(
-            self.connection, queue=queue, ids=self.array(ids), now=now, within_limits=True
-        )
+        rows = self.DELETE_CHOSEN.all(self.connection, queue=queue, ids=self.array(ids), now=now)
         return in_claim_order(rows)
 
     def withdraw(self, ids: Sequence[int]) -> None:

@@ -11,9 +11,9 @@ from ..base.postgresql_locks import GROUP_IS_FREE
 from ..base.rows import Candidate
 from ..base.rules import IS_LARGE
 from ..base.statement import Statement
-from ..claim.postgresql import DELETED_COLUMNS, IS_OPEN, LOCK
+from ..claim.postgresql import DELETED_COLUMNS, LOCK
 from . import common
-from .common import IN_KEY_INDEX, IS_RESERVED, KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
+from .common import IN_KEY_INDEX, IS_RESERVED, IS_UNPAUSED, KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
 
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
@@ -67,7 +67,7 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
            {LOCK}, turn = 0
           FROM (SELECT %(now)s::bigint AS at) AS taken
          WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' IN ('active', 'deferred')
-           AND {IS_OPEN}
+           AND {IS_UNPAUSED}
         RETURNING {M_COLUMNS}
     """)
 
@@ -75,7 +75,7 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
     DELETE_CHOSEN = Statement(f"""
         DELETE FROM mqlite_messages AS m
          WHERE m.id = ANY (ARRAY(SELECT id FROM mqlite_messages AS e
-                                  WHERE id = ANY (%(ids)s::bigint[]) AND {IS_OPEN}
+                                  WHERE id = ANY (%(ids)s::bigint[]) AND {IS_UNPAUSED}
                                     AND {GROUP_IS_FREE}
                                     FOR UPDATE SKIP LOCKED))
            AND m.state || '' = 'active'

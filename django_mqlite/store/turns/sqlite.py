@@ -6,9 +6,18 @@ from ..base.rows import Candidate
 from ..base.rules import IS_LARGE
 from ..base.sqlite import MESSAGE_COLUMNS, SQLite
 from ..base.statement import Statement
-from ..claim.sqlite import DELETED_COLUMNS, IS_OPEN, LOCK
+from ..claim.sqlite import DELETED_COLUMNS, LOCK
 from . import common
-from .common import FRONT, IN_KEY_INDEX, IS_ADMITTED, IS_DIRTY_KEY, IS_RESERVED, KEY, LEASES_OF_KEY
+from .common import (
+    FRONT,
+    IN_KEY_INDEX,
+    IS_ADMITTED,
+    IS_DIRTY_KEY,
+    IS_RESERVED,
+    IS_UNPAUSED,
+    KEY,
+    LEASES_OF_KEY,
+)
 
 MAX_ADMITTED = 64
 """The most admitted messages of a key, so that admitting one more has a bounded cost."""
@@ -40,7 +49,7 @@ ROOM = f"""max(0, min(
 RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
 """The messages as arrays that sort in the order of admission."""
 
-IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_OPEN}"
+IS_CHOSEN = f"id IN (SELECT value FROM json_each(%(ids)s)) AND {IS_UNPAUSED}"
 
 
 class SQLiteTurns(SQLite, common.Turns):
