@@ -131,18 +131,17 @@ def test_prefetch_continues_after_the_last_message_in_its_priority(store):
         prefetch(store, [], after=last)
 
 
-@pytest.mark.parametrize(
-    "columns",
-    [
-        {"delivery_count": 1},
-        {"max_delivery_count": 0},
-        {"content_type": CELERY},
-        {"reply_to": REPLY_TO},
-        {"expires_at": NOW + 1_000},
-        {"body": b"x" * 65_537},
-    ],
-    ids=" ".join,
-)
+MAY_NOT_WAIT = [
+    {"delivery_count": 1},
+    {"max_delivery_count": 0},
+    {"content_type": CELERY},
+    {"reply_to": REPLY_TO},
+    {"expires_at": NOW + 1_000},
+    {"body": b"x" * 65_537},
+]
+
+
+@pytest.mark.parametrize("columns", MAY_NOT_WAIT, ids=" ".join)
 def test_prefetch_ends_at_a_message_that_may_not_wait(store, columns):
     configure(max_delivery_count=1)
     first = message(max_delivery_count=2)

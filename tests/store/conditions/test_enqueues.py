@@ -2,6 +2,7 @@
 
 import pytest
 
+from django_mqlite.store.duplicates import data_sha256, possible_keys
 from django_mqlite.types import NewMessage
 from tests.store.conditions.rows import (
     KEY_OPTIONS,
@@ -119,3 +120,20 @@ def test_idempotency_key_refers_to_its_own_message(store):
         store.duplicates.remember_call(*call, id)
 
     assert {call: reserve(*call) for call in calls} == calls
+
+
+def test_unused_limit_key_is_stored_only_with_its_message(store):
+    other = message()
+
+    stored = store.enqueue.enqueue_with_unused_key(NEW._replace(limit_key="a"), now=NOW)
+
+    assert select("messages", "id, limit_key") == [(other, None), (stored.id, "a")]
+
+
+@pytest.mark.parametrize("is_format_1", [False, True])
+def test_known_key_is_not_reserved_again(store, is_format_1):
+    configure(dedup_window_ms=9)
+    key = possible_keys(NEW)["format_1_key" if is_format_1 else "key"]
+    dedup_row(key, message=7, data_sha256=data_sha256(NEW))
+
+    assert store.duplicates.original_of(NEW, now=NOW) == 7

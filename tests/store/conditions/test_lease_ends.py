@@ -3,36 +3,46 @@
 import json
 
 import pytest
+from django.db import connection
 
 from django_mqlite.models import Message
 from django_mqlite.store.base.rows import CancellationLease, MessageRow
 from django_mqlite.store.base.rules import (
     MAX_ERRORS,
     MAX_UNCOUNTED_INTERRUPTIONS,
+    MAX_UNCOUNTED_RETRIES,
 )
-from django_mqlite.types import Completion, Lease
+from django_mqlite.types import WORKER_TOKEN, Completion, Lease
 from tests.store.conditions.rows import (
     NOW,
     changes_only,
     configure,
     in_states_except,
+    insert,
     message,
     select,
     values,
 )
+from tests.support.engines import execute
 
 ERROR = '{"message": "failed"}'
 ENDS = {
     "abandon": lambda s, lease: s.settle.abandon(lease, now=NOW, delay=0, chance=0, error=ERROR),
     "interrupt": lambda s, lease: s.leases.interrupt([lease], reason="failed", now=NOW),
     "release": lambda s, lease: s.leases.release_lease(lease, reason="failed", now=NOW),
-    "expire": lambda s, _: s.leases.release_expired_leases(now=NOW + 1, limit=1),
-    "die": lambda s, _: s.leases.release_worker("w1", reason="failed", now=NOW, limit=1),
+    "expire": lambda s, _, limit=1: s.leases.release_expired_leases(now=NOW + 1, limit=limit),
+    "die": lambda s, _, limit=1: s.leases.release_worker(
+        "w1", reason="failed", now=NOW, limit=limit
+    ),
 }
 
 
 def reject(store, lease, error=ERROR):
     store.settle.reject(lease, now=NOW, reason="Broken", description="", error=error)
+
+
+def retry_uncounted(store, lease):
+    store.settle.retry_uncounted(lease, now=NOW, delay=1, error=None)
 
 
 def leased(**columns):
@@ -46,6 +56,7 @@ def errors_of(lease):
 @pytest.mark.parametrize("end", ENDS.values(), ids=ENDS)
 @pytest.mark.parametrize(("count", "state"), [(9, "active"), (10, "dead_lettered")])
 def test_only_the_last_delivery_ends_in_a_dead_letter(store, end, count, state):
+    insert("queues", name="last", max_delivery_count=99, created_at=0, updated_at=0)
     in_states_except("locked", locked_by="w1", delivery_count=19 - count)
     message("locked", locked_by="w2", locked_until=NOW + 2, queue="another")
     lease = leased(delivery_count=count, interruptions=MAX_UNCOUNTED_INTERRUPTIONS)
@@ -78,18 +89,17 @@ def test_settle_without_an_error_keeps_the_earlier_ones(store, stored, kept):
 
     store.settle.abandon(abandoned, now=NOW, delay=0, chance=0, error=None)
     reject(store, rejected, error=None)
-    store.settle.retry_uncounted(uncounted, now=NOW, delay=1, error=None)
+    retry_uncounted(store, uncounted)
 
     assert list(map(errors_of, leases)) == [kept, kept, kept or []]
 
 
 @pytest.mark.parametrize("end", ["expire", "die"])
 def test_release_ends_at_its_limit(store, end):
-    first, second = leased(line="a"), leased()
+    for line in ("a", None, None):
+        leased(line=line)
 
-    for lease in (first, second):
-        with changes_only(lease.id):
-            ENDS[end](store, lease)
+    assert [len(ENDS[end](store, None, limit=2)) for _ in range(3)] == [2, 1, 0]
 
 
 @pytest.mark.parametrize(
@@ -102,6 +112,14 @@ def test_only_a_retry_after_two_deaths_is_delayed(store, count, error, delay):
     ENDS["die"](store, lease)
 
     assert values(lease.id, "state = 'scheduled', visible_at") == (delay > 0, NOW + delay)
+
+
+def test_uncounted_interruption_of_the_last_delivery_is_retried(store):
+    lease = leased(delivery_count=10, interruptions=MAX_UNCOUNTED_INTERRUPTIONS - 1)
+
+    ENDS["interrupt"](store, lease)
+
+    assert values(lease.id, "state, delivery_count") == ("active", 9)
 
 
 def test_renewal_and_completion_use_the_options_of_their_queue(store):
@@ -153,3 +171,34 @@ def test_end_of_a_cancellation_lease_recalls_only_scheduled_followers(store):
         store.cancellations.end(cancellation, now=NOW)
 
     assert select("dedup", "queue, data_sha256") == [("jobs", "key:a")]
+
+
+@pytest.mark.sqlite_only("PostgreSQL stores only valid JSON")
+@pytest.mark.parametrize(
+    "end", [*ENDS.values(), reject, retry_uncounted], ids=[*ENDS, "reject", "retry"]
+)
+def test_errors_that_are_not_json_are_kept_as_text(store, end):
+    execute(connection, "PRAGMA ignore_check_constraints = ON")
+    lease = leased(errors="{")
+    execute(connection, "PRAGMA ignore_check_constraints = OFF")
+
+    end(store, lease)
+
+    assert errors_of(lease)[0] == "{"
+
+
+@pytest.mark.parametrize(
+    ("used", "expires_at", "count"),
+    [
+        (MAX_UNCOUNTED_RETRIES - 1, 0, 0),
+        (MAX_UNCOUNTED_RETRIES, NOW, 0),
+        (MAX_UNCOUNTED_RETRIES, 0, 1),
+    ],
+)
+def test_retry_of_a_late_worker_counts_only_beyond_the_limit(store, used, expires_at, count):
+    late = {"lock_token": WORKER_TOKEN, "locked_until": NOW}
+    id = message("locked", uncounted_retries=used, expires_at=expires_at, **late)
+
+    retry_uncounted(store, Lease("jobs", id, WORKER_TOKEN))
+
+    assert values(id, "state, delivery_count") == ("scheduled", count)

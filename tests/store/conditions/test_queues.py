@@ -1,7 +1,9 @@
 """The rows that a change or the deletion of a queue affects."""
 
 import pytest
+from django.db import connection
 
+from django_mqlite.store.database import copies
 from django_mqlite.types import QueueConfig
 from tests.store.conditions.rows import (
     KEY_OPTIONS,
@@ -14,6 +16,7 @@ from tests.store.conditions.rows import (
     message,
     select,
 )
+from tests.support.engines import execute
 
 sqlite_only = pytest.mark.sqlite_only("PostgreSQL leaves the deletion to its foreign keys")
 
@@ -68,3 +71,21 @@ def test_queue_with_a_message_or_a_topic_is_not_unused(store):
     with changes_only(table="queues"):
         for queue in ("jobs", "another"):
             store.queues.delete_unused(queue, kind="queue")
+
+
+def test_clearing_a_copy_keeps_its_configuration():
+    for kind in ("queue", "result"):
+        insert("celery", kind=kind, name="a")
+    execute(connection, "DELETE FROM mqlite_meta")
+    for key in ("schema", "schedule:a"):
+        insert("meta", key=key, value="1", updated_at=0)
+
+    copies.clear(connection, copies.CLEAR)
+
+    assert (select("meta", "key"), select("celery", "kind")) == ([("schema",)], [("queue",)])
+
+
+def test_write_lock_is_acquired_without_writing_a_row(store):
+    insert("meta", key="a", value="", updated_at=0)
+
+    assert store.storage.ACQUIRE_WRITE_LOCK.run(connection) == 0

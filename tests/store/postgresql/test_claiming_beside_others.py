@@ -1,0 +1,89 @@
+"""Claims and releases while another transaction changes a message or holds its group."""
+
+import pytest
+from django.db import connection
+
+from django_mqlite.models import Queue
+from django_mqlite.store import for_connection
+from django_mqlite.store.base.postgresql_locks import GROUPS, lock_names
+from django_mqlite.store.base.rows import CancellationLease
+from tests.store.conditions.rows import NOW, changes_only, message
+from tests.store.conditions.test_claims import MAY_NOT_WAIT, delete, delete_chosen, prefetch
+from tests.support.engines import execute
+
+pytestmark = pytest.mark.postgresql_only("SQLite has one writer at a time")
+
+
+@pytest.fixture(autouse=True)
+def jobs(transactional_db):
+    Queue.objects.create_queue("jobs", max_delivery_count=1)
+
+
+def unlocked_ids():
+    sql = "SELECT id FROM mqlite_messages ORDER BY id FOR UPDATE SKIP LOCKED"
+    return [id for (id,) in execute(connection, sql)]
+
+
+def prefetch_after_a_lock(connection):
+    """Prefetch with a statement that waits after its snapshot, and before it locks any row."""
+
+    def pause(execute, sql, *arguments):
+        waiting = "(SELECT %(limit)s FROM pg_advisory_xact_lock(1))"
+        return execute(sql.replace("%(limit)s", waiting), *arguments)
+
+    with connection.execute_wrapper(pause):
+        return [row.id for row in prefetch(for_connection(connection), [], limit=99)]
+
+
+def test_prefetch_skips_messages_that_change_after_its_snapshot(first, second):
+    unchanged = message(max_delivery_count=2)
+    changes = [*MAY_NOT_WAIT, {"state": "deferred"}, {"blocked": True}]
+    ids = [message(max_delivery_count=2, line=str(n)) for n in range(len(changes))]
+    first.begin()
+    first.sql("SELECT pg_advisory_xact_lock(1)")
+    second.start(prefetch_after_a_lock)
+    second.wait_for_lock()
+
+    for id, change in zip(ids, changes, strict=True):
+        (column,) = change
+        first.sql(f"UPDATE mqlite_messages SET {column} = %({column})s WHERE id = {id}", **change)
+    first.commit()
+
+    assert second.end() == [unchanged]
+
+
+def release_expired(store, ids):
+    store.leases.release_expired_leases(now=NOW + 1, limit=9)
+
+
+def release_worker(store, ids):
+    store.leases.release_worker("w1", reason="", now=NOW, limit=9)
+
+
+@pytest.mark.parametrize(
+    ("write", "state"),
+    [
+        (delete, "active"),
+        (delete_chosen, "active"),
+        (release_expired, "locked"),
+        (release_worker, "locked"),
+    ],
+)
+def test_group_in_use_is_skipped_without_a_wait(first, second, write, state):
+    held, *free = (message(state, line=line, locked_by="w1") for line in ("held", "free", None))
+    first.begin()
+    lock_names(first.connection, GROUPS, [("jobs", "held")])
+    second.sql("SET lock_timeout = '1s'")
+
+    with changes_only(*free):
+        write(for_connection(second.connection), [held, *free])
+
+
+def test_writes_do_not_lock_a_message_that_was_claimed_meanwhile(first):
+    id, store = message("locked"), for_connection(first.connection)
+    first.begin()
+
+    store.cancellations.end(CancellationLease("jobs", "token", NOW, followers=[id]), now=NOW)
+    store.debounce.free_key(id)
+
+    assert unlocked_ids() == [id]
