@@ -150,3 +150,14 @@ def test_prefetch_ends_at_a_message_that_may_not_wait(store, columns):
 
     with changes_only(first):
         prefetch(store, [])
+
+
+def test_lease_of_a_limited_queue_begins_at_the_time_of_its_token(store):
+    _, id = message(), message("deferred")
+    options = LEASE | {"now": NOW - 5, "limit": 1, "within_limits": True, "lock_duration": None}
+
+    rows = store.claim.claim("jobs", **options) + store.claim.claim_deferred(
+        "jobs", [id], **options
+    )
+
+    assert [row.locked_at for row in rows] == [NOW - 5] * 2

@@ -3,6 +3,7 @@
 import pytest
 
 from django_mqlite.store.duplicates import data_sha256, possible_keys
+from django_mqlite.store.enqueue import postgresql
 from django_mqlite.types import NewMessage
 from tests.store.conditions.rows import (
     KEY_OPTIONS,
@@ -10,6 +11,7 @@ from tests.store.conditions.rows import (
     changes_only,
     configure,
     dedup_row,
+    insert,
     message,
     select,
     values,
@@ -137,3 +139,13 @@ def test_known_key_is_not_reserved_again(store, is_format_1):
     dedup_row(key, message=7, data_sha256=data_sha256(NEW))
 
     assert store.duplicates.original_of(NEW, now=NOW) == 7
+
+
+@pytest.mark.postgresql_only("only PostgreSQL's senders check whether a worker listens")
+@pytest.mark.parametrize(("key", "is_awaited"), [("a", False), ("worker:a", True), ("z", False)])
+def test_first_enqueue_is_awaited_only_by_a_worker(store, monkeypatch, key, is_awaited):
+    monkeypatch.setattr(postgresql, "_enqueues", {})
+    monkeypatch.setattr(postgresql, "_function_queues", [])
+    insert("meta", key=key, value="{}", updated_at=NOW)
+
+    assert one(store, NEW).is_awaited == is_awaited

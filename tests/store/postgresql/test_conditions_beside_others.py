@@ -1,4 +1,4 @@
-"""Claims and releases while another transaction changes a message or holds its group."""
+"""The conditions of writing statements that matter only beside another transaction."""
 
 import pytest
 from django.db import connection
@@ -7,7 +7,8 @@ from django_mqlite.models import Queue
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.postgresql_locks import GROUPS, lock_names
 from django_mqlite.store.base.rows import CancellationLease
-from tests.store.conditions.rows import NOW, changes_only, message
+from django_mqlite.types import NewMessage
+from tests.store.conditions.rows import NOW, changes_only, configure, dedup_row, message
 from tests.store.conditions.test_claims import MAY_NOT_WAIT, delete, delete_chosen, prefetch
 from tests.support.engines import execute
 
@@ -80,10 +81,25 @@ def test_group_in_use_is_skipped_without_a_wait(first, second, write, state):
 
 
 def test_writes_do_not_lock_a_message_that_was_claimed_meanwhile(first):
-    id, store = message("locked"), for_connection(first.connection)
+    id, store = message("locked", limit_key="a", turn=0), for_connection(first.connection)
     first.begin()
 
     store.cancellations.end(CancellationLease("jobs", "token", NOW, followers=[id]), now=NOW)
     store.debounce.free_key(id)
+    store.turns.apply_options("jobs", now=NOW)
 
     assert unlocked_ids() == [id]
+
+
+def test_key_is_not_reserved_during_a_change_of_its_queue(first, second):
+    configure(dedup_window_ms=9)
+    dedup_row("id:a", expires_at=NOW)  # no new row, whose foreign key would wait too
+    new = NewMessage(queue="jobs", body=b"", content_type=None, message_id="a")
+    first.begin()
+    for_connection(first.connection).queues.lock_queue("jobs")
+
+    second.start(lambda own: for_connection(own).duplicates.original_of(new, now=NOW))
+    second.wait_for_lock()
+    first.commit()
+
+    assert second.end() is None
