@@ -52,9 +52,9 @@ def pretend_durable(monkeypatch: Any) -> None:
     monkeypatch.setattr(storage.PostgreSQLStorage, "facts", facts)
 
 
-def create_database(template: str = "template1") -> str:
+def create_database(template: str = "template1", name: str = "") -> str:
     """Create a database on the tests' server, as a copy of another; return its name."""
-    name = f"mqlite_{uuid4().hex}"
+    name = name or f"mqlite_{uuid4().hex}"
     _administer(f"CREATE DATABASE {name} TEMPLATE {template}")
     return name
 

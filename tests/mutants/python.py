@@ -1,0 +1,217 @@
+"""Mutants of Python code, which the operators of Cosmic Ray generate.
+
+A mutant of a function replaces the function's code in a process that is already running.
+A mutant of a constant, a default or a decorator needs a new interpreter.
+"""
+
+import ast
+import builtins
+import gc
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from copy import deepcopy
+from dataclasses import dataclass, replace
+from functools import cache
+from importlib import import_module
+from importlib.machinery import SourceFileLoader
+from itertools import accumulate, product
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import NamedTuple, Self
+
+from cosmic_ray import plugins
+from cosmic_ray.ast import ast_nodes, get_ast
+from cosmic_ray.operators.operator import Operator
+from parso.tree import NodeOrLeaf
+
+from tests.mutants.base import Mutant
+from tests.support.source import PACKAGE, module_of, tree_of
+
+SUBJECTS = (
+    *("queue/delivery/**/*.py", "queue/sending/*.py", "handlers/retries.py"),
+    *("schedules/dispatcher.py", "schedules/ticks.py", "schedules/runtime_ticks.py"),
+)
+FILES = sorted(path for pattern in SUBJECTS for path in PACKAGE.glob(pattern))
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+# Cosmic Ray replaces each operator with every other one. Nobody writes `>>` for `+`, and such easy
+# catches would fill the sample. These families contribute only their plausible mistakes.
+FAMILIES = re.compile(r"Replace(?:Binary|Comparison|Unary)Operator_(\w+)")
+PLAUSIBLE = {
+    "Add_Sub", "Sub_Add", "Mul_Div", "Mul_Add", "Div_Mul", "Div_FloorDiv", "FloorDiv_Mul",
+    "Mod_FloorDiv", "Pow_Mul", "BitOr_BitAnd", "BitAnd_BitOr", "Delete_Not", "Delete_USub",
+    "Eq_NotEq", "NotEq_Eq", "Is_IsNot", "IsNot_Is", "Lt_LtE", "Lt_GtE", "LtE_Lt", "LtE_Gt",
+    "LtE_Eq", "Gt_GtE", "Gt_LtE", "GtE_Gt", "GtE_Lt", "GtE_Eq",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, kw_only=True)
+class PythonMutant(Mutant):
+    path: Path
+    source: str
+
+    def apply(self) -> None:
+        code = compile(self.source, str(self.path), "exec")
+        if not self.needs_import:
+            replace_code(self.path, code)
+            return
+        original = SourceFileLoader.get_code
+        SourceFileLoader.get_code = lambda loader, name: (
+            code if name == module_of(self.path) else original(loader, name)
+        )
+
+    def control(self) -> Self:
+        return replace(self, name="", places=(), source=self.path.read_text("utf-8"))
+
+
+def nested_code(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from nested_code(constant)
+
+
+@cache
+def live_functions() -> list[FunctionType]:
+    """Return the functions of the subjects, including those that a decorator hides."""
+    files = {import_module(module_of(path)).__file__ for path in FILES}
+    gc.unfreeze()
+    functions = [value for value in gc.get_objects() if type(value) is FunctionType]
+    gc.freeze()
+    return [function for function in functions if function.__code__.co_filename in files]
+
+
+def replace_code(path: Path, module: CodeType) -> None:
+    codes = {(code.co_qualname, code.co_firstlineno): code for code in nested_code(module)}
+    for function in live_functions():
+        if (old := function.__code__).co_filename == str(path):
+            function.__code__ = codes[old.co_qualname, old.co_firstlineno]
+
+
+class Place(NamedTuple):
+    """A statement, under a name that does not change when its line moves."""
+
+    name: str
+    scope: str
+    node: ast.stmt
+    in_function: bool
+
+    @property
+    def lines(self) -> range:
+        first = [*getattr(self.node, "decorator_list", ()), self.node][0]
+        return range(first.lineno, self.node.end_lineno + 1)
+
+
+def places_of(path: Path, tree: ast.Module) -> list[Place]:
+    """Return the statements of a module, the outer ones first."""
+    lines = path.read_text("utf-8").splitlines()
+
+    def walk(parent, outer, in_function):
+        for node in ast.iter_child_nodes(parent):
+            scope = f"{outer}.{node.name}" if hasattr(node, "decorator_list") else outer
+            if isinstance(node, ast.stmt):
+                yield Place(f"{scope}: {lines[node.lineno - 1].strip()}", scope, node, in_function)
+            yield from walk(node, scope, in_function or isinstance(node, FUNCTIONS))
+
+    return list(walk(tree, f"{path.parent.name}.{path.stem}", False))
+
+
+class Probes(ast.NodeTransformer):
+    def __init__(self, places: list[Place]) -> None:
+        self.names = {place.node: place.name for place in places if place.in_function}
+
+    def visit(self, node: ast.AST) -> ast.AST | list[ast.AST]:
+        self.generic_visit(node)
+        if node not in self.names:
+            return node
+        call = ast.Call(ast.Name("__reach__", ast.Load()), [ast.Constant(self.names[node])], [])
+        return [ast.fix_missing_locations(ast.copy_location(ast.Expr(call), node)), node]
+
+
+def watch(reach: Callable[[str], None]) -> None:
+    """Call `reach` before each statement of the subjects. A tracer would slow down all code."""
+    builtins.__reach__ = reach
+    for path in FILES:
+        tree = tree_of(path)
+        replace_code(path, compile(Probes(places_of(path, tree)).visit(tree), str(path), "exec"))
+
+
+def affected_by(place: Place, places: list[Place]) -> tuple[str, ...]:
+    """Return the statements that depend on a place; if in doubt, all of the module's."""
+    if place.in_function:
+        return (place.name,)
+    running = [other for other in places if other.in_function]
+    if isinstance(place.node, FUNCTIONS):
+        running = [other for other in running if other.scope == place.scope]
+    return tuple(other.name for other in running)
+
+
+def typing_only(tree: ast.Module) -> Iterator[ast.AST]:
+    """Yield the annotations, and the other code that only type checkers read."""
+    for node in ast.walk(tree):
+        yield from filter(None, (getattr(node, name, None) for name in ("annotation", "returns")))
+        match node:
+            case ast.If(test=ast.Name("TYPE_CHECKING")):
+                yield node
+            case ast.FunctionDef(decorator_list=[ast.Name("overload") as decorator, *_]):
+                yield from (decorator, node)
+
+
+@cache
+def operators() -> list[Operator]:
+    families = {name: FAMILIES.search(name) for name in sorted(plugins.operator_names())}
+    names = [name for name, family in families.items() if not family or family[1] in PLAUSIBLE]
+    return [kind() for kind in map(plugins.get_operator, names) if not kind.arguments()]
+
+
+def is_mutable(node: NodeOrLeaf) -> bool:
+    """Leave out the stars of parameters and unpackings, which Cosmic Ray takes for arithmetic."""
+    return node not in ("*", "**") or node.parent.type in ("term", "power")
+
+
+def compiles(source: str) -> bool:
+    try:
+        ast.parse(source)
+    except SyntaxError:
+        return False
+    return True
+
+
+def mutations(source: str) -> Iterator[tuple[tuple[int, int], str]]:
+    """Yield the position and the source of each mutation. All lines keep their numbers."""
+    offsets = [0, *accumulate(map(len, source.splitlines(keepends=True)))]
+    for node, operator in product(filter(is_mutable, ast_nodes(get_ast(source))), operators()):
+        for index, ((line, column), _) in enumerate(operator.mutation_positions(node)):
+            mutated = operator.mutate(deepcopy(node, {id(node.parent): node.parent}), index)
+            old, new = node.get_code(), mutated.get_code() if mutated else ""
+            new += "\n" * (old.count("\n") - new.count("\n"))
+            end = offsets[node.end_pos[0] - 1] + node.end_pos[1]
+            yield (line, column + 1), source[: end - len(old)] + new + source[end:]
+
+
+def mutants_of(path: Path) -> Iterator[PythonMutant]:
+    original, tree, seen = path.read_text("utf-8"), tree_of(path), Counter()
+    places = places_of(path, tree)
+    types = [
+        ((n.lineno, n.col_offset), (n.end_lineno, n.end_col_offset)) for n in typing_only(tree)
+    ]
+    for position, source in mutations(original):
+        if any(start <= position <= end for start, end in types) or not compiles(source):
+            continue
+        place = [place for place in places if position[0] in place.lines][-1]
+        old, new = (" ".join(s.splitlines()[position[0] - 1].split()) for s in (original, source))
+        name = f"{place.scope}: {old} => {new or 'nothing'}"
+        seen[name] += 1
+        yield PythonMutant(
+            name=name if seen[name] == 1 else f"{name} #{seen[name]}",
+            places=affected_by(place, places),
+            needs_import=not place.in_function,
+            path=path,
+            source=source,
+        )
+
+
+def mutants() -> Iterator[PythonMutant]:
+    for path in FILES:
+        yield from mutants_of(path)
