@@ -26,6 +26,9 @@ from tests.support import areas, postgresql
 SQLITE_PLANS = "tests/plans/test_plans.py"
 """These tests execute no statement, and have its name among their parameters."""
 
+SLOW_FIXTURES = ("db", "databases")
+"""The session runs one test with each of them, so that the forks inherit their databases."""
+
 FIRST_BATCH = 20
 """A new interpreter first collects only this many tests."""
 
@@ -83,8 +86,9 @@ class Session:
         return report.outcome, "", ""
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        # The first test creates the database, because pytest-django sorts its users to the front.
-        if session.testsfailed or not passes(session.items[0]):
+        first_users = {name: item for item in session.items[::-1] for name in item.fixturenames}
+        warming = [first_users[name] for name in SLOW_FIXTURES if name in first_users]
+        if session.testsfailed or not all(map(passes, warming)):
             return True
         python.live_functions()
         self.session, self.restore = session, snapshot_database(self.directory)

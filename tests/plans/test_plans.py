@@ -289,7 +289,7 @@ EXPECTED = {
 }
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def databases():
     """A database without statistics, and one with the statistics of each population."""
     made = {population: analyzed_database(population) for population in POPULATIONS}
