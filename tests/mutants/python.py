@@ -34,6 +34,7 @@ SUBJECTS = (
 )
 FILES = sorted(path for pattern in SUBJECTS for path in PACKAGE.glob(pattern))
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+BAD_SYNTAX = re.compile(r"not \w+ :=")
 
 # Cosmic Ray replaces each operator with every other one. Nobody writes `>>` for `+`, and such easy
 # catches would fill the sample. These families contribute only their plausible mistakes.
@@ -170,14 +171,6 @@ def is_mutable(node: NodeOrLeaf) -> bool:
     return node not in ("*", "**") or node.parent.type in ("term", "power")
 
 
-def compiles(source: str) -> bool:
-    try:
-        ast.parse(source)
-    except SyntaxError:
-        return False
-    return True
-
-
 def mutations(source: str) -> Iterator[tuple[tuple[int, int], str]]:
     """Yield the position and the source of each mutation. All lines keep their numbers."""
     offsets = [0, *accumulate(map(len, source.splitlines(keepends=True)))]
@@ -197,7 +190,7 @@ def mutants_of(path: Path) -> Iterator[PythonMutant]:
         ((n.lineno, n.col_offset), (n.end_lineno, n.end_col_offset)) for n in typing_only(tree)
     ]
     for position, source in mutations(original):
-        if any(start <= position <= end for start, end in types) or not compiles(source):
+        if any(start <= position <= end for start, end in types) or BAD_SYNTAX.search(source):
             continue
         place = [place for place in places if position[0] in place.lines][-1]
         old, new = (" ".join(s.splitlines()[position[0] - 1].split()) for s in (original, source))
