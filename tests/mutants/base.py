@@ -29,8 +29,6 @@ class Mutant:
     places: tuple[str, ...]
     """A test has to reach one of these statements to notice the mutant."""
     databases: tuple[str, ...] = DATABASES
-    needs_import: bool = False
-    """True if the mutant has to be applied before the package is imported."""
 
     def apply(self) -> None:
         """Plant the fault in this process."""

@@ -1,20 +1,20 @@
 """Mutants of Python code, which the operators of Cosmic Ray generate.
 
 A mutant of a function replaces the function's code in a process that is already running.
-A mutant of a constant, a default or a decorator needs a new interpreter.
+A mutant of a constant, a default or a decorator runs its definition again.
 """
 
 import ast
 import builtins
 import gc
 import re
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, is_dataclass, replace
 from functools import cache
 from importlib import import_module
-from importlib.machinery import SourceFileLoader
 from itertools import accumulate, product
 from pathlib import Path
 from types import CodeType, FunctionType
@@ -51,19 +51,38 @@ PLAUSIBLE = {
 class PythonMutant(Mutant):
     path: Path
     source: str
+    definition: int | None
+    """The last line of the mutated statement, if that runs on import."""
 
     def apply(self) -> None:
-        code = compile(self.source, str(self.path), "exec")
-        if not self.needs_import:
-            replace_code(self.path, code)
-            return
-        original = SourceFileLoader.get_code
-        SourceFileLoader.get_code = lambda loader, name: (
-            code if name == module_of(self.path) else original(loader, name)
-        )
+        if self.definition:
+            define_again(self.path, ast.parse(self.source), self.definition)
+        else:
+            replace_code(self.path, compile(self.source, str(self.path), "exec"))
 
     def control(self) -> Self:
         return replace(self, name="", places=(), source=self.path.read_text("utf-8"))
+
+
+def define_again(path: Path, tree: ast.Module, line: int) -> None:
+    """Run the statement at a line, and rebind its names wherever they were imported.
+
+    Values that were derived from them on import stay as they are, so the mutant may be weaker.
+    """
+    owner = module = import_module(module_of(path))
+    node = next(node for node in tree.body if node.end_lineno >= line)
+    if isinstance(node, ast.ClassDef):
+        kind = getattr(module, node.name)
+        if not (is_dataclass(kind) or issubclass(kind, tuple)):  # those compile their fields
+            owner, node = kind, next(member for member in node.body if member.end_lineno >= line)
+    defined: dict[str, object] = {}
+    exec(compile(ast.Module([node], []), str(path), "exec"), vars(module), defined)
+    modules = [m for name, m in sys.modules.items() if name.startswith((PACKAGE.name, "tests."))]
+    for name in defined.keys() & vars(owner).keys():
+        old = vars(owner)[name]
+        for holder in (owner, *modules):
+            if name in vars(holder) and vars(holder)[name] is old:
+                setattr(holder, name, defined[name])
 
 
 def nested_code(code: CodeType) -> Iterator[CodeType]:
@@ -145,6 +164,8 @@ def affected_by(place: Place, places: list[Place]) -> tuple[str, ...]:
     running = [other for other in places if other.in_function]
     if isinstance(place.node, FUNCTIONS):
         running = [other for other in running if other.scope == place.scope]
+    elif constant := re.search(r": ([A-Z_]+) = ", place.name):
+        running = [other for other in running if constant[1] in other.name] or running
     return tuple(other.name for other in running)
 
 
@@ -155,8 +176,8 @@ def typing_only(tree: ast.Module) -> Iterator[ast.AST]:
         match node:
             case ast.If(test=ast.Name("TYPE_CHECKING")):
                 yield node
-            case ast.FunctionDef(decorator_list=[ast.Name("overload") as decorator, *_]):
-                yield from (decorator, node)
+            case ast.Assign(targets=[ast.Name(alias)]) if re.match("[A-Z][a-z]", alias):
+                yield node
 
 
 @cache
@@ -199,7 +220,7 @@ def mutants_of(path: Path) -> Iterator[PythonMutant]:
         yield PythonMutant(
             name=name if seen[name] == 1 else f"{name} #{seen[name]}",
             places=affected_by(place, places),
-            needs_import=not place.in_function,
+            definition=None if place.in_function else place.node.end_lineno,
             path=path,
             source=source,
         )

@@ -20,7 +20,7 @@ from django.db import connection, connections
 
 from tests.mutants import python, sql
 from tests.mutants.base import RESULTS, Mutant, Verdict, load, save
-from tests.mutants.trial import PYTEST, Trial, passes
+from tests.mutants.trial import Trial, passes
 from tests.support import areas, postgresql
 
 SQLITE_PLANS = "tests/plans/test_plans.py"
@@ -29,8 +29,10 @@ SQLITE_PLANS = "tests/plans/test_plans.py"
 SLOW_FIXTURES = ("db", "databases")
 """The session runs one test with each of them, so that the forks inherit their databases."""
 
-FIRST_BATCH = 20
-"""A new interpreter first collects only this many tests."""
+PYTEST = (
+    *("-qq", "--tb=short", "--tier=quick", "-ofaulthandler_timeout=0", "-p", "no:cacheprovider"),
+    "-Wignore::pytest.PytestAssertRewriteWarning",  # some plugins are imported before pytest starts
+)
 
 
 @cache
@@ -163,14 +165,13 @@ class Session:
         reaching = set().union(*(self.reaching[place] for place in mutant.places))
         plans = set(filter(sql.PLAN_TESTS.search, reaching))
         tests = self.likeliest_first(mutant, reaching - plans) + self.likeliest_first(mutant, plans)
-        batch = tests[:FIRST_BATCH] if mutant.needs_import else tests
-        while batch:
-            verdict, test = self.trial(mutant, batch)
-            if test and test != batch[0]:
+        while tests:
+            verdict, test = self.trial(mutant, tests)
+            if test and test != tests[0]:
                 verdict, _ = self.trial(mutant, [test])
             if verdict != Verdict.SURVIVED and self.control_passes(mutant.control(), test):
                 return verdict, test
-            batch = tests = tests[tests.index(test or batch[-1]) + 1 :]
+            tests = tests[tests.index(test) + 1 :] if test else []
         return Verdict.SURVIVED, ""
 
     def trial(self, mutant: Mutant, tests: list[str]) -> tuple[Verdict, str]:

@@ -2,7 +2,6 @@
 
 import faulthandler
 import os
-import pickle
 import sys
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,11 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.mutants.base import Mutant, Verdict
-
-PYTEST = (
-    *("-qq", "--tb=short", "--tier=quick", "-ofaulthandler_timeout=0", "-p", "no:cacheprovider"),
-    "-Wignore::pytest.PytestAssertRewriteWarning",  # some plugins are imported before pytest starts
-)
 
 
 def passes(item: pytest.Item) -> bool:
@@ -34,21 +28,8 @@ class Trial:
 
     def run(self, session: pytest.Session) -> None:
         self.note(Verdict.INVALID, next(iter(self.timeouts)))
-        if self.mutant.needs_import:
-            job = self.outcome.with_suffix(".pickle")
-            job.write_bytes(pickle.dumps(self))
-            os.execv(sys.executable, [sys.executable, "-m", __name__, job])
         self.mutant.apply()
         session.config.pluginmanager.register(self)
-        self.pytest_runtestloop(session)
-
-    def run_in_new_interpreter(self) -> None:
-        self.mutant.apply()
-        self.note(Verdict.CAUGHT, next(iter(self.timeouts)))  # a failed import fails every test
-        files = sorted({test.partition("::")[0] for test in self.timeouts})
-        pytest.main([*PYTEST, "--reuse-db", *files], plugins=[self])
-
-    def pytest_runtestloop(self, session: pytest.Session) -> None:
         session.config.option.tbstyle = "native"  # the other styles parse the source
         items = {item.nodeid: item for item in session.items}
         for test, seconds in self.timeouts.items():
@@ -56,7 +37,6 @@ class Trial:
             faulthandler.dump_traceback_later(seconds, exit=True, file=sys.__stderr__)
             passes(items[test])
         self.note(Verdict.SURVIVED, "")
-        os._exit(0)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
@@ -65,7 +45,3 @@ class Trial:
 
     def note(self, verdict: Verdict, test: str) -> None:
         self.outcome.write_text(f"{verdict}\n{test}")
-
-
-if __name__ == "__main__":
-    pickle.loads(Path(sys.argv[1]).read_bytes()).run_in_new_interpreter()
