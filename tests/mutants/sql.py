@@ -66,6 +66,8 @@ def respelled(condition: str) -> str:
 
 def is_refusal(error: BaseException) -> bool:
     """Return whether the error is about the text or the parameters of a statement."""
+    if "malformed JSON" in str(error):  # SQLite has the same code for this error about a row
+        return False
     return (
         type(error).__name__ == "ProgrammingError"
         or getattr(error, "sqlite_errorname", None) == "SQLITE_ERROR"
