@@ -149,3 +149,10 @@ def test_first_enqueue_is_awaited_only_by_a_worker(store, monkeypatch, key, is_a
     insert("meta", key=key, value="{}", updated_at=NOW)
 
     assert one(store, NEW).is_awaited == is_awaited
+
+
+@each_enqueue
+def test_message_is_stored_with_its_delay_and_priority(store, enqueue):
+    stored = enqueue(store, NEW._replace(delay_ms=1, priority=2))
+
+    assert values(stored.id, "state, visible_at, priority") == ("scheduled", NOW + 1, 2)

@@ -122,6 +122,22 @@ def test_uncounted_interruption_of_the_last_delivery_is_retried(store):
     assert values(lease.id, "state, delivery_count") == ("active", 9)
 
 
+def test_queue_without_a_backoff_retries_at_once_after_two_deaths(store):
+    configure(backoff_base_ms=0)
+    lease = leased(delivery_count=2, errors='[{"class": "WorkerDied"}]')
+
+    ENDS["die"](store, lease)
+
+    assert values(lease.id, "state") == ("active",)
+
+
+def test_kept_lease_is_not_released_with_other_expired_ones(store):
+    kept, other = leased(), leased()
+
+    with changes_only(other.id):
+        store.leases.release_expired_leases(now=NOW + 1, limit=9, kept=[kept.id])
+
+
 def test_renewal_and_completion_use_the_options_of_their_queue(store):
     own, other = leased(), Lease("another", message("locked", queue="another"), "token")
 

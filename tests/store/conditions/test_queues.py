@@ -30,6 +30,13 @@ def test_queue_remembers_a_removed_option_for_keys(store, option):
     assert select("queues", "name, last_turn") == [("another", 1), ("jobs", 2)]
 
 
+def test_unchanged_declaration_writes_nothing(store):
+    assert store.queues.declare_queue("new", QueueConfig(), now=NOW)
+
+    with changes_only(table="queues"):
+        assert not store.queues.declare_queue("new", QueueConfig(), now=NOW + 1)
+
+
 def test_pause_changes_one_queue_once(store):
     with changes_only("jobs", table="queues"):
         assert store.queues.set_paused("jobs", paused=True, now=NOW)

@@ -32,7 +32,11 @@ def test_backfill_changes_only_untracked_claimable_messages(store):
 
 
 def test_backfill_and_reservation_leave_an_admitted_message_alone(store):
-    untracked, _, _ = message(visible_at=NOW), message(), message(turn=0, visible_at=NOW)
+    untracked, _, _ = (
+        message(visible_at=NOW),
+        message(),
+        message("scheduled", turn=0, visible_at=NOW),
+    )
     tracked = message(turn=5)
 
     for write in (store.turns.backfill_one, store.turns.reserve_now):

@@ -82,9 +82,10 @@ def test_group_in_use_is_skipped_without_a_wait(first, second, write, state):
 
 def test_writes_do_not_lock_a_message_that_was_claimed_meanwhile(first):
     id, store = message("locked", limit_key="a", turn=0), for_connection(first.connection)
+    ids = [id, message("scheduled")]
     first.begin()
 
-    store.cancellations.end(CancellationLease("jobs", "token", NOW, followers=[id]), now=NOW)
+    store.cancellations.end(CancellationLease("jobs", "token", NOW, followers=ids), now=NOW)
     store.debounce.free_key(id)
     store.turns.apply_options("jobs", now=NOW)
 
@@ -103,3 +104,19 @@ def test_key_is_not_reserved_during_a_change_of_its_queue(first, second):
     first.commit()
 
     assert second.end() is None
+
+
+def test_batch_gets_its_ids_after_the_lock_of_its_group(first, second):
+    def store_one(own):
+        new = NewMessage(queue="jobs", body=b"", content_type=None, group_id="a")
+        return for_connection(own).enqueue.enqueue_many([new], now=NOW)[0].id
+
+    first.begin()
+    store_one(first.connection)
+    second.start(store_one)
+    second.wait_for_lock()
+
+    committed_first = store_one(first.connection)
+    first.commit()
+
+    assert second.end() > committed_first
