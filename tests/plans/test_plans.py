@@ -340,6 +340,7 @@ def test_scan_is_recognized(databases, sql):
     assert accesses(plan, sql, "mqlite_messages") == {"SCAN"}
 
 
+@pytest.mark.sample
 @pytest.mark.rule("2.5")
 @pytest.mark.rule("13.10")
 @pytest.mark.rule("11.2")

@@ -60,6 +60,7 @@ def test_only_the_last_delivery_ends_in_a_dead_letter(store, end, count, state):
     in_states_except("locked", locked_by="w1", delivery_count=19 - count)
     message("locked", locked_by="w2", locked_until=NOW + 2, queue="another")
     lease = leased(delivery_count=count, interruptions=MAX_UNCOUNTED_INTERRUPTIONS)
+    message(queue="last")
 
     with changes_only(lease.id):
         end(store, lease)
@@ -136,6 +137,14 @@ def test_kept_lease_is_not_released_with_other_expired_ones(store):
 
     with changes_only(other.id):
         store.leases.release_expired_leases(now=NOW + 1, limit=9, kept=[kept.id])
+
+
+def test_each_interrupted_message_has_its_own_count(store):
+    leases = [leased(interruptions=n) for n in (0, MAX_UNCOUNTED_INTERRUPTIONS)]
+
+    store.leases.interrupt(leases, reason="", now=NOW)
+
+    assert [values(lease.id, "delivery_count") for lease in leases] == [(0,), (1,)]
 
 
 def test_renewal_and_completion_use_the_options_of_their_queue(store):
