@@ -12,6 +12,7 @@ from django.conf import settings
 from ..extensions import extensions
 
 MODULES = (
+    "_colorize",  # Python 3.15 imports it for the first traceback
     "django.db.models.sql.compiler",
     "django_mqlite.shortcuts",
     "django_mqlite.transactions.libsql",
