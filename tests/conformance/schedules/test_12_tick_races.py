@@ -147,7 +147,9 @@ def test_call_with_effects_runs_only_for_an_unchanged_record(
         return parse(text)
 
     if is_changed:
-        before_lock.append(lambda: monkeypatch.setattr(ticks_module, "parse_record", pause_and_parse))
+        before_lock.append(
+            lambda: monkeypatch.setattr(ticks_module, "parse_record", pause_and_parse)
+        )
 
     due = dispatch_due("default", replace(schedule(), task="task", enqueue_call=call))
 

@@ -1,0 +1,43 @@
+"""The limits of an engine on the size of a message and of a statement."""
+
+import pytest
+from django.db import connection
+
+from django_mqlite import MessageTooLarge, enqueue, enqueue_many
+from django_mqlite.models import Message
+from django_mqlite.queue.sending import enqueue_rows
+from django_mqlite.types import NewMessage
+from django_mqlite.utils.engines import engine_of
+
+
+def of_size(size):
+    return NewMessage("jobs", b"x" * (size - 2), properties="{}")
+
+
+@pytest.mark.parametrize("neighbors", [0, 1])
+def test_body_and_properties_count_toward_the_limit_of_the_engine(queue, monkeypatch, neighbors):
+    engine = engine_of(connection)._replace(max_message_bytes=10, max_statement_bytes=10)
+    monkeypatch.setattr(enqueue_rows, "engine_of", lambda _: engine)
+    fitting = enqueue("jobs", of_size(10))
+
+    with pytest.raises(MessageTooLarge) as raised:
+        enqueue_many("jobs", [*[of_size(2)] * neighbors, of_size(11)])
+
+    assert str(raised.value) == str(MessageTooLarge(11, 10, is_fixed=True))
+    assert list(Message.objects.all()) == [fitting]
+
+
+@pytest.mark.parametrize(
+    ("sizes", "max_bytes", "counts"),
+    [
+        ([], 10, []),
+        ([5, 5, 5, 5, 5], 10, [2, 2, 1]),
+        ([5, 6, 5], 10, [1, 1, 1]),
+        ([11, 2, 2, 11], 10, [1, 2, 1]),
+        ([2] * 1_001, 10_000, [1_000, 1]),
+    ],
+)
+def test_bulk_enqueue_fills_each_statement_to_its_limit(sizes, max_bytes, counts):
+    chunks = enqueue_rows._chunks(list(map(of_size, sizes)), max_bytes)
+
+    assert list(map(len, chunks)) == counts
