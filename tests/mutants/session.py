@@ -119,9 +119,11 @@ class Session:
         path = RESULTS / f"{self.database}-tests.json"
         if not self.in_fork(lambda: self.record(path)):
             pytest.exit("The tests must pass without a mutant.", returncode=1)
-        records = load(path)
+        records, items = load(path), self.session.items
+        files = sorted({item.path for item in items}, key=os.path.getmtime)[-20:]
+        self.newest = [item.nodeid for item in items if item.path in files]
         self.seconds, self.reaching = {}, defaultdict(set)
-        for test in (item.nodeid for item in self.session.items):
+        for test in (item.nodeid for item in items):
             _, self.seconds[test], places = records[test]
             for place in places:
                 self.reaching[place].add(test)
@@ -146,16 +148,19 @@ class Session:
         assert not failed, "\n".join(failed)
 
     def likeliest_first(self, mutant: Mutant, tests: set[str]) -> list[str]:
-        """Prefer quick tests that have caught similar mutants, or whose names resemble this one."""
-        weights, cases, costs = Counter(), Counter(), {}
+        """Prefer tests that are quick, new, similar in name, or have caught similar mutants."""
+        weights, repeats, costs = Counter(dict.fromkeys(self.newest, 20)), Counter(), {}
         subject = mutant.name.partition(":")[0]
         for name, (_, test) in self.results.items():
-            weights[test] += 10**6 if name == mutant.name else 50 if name.startswith(subject) else 3
+            weights[test] += 10**9 if name == mutant.name else 50 if name.startswith(subject) else 1
         for test in sorted(tests):
-            function = test.partition("[")[0]
-            cases[function] += 1
             likelihood = (1 + weights[test]) * 3 ** len(stems(test) & stems(mutant.name))
-            costs[test] = (self.seconds[test] + 0.02) * cases[function] ** 0.5 / likelihood
+            costs[test] = (self.seconds[test] + 0.02) / likelihood
+        nearby = [others for place, others in self.reaching.items() if place.startswith(subject)]
+        for test in sorted(costs, key=costs.get):  # try each path through the subject early
+            path = tuple(test in others for others in nearby)
+            repeats[path] += 1
+            costs[test] *= repeats[path]
         ranked = sorted(costs, key=costs.get)
         starts = accumulate(map(self.seconds.get, ranked), initial=0)
         return [t for t, start in zip(ranked, starts, strict=False) if start < self.budgets[mutant]]
