@@ -44,7 +44,7 @@ def fail(queue, make_queue, caplog, django_capture_on_commit_callbacks):
 @pytest.mark.parametrize(
     ("kind", "outcome", "error", "level", "words"),
     [
-        ("message", AGAIN, None, "WARNING", "delivered again: no reason given"),
+        ("message", AGAIN, None, "INFO", "requested: no reason given"),
         ("message", AGAIN, "its lease expired", "WARNING", "again: its lease expired"),
         ("message", AGAIN, Retry(), "INFO", "again as its handler requested"),
         ("message", REJECTED, None, "ERROR", "is a dead letter: Broken"),
@@ -68,7 +68,7 @@ def test_failure_is_logged_in_the_words_of_its_kind(fail, kind, outcome, error, 
     assert record.message.startswith(f"{kind.split()[0]} #{message.pk} of {queue}")
     assert words in record.message
     assert (record.levelname, record.subject, record.message_id) == (level, "a\\nb", None)
-    assert not record.mqlite_traceback or isinstance(error, KeyError)
+    assert not record.exc_text or isinstance(error, KeyError)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_traceback_is_logged_only_if_it_is_new_or_final(fail, attempts):
     message = enqueue("jobs", None)
 
     for outcome, kind, has_traceback in attempts:
-        assert bool(fail(message, outcome, raised(kind())).mqlite_traceback) is has_traceback
+        assert bool(fail(message, outcome, raised(kind())).exc_text) is has_traceback
 
 
 def test_traceback_is_logged_again_after_a_redrive(fail):
@@ -93,7 +93,7 @@ def test_traceback_is_logged_again_after_a_redrive(fail):
     fail(message, REJECTED, raised(KeyError()))
     DeadLetter.objects.redrive([message.pk])
 
-    assert fail(message, AGAIN, raised(KeyError())).mqlite_traceback
+    assert fail(message, AGAIN, raised(KeyError())).exc_text
 
 
 @pytest.mark.parametrize(
@@ -108,6 +108,6 @@ def test_traceback_of_a_mail_quotes_no_address(fail, name, kind, has_frames, has
     error = raised(kind())
     error.__cause__ = ValueError("ann@example.com")
 
-    trace = fail(enqueue(name, None), AGAIN, error).mqlite_traceback
+    trace = fail(enqueue(name, None), AGAIN, error).exc_text or ""
 
     assert ("in raised" in trace, "ann@" in trace) == (has_frames, has_address)

@@ -24,6 +24,7 @@ from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.schedulable import dispatch, runtime_keys, ticks
 
 MINUTELY = {"every": 60, "queue": "jobs", "catch_up": "all"}
+LOCKED = TransactionConflict("deadlock detected")
 
 
 @pytest.fixture(autouse=True)
@@ -60,7 +61,7 @@ def register_this_process():
 def test_locked_schedules_are_retried_a_second_apart(clock, enqueueing):
     dispatcher = start("a", "b")
     clock.advance(60)
-    enqueueing.side_effect = [TransactionConflict(), TransactionConflict(), None, None]
+    enqueueing.side_effect = [LOCKED, LOCKED, None, None]
     polls = []
 
     for seconds in (0, 0.5, 0.5, 1):
@@ -72,7 +73,7 @@ def test_locked_schedules_are_retried_a_second_apart(clock, enqueueing):
 
 def test_locked_schedule_is_logged_at_the_second_attempt_of_a_tick(clock, enqueueing, caplog):
     dispatcher = start("s")
-    enqueueing.side_effect = [*[TransactionConflict()] * 3, None] * 2
+    enqueueing.side_effect = [*[LOCKED] * 3, None] * 2
     warnings = []
 
     for seconds in (60, 1, 1, 1) * 2:
@@ -87,7 +88,7 @@ def test_locked_schedule_is_logged_at_the_second_attempt_of_a_tick(clock, enqueu
 @pytest.mark.django_db(transaction=True)
 def test_locked_created_schedule_is_retried_each_second_and_logged_once(clock, enqueueing, caplog):
     Schedule.objects.create_schedule("s", **MINUTELY)
-    enqueueing.side_effect = [TransactionConflict(), TransactionConflict(), None]
+    enqueueing.side_effect = [LOCKED, LOCKED, None]
     attempts = []
 
     for seconds in (60, 0.999, 0.001, 1):

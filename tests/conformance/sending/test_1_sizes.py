@@ -2,10 +2,12 @@
 
 import pytest
 from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import MessageTooLarge, enqueue, enqueue_many
+from django_mqlite import Draft, MessageTooLarge, enqueue, enqueue_many
 from django_mqlite.models import Message
 from django_mqlite.queue.sending import enqueue_rows
+from django_mqlite.transactions.outages import LARGE_WRITE
 from django_mqlite.types import NewMessage
 from django_mqlite.utils.engines import engine_of
 
@@ -41,3 +43,33 @@ def test_bulk_enqueue_fills_each_statement_to_its_limit(sizes, max_bytes, counts
     chunks = enqueue_rows._chunks(list(map(of_size, sizes)), max_bytes)
 
     assert list(map(len, chunks)) == counts
+
+
+@pytest.mark.parametrize("options", [{}, {"dedup_window": 60}, {"fair": True}], ids=str)
+def test_duplicate_in_one_statement_does_not_stop_the_next(make_queue, monkeypatch, options):
+    monkeypatch.setattr(enqueue_rows, "CHUNK_ROWS", 2)
+    make_queue("jobs", **options)
+
+    sent = enqueue_many("jobs", [Draft(key, unique_key=key) for key in "aabca"])
+
+    assert [message.duplicate for message in sent] == [False, True, False, False, True]
+    assert [message.data for message in Message.objects.claim("jobs", limit=9)] == list("abc")
+
+
+@pytest.mark.parametrize(
+    ("message", "needs_transaction"),
+    [
+        (of_size(2), False),
+        (of_size(LARGE_WRITE), False),
+        (of_size(LARGE_WRITE + 1), True),
+        (of_size(2)._replace(unique_key="k"), True),
+        (of_size(2)._replace(limit_key="k"), True),
+    ],
+)
+def test_only_a_key_or_a_large_message_needs_a_transaction(make_queue, message, needs_transaction):
+    make_queue("jobs", fair=True)
+
+    with CaptureQueriesContext(connection) as queries:
+        enqueue("jobs", message)
+
+    assert any("SAVEPOINT" in query["sql"] for query in queries) is needs_transaction

@@ -1,0 +1,91 @@
+"""A claim with turns works in rounds, whose number it keeps small."""
+
+import pytest
+from django.db import connection
+
+from django_mqlite import Draft, enqueue, enqueue_many
+from django_mqlite.models import Message
+from django_mqlite.queue.delivery import turns
+from django_mqlite.queue.delivery.claim_rows import Claim, claim_rows
+from django_mqlite.store import for_connection
+from django_mqlite.timing import now_ms
+from tests.support.operations import claim_ids, overwrite, row_of
+
+pytestmark = pytest.mark.usefixtures("clock")
+
+
+@pytest.fixture
+def rounds(db, monkeypatch):
+    """The number of candidates that each round reads at most, in total and per key."""
+    rounds, subject = [], type(for_connection(connection).turns)
+    next_turns = subject.next_turns
+
+    def count(*arguments, **options):
+        rounds.append((options["limit"], options["per_key"]))
+        return next_turns(*arguments, **options)
+
+    monkeypatch.setattr(subject, "next_turns", count)
+    return rounds
+
+
+def fill(keys, queue="jobs"):
+    return [message.pk for message in enqueue_many(queue, [Draft(1, limit_key=k) for k in keys])]
+
+
+def claim_once(limit):
+    claimed = claim_rows(connection, "jobs", Claim(limit=limit), now=now_ms())
+    return len(claimed.rows), claimed.is_cut_short
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(8, [(8, 1), (6, 3)]), (3, [(3, 1), (1, 1)])])
+def test_few_keys_need_few_rounds(make_queue, rounds, limit, expected):
+    make_queue("jobs", fair=True)
+    fill("ab" * 9)
+
+    assert claim_once(limit) == (limit, False)
+    assert rounds == expected
+
+
+def test_claim_reads_further_in_each_of_at_most_ten_empty_rounds(make_queue, rounds, monkeypatch):
+    make_queue("jobs", fair=True)
+    fill("a")
+    turns.admit_dirty_keys("default", limit=9)
+    monkeypatch.setattr(turns, "MAX_DIRTY_KEYS", 0)
+
+    assert claim_once(1) == (0, True)
+    assert rounds == [(2**number, 1) for number in range(10)]
+
+
+@pytest.mark.parametrize("method", ["claim", "claim_and_delete"])
+def test_claim_that_is_cut_short_goes_on_in_a_new_transaction(make_queue, monkeypatch, method):
+    make_queue("jobs", rate_per_key="1/h")
+    fill("abc")
+    claim_ids("jobs")
+    *_, last = fill("abcd")
+    monkeypatch.setattr(turns, "MAX_EMPTY_ROUNDS", 1)
+
+    assert [message.pk for message in getattr(Message.objects, method)("jobs")] == [last]
+
+
+def test_admitted_message_loses_its_turn_if_its_key_is_full(make_queue):
+    make_queue("jobs", max_in_flight_per_key=1)
+    fill("a")
+    claim_ids("jobs")
+    waiting = enqueue("jobs", None, limit_key="a")
+    turns.admit_dirty_keys("default", limit=9)
+    overwrite(Message.objects.filter(pk=waiting.pk), turn=1)
+
+    assert claim_once(1) == (0, False)
+    assert (row_of(waiting)["state"], row_of(waiting)["turn"]) == ("active", 0)
+
+
+def test_queues_share_the_limit_of_a_sweep_of_dirty_keys(make_queue):
+    for name in ("first", "second", "third"):
+        make_queue(name, max_in_flight_per_key=1)
+        fill("ab" * 2, name)
+        claim_ids(name)
+    turns.admit_dirty_keys("default", limit=99)
+    overwrite(Message.objects.filter(state="active"), state="scheduled")
+    overwrite(Message.objects.filter(state="scheduled"), state="active")
+
+    assert turns.admit_dirty_keys("default", limit=3) == 3
