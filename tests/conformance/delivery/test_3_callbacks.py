@@ -5,6 +5,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from django_mqlite import QueueNotFound, enqueue, enqueue_many, signals
+from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.round_trip import mark_successors
 from django_mqlite.queue.delivery.settle import Settlement
@@ -59,7 +60,7 @@ def test_signal_of_a_settled_lease_describes_its_message(queue, receive):
 
 @pytest.mark.parametrize("earlier", [0, MAX_ERRORS])
 def test_reported_dead_letter_has_the_stored_errors(queue, monkeypatch, earlier):
-    enqueue("jobs", None)
+    enqueue("jobs", NewMessage("jobs", b"{}", TASK))
     overwrite(Message.objects.all(), errors=[{"message": str(n)} for n in range(earlier)])
     (message,), error = claim_as_worker("jobs"), KeyError()
     monkeypatch.setattr(signals, "send_dead_letter_now", send := Mock())

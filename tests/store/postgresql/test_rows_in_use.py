@@ -1,6 +1,5 @@
 """Renewals and settles of a message whose row another transaction holds, and idle connections."""
 
-from datetime import timedelta
 
 import pytest
 from django.db import OperationalError, connection, transaction
@@ -68,7 +67,7 @@ def test_renewal_waits_for_the_row_by_default(message, first):
 
 
 def test_postponed_settle_keeps_its_lease_for_five_seconds(message, sender, clock):
-    overwrite(Queue.objects.all(), lock_duration=timedelta(seconds=1))
+    overwrite(Queue.objects.all(), lock_duration_ms=1_000)
     clock.advance(29)
 
     assert round_trip([message]) == ([None], [])
