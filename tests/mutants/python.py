@@ -67,7 +67,7 @@ class PythonMutant(Mutant):
 def define_again(path: Path, tree: ast.Module, line: int) -> None:
     """Run the statement at a line, and rebind its names wherever they were imported.
 
-    Values that were derived from them on import stay as they are, so the mutant may be weaker.
+    The defaults of the module's functions follow. Other derived values stay as they are.
     """
     owner = module = import_module(module_of(path))
     node = next(node for node in tree.body if node.end_lineno >= line)
@@ -83,6 +83,9 @@ def define_again(path: Path, tree: ast.Module, line: int) -> None:
         for holder in (owner, *modules):
             if name in vars(holder) and vars(holder)[name] is old:
                 setattr(holder, name, defined[name])
+    for later in (other for other in tree.body if isinstance(other, FUNCTIONS)):
+        if later.lineno > line and defined.keys() & map(ast.unparse, later.args.defaults):
+            define_again(path, tree, later.lineno)
 
 
 def nested_code(code: CodeType) -> Iterator[CodeType]:

@@ -4,12 +4,14 @@ import pytest
 from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
+from django_mqlite.limits import KeyLimits
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import turns
 from django_mqlite.queue.delivery.claim_rows import Claim, claim_rows
 from django_mqlite.store import for_connection
+from django_mqlite.store.base.rows import Candidate
 from django_mqlite.timing import now_ms
-from tests.support.operations import claim_ids, overwrite, row_of
+from tests.support.operations import claim_as_worker, claim_ids, overwrite, row_of
 
 pytestmark = pytest.mark.usefixtures("clock")
 
@@ -89,3 +91,44 @@ def test_queues_share_the_limit_of_a_sweep_of_dirty_keys(make_queue):
     overwrite(Message.objects.filter(state="scheduled"), state="active")
 
     assert turns.admit_dirty_keys("default", limit=3) == 3
+
+
+@pytest.mark.parametrize(("in_flight", "chosen"), [(0, [1, 2]), (1, [1]), (2, []), (3, [])])
+def test_key_gets_only_its_free_slots(in_flight, chosen):
+    candidates = [Candidate(id, 0, "k", in_flight) for id in (1, 2, 3)]
+
+    result = turns.choose(candidates, KeyLimits(max_in_flight=2), {}, 9)
+
+    assert result == (chosen, dict.fromkeys({1, 2, 3} - {*chosen}, 0))
+
+
+def test_discarded_call_takes_a_slot_only_in_its_queue(make_queue):
+    for name in ("jobs", "other"):
+        make_queue(name, max_in_flight_per_key=1)
+        fill("kk", name)
+    Message.objects.discard(claim_as_worker("other")[0].pk)
+
+    assert [len(claim_ids(name)) for name in ("jobs", "other")] == [1, 0]
+
+
+def test_claim_finds_messages_from_before_the_queue_took_turns(make_queue):
+    make_queue("jobs", fair=True)
+    enqueue_many("jobs", range(120))
+    overwrite(Message.objects.all(), turn=None)
+
+    assert claim_once(120) == (120, False)
+
+
+def test_reaper_finds_hidden_messages_behind_a_queue_that_has_a_turn(make_queue):
+    for name in ("a", "b", "c"):
+        make_queue(name, max_in_flight_per_key=1)
+        fill("k" * 102, name)
+        claim_ids(name)
+        fill("x", name)
+    turns.admit_dirty_keys("default", limit=99)
+    hidden = Message.objects.filter(queue="b", limit_key="x")
+    overwrite(hidden, turn=None)
+
+    turns.admit_dirty_keys("default", limit=99)
+
+    assert claim_ids("b") == [hidden.get().pk]

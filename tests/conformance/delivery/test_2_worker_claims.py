@@ -139,3 +139,33 @@ def test_message_that_exceeds_max_bytes_is_the_last(queue, max_bytes, count):
     enqueue_many("jobs", [b"12"] * 4)
 
     assert len(Message.objects.claim("jobs", limit=9, max_bytes=max_bytes)) == count
+
+
+@pytest.mark.parametrize("options", [{"limit": 3}, {"limit": 9, "max_bytes": 2 * len(LARGE)}])
+def test_later_statements_of_a_claim_take_only_the_rest(queue, options):
+    sent = enqueue_many("jobs", [LARGE, *[LARGE[1:]] * 3])
+
+    assert Message.objects.claim("jobs", **options) == sent[:3]
+
+
+def test_deleting_claim_takes_no_more_than_the_free_slots(make_queue):
+    make_queue("jobs", max_in_flight=2)
+    sent = enqueue_many("jobs", range(4), group_id="g")
+
+    assert Message.objects.claim_and_delete("jobs", limit=9) == sent[:2]
+
+
+def test_last_free_slot_makes_a_queue_claimable(make_queue):
+    make_queue("jobs", max_in_flight=1)
+    enqueue_many("jobs", [1, 2])
+
+    assert Message.objects.claimable() == {"jobs"}
+    claim(limit=1)
+    assert Message.objects.claimable() == set()
+
+
+def test_deleting_claim_takes_a_large_message_in_its_turn(make_queue):
+    make_queue("jobs", fair=True)
+    sent = enqueue_many("jobs", [LARGE, 2])
+
+    assert Message.objects.claim_and_delete("jobs", limit=9) == sent

@@ -3,12 +3,14 @@
 from unittest.mock import Mock, call
 
 import pytest
+from django.db import connections
 
 from django_mqlite import QueueNotFound, enqueue, enqueue_many, signals
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.round_trip import mark_successors
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.store import for_connection
 from django_mqlite.store.base.rules import MAX_ERRORS
 from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
 from django_mqlite.types import Abandonment, Completion, Deferral, NewMessage, Rejection
@@ -114,3 +116,37 @@ def test_only_a_first_delivery_with_the_same_body_is_a_successor():
     mark_successors(claimed, [Settlement(Message(), outcome)])
 
     assert [message.delivery.claim.is_successor for message in claimed] == [True, False, False]
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "is_locked_first"),
+    [
+        ([Deferral()], False),
+        ([Completion(), Completion()], False),
+        ([Completion(), Deferral()], True),
+        ([UNSTARTED], True),
+    ],
+)
+def test_several_statements_lock_their_messages_first(
+    queue, monkeypatch, outcomes, is_locked_first
+):
+    """Two batches that lock their rows one by one could deadlock on PostgreSQL."""
+    deliveries = [(enqueue_and_claim("jobs").lease, outcome, None) for outcome in outcomes]
+    store = for_connection(connections["default"])
+    monkeypatch.setattr(store, "settle", spy := Mock(wraps=store.settle))
+
+    assert all(Message.objects.settle_each(deliveries))
+    assert (spy.mock_calls[0][0] == "lock_messages") is is_locked_first
+
+
+def test_message_that_has_not_started_does_not_count():
+    assert not Settlement(Message(), UNSTARTED).counts
+
+
+def test_task_that_is_rejected_by_its_lease_is_reported(queue, receive):
+    message, ids = enqueue_and_claim("jobs", NewMessage("jobs", b"{}", TASK)), []
+    receive(signals.message_dead_lettered, lambda id, **_: ids.append(id))
+
+    Message.objects.settle_each([(message.lease, REJECTED, "failed")])
+
+    assert ids == [message.pk]

@@ -6,8 +6,10 @@ import pytest
 from django.db import connection
 
 from django_mqlite import enqueue_many
+from django_mqlite.limits import Bucket, Rate
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import claim_rows
+from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.types import Abandonment, Completion
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim, row_of
@@ -85,3 +87,10 @@ def test_consumer_without_leases_leaves_one_receipt_a_second(clock, monkeypatch)
         counts += execute(connection, "SELECT count(*) FROM mqlite_settlement_receipts")[0]
 
     assert counts == [1, 1, 2, 3, 3]
+
+
+@pytest.mark.parametrize(("taken_at", "level"), [(0, 0), (4_001, 1), (5_000, 1_000), (5_001, 0)])
+def test_refund_shrinks_with_the_refill_since_its_claim(taken_at, level):
+    empty = Bucket(rate=Rate(count=1, period_ms=1_000), level=0, updated_at=5_000)
+
+    assert refunded(empty, [taken_at]).level == level

@@ -180,6 +180,8 @@ def test_outage_in_a_commit_hook_is_not_taken_for_a_lost_reply(message):
 
 
 def test_lease_needs_confirming_from_the_moment_of_expiry(message, clock):
+    clock.advance(0.5)
+    confirm_lease(message)
     own, answers = enqueue_and_claim("jobs"), []
     for seconds in (29.999, 0.001, 1):
         clock.advance(seconds)

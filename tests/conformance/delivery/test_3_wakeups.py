@@ -101,3 +101,12 @@ def test_follower_of_a_discarded_call_wakes_workers_twice(queue, woken_by):
 
     assert woken_by(claim_ids, "jobs") == WORKERS
     assert woken_by(end_cancellations, "default", [message.claimed_token]) == WORKERS
+
+
+def test_end_of_a_task_wakes_waiters_beside_a_continuation(queue, woken_by):
+    enqueue_many("jobs", [NewMessage("jobs", b"{}", TASK)] * 2)
+    first, second = Message.objects.claim("jobs", limit=2)
+    continued = replacing_completion(b"", [NewMessage("jobs", b"")])
+    deliveries = [(first.lease, DONE, None), (second.lease, continued, None)]
+
+    assert woken_by(Message.objects.settle_each, deliveries) == WORKERS | WAITERS

@@ -8,6 +8,7 @@ import pytest
 from django.db import OperationalError, connection
 
 from django_mqlite.exceptions import HandlersNotImported
+from django_mqlite.handlers.known_tasks import CallSkipped
 from django_mqlite.models import Schedule
 from django_mqlite.queue.workers import register, registered_workers
 from django_mqlite.recurrence import read_schedule
@@ -39,7 +40,12 @@ def _one_clock(monkeypatch, queue, clock):
 def enqueueing(monkeypatch):
     """A mock that is called before the message of each tick is stored."""
     mock, enqueue = Mock(), ticks_module._enqueue
-    monkeypatch.setattr(ticks_module, "_enqueue", lambda *values: (mock(), enqueue(*values))[1])
+
+    def call_and_enqueue(*arguments, **options):
+        mock()
+        return enqueue(*arguments, **options)
+
+    monkeypatch.setattr(ticks_module, "_enqueue", call_and_enqueue)
     return mock
 
 
@@ -222,3 +228,21 @@ def test_project_that_cannot_be_imported_keeps_its_other_schedules(settings, mon
 
     assert sorted(records()) == ["periodic", "s"]
     assert "@periodic are not dispatched" in caplog.text
+
+
+def test_declined_call_is_skipped_without_an_error(settings, clock, enqueueing):
+    settings.MQLITE = {"SCHEDULES": {"s": MINUTELY}}
+    dispatcher = start("s")
+    clock.advance(60)
+    enqueueing.side_effect = CallSkipped
+
+    assert dispatcher.poll() == 60
+    assert Schedule.objects.run_now("s") is None
+    assert (records()["s"].skipped_tick, records()["s"].error) == (now_ms(), "")
+
+
+def test_poll_in_the_same_millisecond_reads_nothing(django_assert_num_queries):
+    dispatcher = start("s")
+
+    with django_assert_num_queries(0):
+        dispatcher.poll()

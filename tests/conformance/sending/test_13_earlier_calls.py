@@ -8,8 +8,10 @@ from django_mqlite import DuplicateConflict, QueueNotFound, enqueue, enqueue_man
 from django_mqlite.message import TASK
 from django_mqlite.message.task_properties import key_with_models
 from django_mqlite.models import Message
+from django_mqlite.queue.sending.enqueue import new_messages_of
 from django_mqlite.queue.sending.idempotency import enqueue_once
 from django_mqlite.types import NewMessage
+from tests.support.middleware import middleware
 from tests.support.operations import claim_one
 
 pytestmark = pytest.mark.usefixtures("queue")
@@ -111,3 +113,20 @@ def test_unique_key_is_free_from_the_moment_of_expiry(send, clock, age, is_held)
     clock.advance(age)
 
     assert send(call("k")).duplicate is is_held
+
+
+@pytest.mark.parametrize("ms", [0, 1])
+def test_duplicate_counts_as_replaced_only_if_it_is_debounced(make_queue, ms):
+    make_queue("once", dedup_window=60)
+    message = call("k", delay_ms=ms, debounce_max_ms=ms)._replace(queue="once")
+    enqueue("once", message)
+
+    second = enqueue("once", message._replace(body=b"2"))
+
+    assert (second.duplicate, second.replaced) == (True, bool(ms))
+
+
+def test_forwarded_call_does_not_run_the_middleware_again(settings):
+    settings.MQLITE = {"MIDDLEWARE": [middleware(on_enqueue=lambda message: {"a": "b"})]}
+
+    assert new_messages_of("jobs", [call("k")], {}) == [call("k")]

@@ -73,3 +73,15 @@ def test_only_a_key_or_a_large_message_needs_a_transaction(make_queue, message, 
         enqueue("jobs", message)
 
     assert any("SAVEPOINT" in query["sql"] for query in queries) is needs_transaction
+
+
+@pytest.mark.sqlite_only("on PostgreSQL, a trigger admits each message")
+def test_bulk_enqueue_leaves_later_admissions_to_claims(make_queue, monkeypatch):
+    monkeypatch.setattr(enqueue_rows, "CHUNK_ROWS", 2)
+    monkeypatch.setattr(enqueue_rows, "MAX_ADMITTED", 4)
+    for keys, admitted in (("ab", 2), ("abcdef", 4)):
+        make_queue(keys, fair=True)
+
+        enqueue_many(keys, [Draft(1, limit_key=key) for key in keys])
+
+        assert Message.objects.filter(queue=keys, turn__gt=0).count() == admitted

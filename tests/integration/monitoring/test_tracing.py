@@ -74,6 +74,7 @@ def traceparent(context):
 
 
 @pytest.mark.rule("22.1")
+@pytest.mark.sample
 def test_enqueue_is_a_span_whose_context_is_stored(queue, caller, exporter):
     Subscription.objects.subscribe("topic", "copies")
 

@@ -55,6 +55,7 @@ WAYS = {
 
 
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.sample
 def test_hook_runs_once_per_message_and_outside_a_retried_transaction(use):
     Subscription.objects.subscribe("orders", "stock")
     in_transaction, conflicts = [], []

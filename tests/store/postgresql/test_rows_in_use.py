@@ -1,6 +1,5 @@
 """Renewals and settles of a message whose row another transaction holds, and idle connections."""
 
-
 import pytest
 from django.db import OperationalError, connection, transaction
 
