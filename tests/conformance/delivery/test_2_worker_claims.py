@@ -5,8 +5,9 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.queue.delivery.claim_rows import most_per_statement
+from django_mqlite.queue.delivery.claim_rows import MAX_BYTES, most_per_statement
 from django_mqlite.store.base.rules import LARGE_BYTES
+from django_mqlite.store.round_trip import ScanRange
 from django_mqlite.timing import epoch_ms, now_ms
 from tests.support.engines import execute
 from tests.support.operations import claim_as_worker, row_of
@@ -73,6 +74,7 @@ def test_large_message_ends_the_claim_or_is_skipped(make_queue, options, with_la
 def test_statement_claims_at_most_64_mib_and_one_more_message():
     assert [most_per_statement(size) for size in (LARGE_BYTES - 1, LARGE_BYTES)] == [1, 2]
     assert most_per_statement() == 65
+    assert MAX_BYTES == 2**26
 
 
 @pytest.mark.parametrize(("first", "count"), [(b"small", 2), (LARGE, 1)])
@@ -160,6 +162,7 @@ def test_last_free_slot_makes_a_queue_claimable(make_queue):
     enqueue_many("jobs", [1, 2])
 
     assert Message.objects.claimable() == {"jobs"}
+    assert list(Message.objects.claimable_limits([ScanRange("jobs")])) == ["jobs"]
     claim(limit=1)
     assert Message.objects.claimable() == set()
 
@@ -169,3 +172,18 @@ def test_deleting_claim_takes_a_large_message_in_its_turn(make_queue):
     sent = enqueue_many("jobs", [LARGE, 2])
 
     assert Message.objects.claim_and_delete("jobs", limit=9) == sent
+
+
+def test_copy_from_the_moment_of_a_discard_follows_the_call(queue, make_queue):
+    make_queue("other")
+
+    DeadLetter.objects.redrive([discard_running().pk], into="other")
+
+    assert (claim(["other"], limit=1), Message.objects.get().queue) == ([], "other")
+
+
+@pytest.mark.django_db(transaction=True)
+def test_claim_outside_a_transaction_skips_a_large_message_too(queue):
+    _, small = enqueue_many("jobs", [LARGE, 2])
+
+    assert claim(limit=9, with_large=False) == [small]

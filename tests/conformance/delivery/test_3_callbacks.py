@@ -9,7 +9,7 @@ from django_mqlite import QueueNotFound, enqueue, enqueue_many, signals
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.round_trip import mark_successors
-from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted, Settlement
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rules import MAX_ERRORS
 from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
@@ -103,6 +103,7 @@ def test_batch_answers_for_each_settlement(queue):
 
     assert settle_together(*[Settlement(done, Completion())] * 2) == [True, True]
     assert settle_together(Settlement(unclaimed, Completion())) == [False]
+    assert settle_together(Settlement(unclaimed, UNSTARTED)) == [False]
     assert settle_together(*(Settlement(m, Abandonment()) for m in (unclaimed, failed))) == [
         False,
         True,
@@ -140,7 +141,7 @@ def test_several_statements_lock_their_messages_first(
 
 
 def test_message_that_has_not_started_does_not_count():
-    assert not Settlement(Message(), UNSTARTED).counts
+    assert not Settlement(Message(), NotStarted(delay_ms=1)).counts
 
 
 def test_task_that_is_rejected_by_its_lease_is_reported(queue, receive):
@@ -150,3 +151,10 @@ def test_task_that_is_rejected_by_its_lease_is_reported(queue, receive):
     Message.objects.settle_each([(message.lease, REJECTED, "failed")])
 
     assert ids == [message.pk]
+
+
+def test_first_attempt_of_a_settle_does_not_check_its_row(queue, monkeypatch):
+    leases = for_connection(connections["default"]).leases
+    monkeypatch.setattr(leases, "leases_in_use", Mock(side_effect=AssertionError))
+
+    assert settle_together(Settlement(enqueue_and_claim("jobs"), Deferral())) == [True]

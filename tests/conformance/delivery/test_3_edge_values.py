@@ -94,3 +94,9 @@ def test_refund_shrinks_with_the_refill_since_its_claim(taken_at, level):
     empty = Bucket(rate=Rate(count=1, period_ms=1_000), level=0, updated_at=5_000)
 
     assert refunded(empty, [taken_at]).level == level
+
+
+def test_lease_is_renewed_without_options():
+    lease = enqueue_and_claim("jobs").lease
+
+    assert list(Message.objects.renew_leases([lease])) == [lease]

@@ -225,3 +225,12 @@ def test_settle_with_more_to_do_stays_out_of_the_batch(message, reason):
 
     assert state_of(message) != "locked"
     assert message.delivery.is_settled is (reason != "atomic")
+
+
+def test_watcher_learns_that_a_query_suspends_the_deadline(message):
+    deadlines = []
+    message.delivery.start(60_000)
+    message.delivery.watch_deadline(lambda delivery: deadlines.append(delivery.deadline))
+
+    assert retrying(message, deadlines.copy) == [None]
+    assert deadlines[-1] is not None

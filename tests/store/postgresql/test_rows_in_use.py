@@ -74,9 +74,12 @@ def test_postponed_settle_keeps_its_lease_for_five_seconds(message, sender, cloc
 
 
 @pytest.mark.parametrize("is_free_at_commit", [True, False])
-def test_commit_does_not_wait_for_the_group(message, sender, is_free_at_commit):
+@pytest.mark.parametrize(
+    "complete", [Message.complete, lambda m: commit(Settlement(m, Completion()))]
+)
+def test_completion_does_not_wait_for_the_group(message, sender, complete, is_free_at_commit):
     with short_lock_waits("default"), transaction.atomic():
-        commit(Settlement(message, Completion()))
+        complete(message)
         if is_free_at_commit:
             sender.roll_back()
 
@@ -106,3 +109,41 @@ def test_connection_of_a_handler_is_kept_and_checked_before_its_next_use(message
     )
 
     assert states() == ["locked"]
+
+
+def test_only_a_worker_passes_over_a_limited_queue_in_use(make_queue, first):
+    make_queue("jobs", max_in_flight=9)
+    deferred, _ = enqueue("jobs", 1), enqueue("jobs", 2)
+    claim_one("jobs").defer()
+    hold(first, "mqlite_queues")
+
+    with short_lock_waits("default"):
+        assert claim_as_worker("jobs") == []
+        with pytest.raises(OperationalError):
+            Message.objects.claim("jobs")
+        with pytest.raises(OperationalError):
+            Message.objects.claim_deferred("jobs", [deferred.pk])
+
+
+def test_completion_of_a_row_that_is_being_referenced_is_postponed(queue, first):
+    enqueue("jobs", None)
+    settlement = Settlement(claim_one("jobs"), Completion(), skips_row_in_use=True)
+    first.begin()
+    first.sql("SELECT FROM mqlite_messages FOR KEY SHARE")
+
+    with short_lock_waits("default"):
+        assert Message.objects.settle_and_claim([settlement], [], limit=1, worker="w")[0] == [None]
+
+
+def test_renewer_sees_a_message_as_completed_during_its_round_trip(message):
+    seen = []
+
+    def execute(run, sql, *arguments):
+        if "mqlite_complete_and_claim" in sql:
+            seen.append(message.state)
+        return run(sql, *arguments)
+
+    with connection.execute_wrapper(execute):
+        round_trip([message])
+
+    assert seen == ["completed"]
