@@ -147,3 +147,16 @@ def test_renewer_sees_a_message_as_completed_during_its_round_trip(message):
         round_trip([message])
 
     assert seen == ["completed"]
+
+
+def test_connection_that_was_borrowed_from_a_pool_is_returned(message, monkeypatch):
+    message.delivery.code.use_this_thread()
+    connection.close()
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "pool", {"min_size": 1})
+    try:
+        assert retrying(message, states) == ["locked"]
+        assert connection.connection is None
+    finally:
+        connection.close()
+        connection.close_pool()
+        del connection.settings_dict["OPTIONS"]["pool"]
