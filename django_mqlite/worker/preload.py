@@ -12,7 +12,6 @@ from django.conf import settings
 from ..extensions import extensions
 
 MODULES = (
-    "_colorize",  # Python 3.15 imports it for the first traceback
     "django.db.models.sql.compiler",
     "django_mqlite.shortcuts",
     "django_mqlite.transactions.libsql",
@@ -31,6 +30,8 @@ WITH_PSYCOPG = (
 def preload() -> None:
     names = [*MODULES, *(name for app in extensions.values() for name in app.worker_modules)]
     names += (str(cache.get("BACKEND")).rpartition(".")[0] for cache in settings.CACHES.values())
+    if sys.version_info >= (3, 15):
+        names.append("_colorize")  # the first traceback would import it
     if "psycopg" in sys.modules:
         names += WITH_PSYCOPG
     for name in names:
