@@ -1,7 +1,9 @@
 """The deadline and the interruptions of a delivery cover the project's code, and nothing else."""
 
+import asyncio
 import pickle
 import time
+from contextlib import closing
 
 import pytest
 
@@ -241,3 +243,34 @@ def test_main_process_learns_how_a_childs_delivery_ended(delivery, step, changes
 
     assert in_child.token == "token"
     assert delivery.summary() == Summary(False, False, None, None, None)._replace(**changes)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_main_process_follows_the_deadline_of_a_child_beyond_its_end(clock, is_paused):
+    delivery = Delivery()
+    delivery.timer.copy_deadline(clock.ms + 1_500, 1_500)
+    assert str(delivery.timer.error()).endswith(", 1.5 s")
+    if is_paused:
+        delivery.timer.copy_deadline(None, 1_500)
+
+    clock.advance(2)
+    delivery.end(keeps_deadline=True)
+
+    assert (delivery.has_ended, delivery.timer.is_overdue) == (True, not is_paused)
+
+
+def test_new_delivery_has_used_no_time_and_no_limit():
+    delivery = Delivery()
+
+    assert (delivery.timer.elapsed_ms, delivery.claim.queued_ms) == (0, 0)
+    assert not delivery.claim.in_flight_limited
+
+
+def test_coroutine_is_known_until_the_delivery_ends(delivery):
+    with closing(asyncio.sleep(0)) as coroutine:
+        delivery.code.use_coroutine(coroutine)
+        assert delivery.code.coroutine is coroutine
+
+        delivery.end()
+
+    assert delivery.code.coroutine is None
