@@ -2,13 +2,17 @@
 
 import pytest
 from django.contrib.auth.models import Group, User
-from django.db import connection, transaction
+from django.db import OperationalError, connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
 from django_mqlite.queue.delivery import ordering_groups
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.under_lease import settle_in_transaction
 from django_mqlite.queue.upkeep.sweeps import repair_groups
 from django_mqlite.store.base.rows import OrderingGroup
+from django_mqlite.timing import now_ms
+from django_mqlite.types import Abandonment
 from tests.support.engines import execute
 from tests.support.operations import claim_ids, enqueue_and_claim
 from tests.support.sessions import Caller
@@ -84,3 +88,18 @@ def test_free_group_gets_its_head_in_the_same_transaction(head, monkeypatch):
         head.complete()
 
     assert claim_ids("jobs") == [follower]
+
+
+@pytest.mark.parametrize("by_worker", [False, True])
+def test_head_that_will_be_retried_waits_for_its_group(head, by_worker):
+    execute(connection, "SET lock_timeout = '20ms'")
+    importer = Caller()
+    importer.inside(follow)
+    try:
+        with pytest.raises(OperationalError, match="lock timeout"), transaction.atomic():
+            if by_worker:
+                settle_in_transaction(Settlement(head, Abandonment(delay_ms=0)), now=now_ms())
+            else:
+                head.abandon(delay=0)
+    finally:
+        importer.commit()
