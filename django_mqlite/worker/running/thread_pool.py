@@ -178,7 +178,7 @@ class ThreadPool(Pool):
         self.signals.free_slot(message)
         if self._parent is not None:
             self._parent.report_signals_sent(message.delivery)
-        elif self.free or not self._receivers:
+        elif self.free:  # otherwise, a wakeup would split a batch of prefetched messages
             self._on_finished()
 
     def _give_back(self, message: Message) -> None:
