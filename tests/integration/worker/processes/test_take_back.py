@@ -1,86 +1,24 @@
 """A message that a child is late to start is taken back only if that can help it."""
 
 import pickle
-from contextlib import ExitStack, closing
-from types import SimpleNamespace
+from contextlib import ExitStack
 
 import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.types import Completion
-from django_mqlite.worker.claiming.pending_settles import PendingSettles
-from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.processes import child, process_pool, protocol, supervisor
-from django_mqlite.worker.processes.channel import Channel
-from django_mqlite.worker.shutdown import Shutdown
+from django_mqlite.worker.processes import child, protocol
 
-from .test_supervisor import NO_PID, close_unstarted
+from .fake_children import Worker
 
 pytestmark = pytest.mark.rule("10.13")
-
-
-class Worker:
-    """A main process with two children of two slots, whose reports the test sends."""
-
-    def __init__(self, monkeypatch, stack):
-        self.now, self.channels, self.shutdown = 0.0, [], Shutdown()
-
-        def spawn(end, _):
-            self.channels.append(stack.enter_context(closing(Channel(end.dup(), blocking=True))))
-            return SimpleNamespace(pid=NO_PID, exitcode=None, close=lambda: None)
-
-        monkeypatch.setattr(child, "_spawn", spawn)
-        for module in (child, process_pool, supervisor):
-            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
-        options = WorkerOptions(using="default", queues=("jobs",), children=2, threads=2)
-        self.pool = process_pool.ProcessPool(options, self.shutdown, on_finished=lambda: None)
-        self.settles = PendingSettles(options, self.pool, handlers={}, observer=None, on_retry=list)
-        self.pool.supervisor.poll()
-        for index in (0, 1):
-            self.report(index, protocol.Ready())
-
-    def report(self, index, report):
-        self.channels[index].send(report)
-        self.pool.supervisor._read(1)
-
-    def claim(self):
-        (message,) = Message.objects.claim("jobs")
-        self.pool.start(message)
-        return message
-
-    def occupy_children(self):
-        for index in (0, 1):
-            self.report(index, protocol.Started(self.claim().claimed_token))
-
-    def wait(self, seconds, *, responsive=()):
-        for _ in range(seconds):
-            self.now += 1
-            for index in responsive:
-                self.report(index, protocol.Heartbeat({}))
-            self.pool.supervisor.poll()
-        self.settles.collect()
-        self.settles.write()
-
-    def is_taken_back(self, message):
-        """Let the first child ask, and check that the row agrees with the answer."""
-        self.report(0, protocol.Started(message.claimed_token))
-        self.report(0, protocol.Late(message.claimed_token))
-        while not isinstance(answer := self.channels[0].receive()[-1], protocol.MayStart):
-            pass
-        row = Message.objects.values_list("state", "delivery_count").get(pk=message.pk)
-        assert row == (("locked", 1) if answer.locked_until else ("active", 0))
-        return not answer.locked_until
 
 
 @pytest.fixture
 def worker(queue, monkeypatch):
     Message.objects.enqueue_many("jobs", range(3))
     with ExitStack() as stack:
-        worker = Worker(monkeypatch, stack)
-        yield worker
-        while worker.pool.supervisor.children:
-            worker.pool.supervisor.children.pop().close()
-        close_unstarted(worker.pool.supervisor)
+        yield Worker(monkeypatch, stack)
 
 
 @pytest.mark.parametrize(
