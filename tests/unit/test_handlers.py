@@ -315,3 +315,12 @@ def test_invalid_retry_option_of_a_handler_is_refused_by_name(options):
     (name,) = options
     with pytest.raises((TypeError, ValueError), match=name):
         handler("orders", **options)
+
+
+def test_async_handler_cannot_be_atomic():
+    async def on_order(message): ...
+
+    with pytest.raises(ImproperlyConfigured, match="is async and cannot be atomic"):
+        handler("orders", atomic=True)(on_order)
+
+    assert "orders" not in handlers.get_handlers()

@@ -14,6 +14,7 @@ from django.contrib.auth.models import Group
 
 from django_mqlite.exceptions import MessageTooLarge, PriorityRefused
 from django_mqlite.message import MAX_PROPERTIES, decode, encode, new_message
+from django_mqlite.models import Dedup, MetaEntry, ReceiveAttempt, SettlementReceipt
 
 LIMIT = 1_000
 NAN, INFINITY = float("nan"), float("inf")
@@ -405,3 +406,10 @@ def test_json_of_other_programs_is_decoded(body):
 def test_body_that_is_not_one_json_value_is_refused(body):
     with pytest.raises(ValueError, match=r"Expecting|Extra data|can't decode"):
         decode(body, "application/json")
+
+
+def test_internal_rows_are_named_by_their_keys():
+    receipt = SettlementReceipt(verb="defer", message=7)
+    rows = [MetaEntry(key="home"), Dedup(key="order"), ReceiveAttempt(attempt_id="a"), receipt]
+
+    assert list(map(str, rows)) == ["home", "order", "a", "defer #7"]

@@ -2,7 +2,7 @@
 
 import pytest
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import IntegrityError, connection
+from django.db import IntegrityError, InternalError, connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.exceptions import MessageReferenced
@@ -10,8 +10,10 @@ from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.queue.delivery.under_lease import commit
 from django_mqlite.queue.sending.idempotency import enqueue_once
-from django_mqlite.transactions import TransactionConflict
+from django_mqlite.transactions import TransactionConflict, write_transaction
+from django_mqlite.transactions.rollbacks import write_despite_rollback
 from django_mqlite.types import Completion
+from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim
 
 messages, DONE = Message.objects, Completion()
@@ -72,3 +74,25 @@ def test_foreign_key_that_prevents_a_deletion_is_explained(queue, name):
 def test_call_in_an_event_loop_names_the_async_twin(queue, name):
     with pytest.raises(SynchronousOnlyOperation, match=f"await a{name}"):
         call_with_error(name, SynchronousOnlyOperation())
+
+
+@pytest.mark.postgresql_only("raises an error of the server")
+def test_internal_error_of_the_server_keeps_its_class(transactional_db):
+    with pytest.raises(InternalError, match="data_corrupted"), write_transaction("default"):
+        execute(connection, "DO $$ BEGIN RAISE data_corrupted; END $$")
+
+
+def test_failed_write_after_a_rollback_hides_neither_error_nor_writes(
+    transactional_db, queue, caplog
+):
+    @transaction.atomic
+    def view():
+        write_despite_rollback("default", lambda: enqueue("absent", 1), only_at_end=True)
+        write_despite_rollback("default", lambda: enqueue("jobs", 2))
+        raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        view()
+
+    assert messages.get().data == 2
+    assert "could not be stored again" in caplog.text

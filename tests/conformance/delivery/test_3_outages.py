@@ -21,8 +21,9 @@ from django_mqlite.queue.delivery.under_lease import (
     run_atomically,
     settle_in_transaction,
 )
+from django_mqlite.transactions.outages import is_outage
 from django_mqlite.types import Completion, Rejection
-from tests.support.engines import Running
+from tests.support.engines import Running, database, execute
 from tests.support.operations import claim_as_worker, enqueue_and_claim, outage, row_of, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -234,3 +235,23 @@ def test_watcher_learns_that_a_query_suspends_the_deadline(message):
 
     assert retrying(message, deadlines.copy) == [None]
     assert deadlines[-1] is not None
+
+
+@pytest.mark.sqlite_only("a half-read cursor keeps its snapshot")
+@pytest.mark.not_on_libsql("every cursor is read at once")
+def test_outdated_snapshot_is_not_an_outage(django_db_blocker, tmp_path):
+    path = str(tmp_path / "file")
+    with (
+        django_db_blocker.unblock(),
+        database("reader", path) as reader,
+        database("writer", path) as writer,
+    ):
+        execute(writer, "CREATE TABLE numbers AS VALUES (1), (2), (3)")
+        with reader.cursor() as cursor:
+            cursor.execute("SELECT * FROM numbers").fetchone()
+            execute(writer, "DELETE FROM numbers")
+
+            with pytest.raises(OperationalError, match="locked") as caught:
+                execute(reader, "DELETE FROM numbers")
+
+    assert not is_outage("default", caught.value)

@@ -4,6 +4,7 @@ import pytest
 
 from django_mqlite import LockLost, QueueNotDeletable, QueueNotFound, enqueue
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.queue import queues
 from tests.support.operations import claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.rule("1.11")
@@ -92,3 +93,18 @@ def test_declared_queue_is_not_deleted(queue, settings, setting, value, advice):
 
     enqueue("jobs", 1)
     assert claim_one("jobs").data == 1
+
+
+def test_message_that_arrives_after_the_check_is_kept(queue, monkeypatch):
+    delete_messages = queues.delete_messages
+
+    def enqueue_first(*args, **options):
+        enqueue("jobs", "late")
+        delete_messages(*args, **options)
+
+    monkeypatch.setattr(queues, "delete_messages", enqueue_first)
+
+    with pytest.raises(QueueNotDeletable):
+        Queue.objects.delete_queue("jobs")
+
+    assert claim_one("jobs").data == "late"

@@ -514,3 +514,16 @@ def test_fixture_without_work_does_not_make_production_a_copy(production, settin
     call_command("loaddata", dump, database=ALIAS, verbosity=0)
 
     assert (fingerprint(), is_refused()) == (of_production, False)
+
+
+@pytest.mark.postgresql_only("a file has one real path")
+def test_process_without_the_guard_does_not_adopt_production(production, settings, other_address):
+    register_worker()
+    before = fingerprint()
+    other_address()
+    settings.SECRET_KEY = "of a laptop"
+    settings.MQLITE = {"REFUSE_COPIES": False}
+
+    assert not is_refused()
+    assert not copies.refuse_copy(ALIAS)  # the periodic check finds no change
+    assert fingerprint() == before

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from django.core import serializers
 from django.core.management import call_command
 from django.db import transaction
 
@@ -65,3 +66,13 @@ def test_loaded_messages_of_a_key_are_delivered_within_its_limit(make_queue, tmp
     call_command("loaddata", path, verbosity=0)
 
     assert claim_ids("keys") == [second.pk]
+
+
+def test_deserialized_message_is_saved_outside_a_transaction(queue):
+    message = enqueue("jobs", 1)
+    dump = serializers.serialize("json", Message.objects.all())
+    Message.objects.claim("jobs")[0].complete()
+
+    next(serializers.deserialize("json", dump)).save()
+
+    assert claim_ids("jobs") == [message.pk]

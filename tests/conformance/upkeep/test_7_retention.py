@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.db import OperationalError, connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
@@ -364,3 +365,20 @@ def test_large_dead_letters_are_deleted_in_small_batches(clock, make_queue, reap
     reap("default")
 
     assert not DeadLetter.objects.exists()
+
+
+@pytest.mark.rule("7.4")
+def test_count_is_repeated_after_an_outage(clock, make_queue):
+    def fail(ids):
+        raise OperationalError("the server is down")
+
+    make_queue("jobs", dlq_max_count=2)
+    ids = [dead_letter("jobs", number).pk for number in range(4)]
+    retention = Retention()
+    with pytest.raises(OperationalError):
+        retention.step(connection, fail, limit=100)
+
+    DeadLetter.objects.purge(ids[2:])
+    finish(retention)
+
+    assert left() == [0, 1]

@@ -16,6 +16,7 @@ from django_mqlite.models import (
     SettlementReceipt,
     Subscription,
 )
+from django_mqlite.monitoring.health import find_problems
 from django_mqlite.testing import drain
 from django_mqlite.timing import FIRST, LAST
 from django_mqlite.utils.engines import engine_of
@@ -139,3 +140,12 @@ def test_damaged_message_is_dead_and_the_others_are_delivered(queue, monkeypatch
     assert delivered == [before.pk, after.pk]
     assert state_of(message) == "dead_lettered"
     assert DeadLetter.objects.get(pk=message.pk).dead_letter_reason == "Unreadable"
+
+
+@pytest.mark.parametrize("value", ["{", "[]", '{"a": 1}', '{"a": ["jobs", null, 0, []]}'])
+def test_damaged_record_of_dropped_ticks_is_ignored(queue, value):
+    before = find_problems("default")
+
+    insert("mqlite_meta", key="dropped-ticks", value=value)
+
+    assert find_problems("default") == before

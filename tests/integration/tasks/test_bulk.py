@@ -113,3 +113,10 @@ def test_calls_with_another_backend_are_enqueued_by_it(tasks_queue, set_tasks):
 
     assert calls.seen == [((1,), {})]
     assert Message.objects.count() == 1
+
+
+def test_item_that_is_not_a_call_refuses_all_calls(tasks_queue):
+    with pytest.raises(TypeError, match=r"takes objects of .*\.Call, not 7"):
+        enqueue_tasks([Call(calls.note, 1), 7])
+
+    assert not Message.objects.exists()

@@ -6,12 +6,14 @@ import sys
 
 import pytest
 from django.core.checks import run_checks
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 
-from django_mqlite import handlers
+from django_mqlite import handler, handlers, periodic
 from django_mqlite.exceptions import HandlersNotImported
-from django_mqlite.extensions.tasks import get_known_tasks
+from django_mqlite.extensions.tasks import declared_limit_ms, get_known_tasks, prepare_task
 from django_mqlite.handlers import get_handlers
+from django_mqlite.handlers.discovery import broken_modules, declares_work
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, Schedule
 from django_mqlite.schedules.dispatcher import Dispatcher
@@ -344,3 +346,55 @@ def test_schedules_of_another_backend_abort_nothing(deploy, settings, clock, cap
     assert delivered.properties["schedule"] == "ping"
     assert "schedule report: a tick cannot be enqueued" in caplog.text
     assert "and not MqliteBackend" in Schedule.objects.status("report").explanation.text
+
+
+def test_file_with_a_syntax_error_is_watched_for_a_reload(deploy, tmp_path):
+    deploy({"store_app/tasks": "from . import prices", "store_app/prices": "def"})
+
+    assert tmp_path / "store_app/prices.py" in broken_modules()["store_app.tasks"].files
+
+
+@pytest.mark.parametrize("module", ["absent", "broken.tasks", "unreadable"])
+def test_module_without_readable_source_may_declare_work(deploy, tmp_path, module):
+    deploy({"store_app/broken/__init__": FAILURE, "store_app/unreadable/__init__": ""})
+    (tmp_path / "store_app/unreadable/directory.py").mkdir()
+
+    assert declares_work(f"store_app.{module}")
+
+
+def test_handler_without_an_import_path_can_be_periodic(deploy):
+    deploy({})
+
+    @periodic(name="ping", every=60)
+    @handler("jobs")
+    def ping(message): ...
+
+    assert all_schedules()["ping"].queue == "jobs"
+
+
+@pytest.mark.parametrize(("option", "limit_ms"), [("timeout=90", 90_000), ("", 0)])
+def test_monitoring_knows_the_timeout_of_a_discovered_task(deploy, option, limit_ms):
+    text = f"from django_mqlite import task\n@task(queue_name='jobs', {option})\ndef report(): ..."
+    deploy({"store_app/tasks": text})
+
+    importlib.import_module("store_app.tasks").report.enqueue()
+
+    assert declared_limit_ms(Message.objects.get()) == limit_ms
+
+
+def test_schedule_of_a_task_needs_the_backend(deploy, monkeypatch):
+    deploy({"store_app/tasks": REPORT})
+    schedule = all_schedules()["report"]
+    without_tasks(monkeypatch)
+
+    with pytest.raises(ImproperlyConfigured, match="'report' names a task, and no entry of TASKS"):
+        prepare_task(schedule)
+
+
+def test_invalid_schedule_does_not_stop_a_handler(deploy):
+    deploy({"store_app/handlers": f"{PING}@periodic(every=60)\ndef not_a_task(): ..."})
+    Message.objects.enqueue("jobs", 1)
+
+    drain("jobs")
+
+    assert not Message.objects.exists()

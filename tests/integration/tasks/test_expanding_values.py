@@ -1,7 +1,7 @@
 """A value that expands is refused before it is converted."""
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, make_dataclass
 
 import pytest
 
@@ -160,3 +160,11 @@ def test_error_keeps_its_text_despite_an_attribute_that_expands():
     error.rows = ["x" * 60_000] * 1_000
 
     assert describe_error(error).message == "row 7 is bad"
+
+
+def test_unregistered_dataclass_is_measured_before_asdict_copies_it(register_pair):
+    register_pair(asdict)
+    box = make_dataclass("Box", ["content"])
+
+    with pytest.raises(MessageTooLarge, match="at least"):
+        take.enqueue(Pair(box(range(10**10)), None))

@@ -462,3 +462,31 @@ def test_message_from_outside_cannot_load_an_instance(run_once, caplog):
     run_once()
 
     assert ("takes only plain JSON" in caplog.text, calls.seen) == (True, [])
+
+
+def test_datetime_keeps_its_moment_if_the_rules_of_its_zone_change(run_once):
+    call = {"args": ["2026-01-31T12:00:00+03:00"], "kwargs": {}}
+    enqueue_document({TYPES: [[["args", 0], "datetime", BERLIN.key]], "value": call})
+
+    run_once()
+
+    [((value,), _)] = calls.seen
+    assert (value.isoformat(), value.tzinfo) == ("2026-01-31T10:00:00+01:00", BERLIN)
+
+
+def test_call_with_an_unknown_member_of_an_enum_is_postponed(run_once, caplog):
+    calls.note.using(run_after=60).enqueue(Order.Status.PAID)
+    body = bytes(Message.objects.get().body).replace(b"paid", b"refunded")
+    message = enqueue_document(json.loads(body))
+
+    run_once()
+
+    message.refresh_from_db()
+    assert (message.state, message.delivery_count, calls.seen) == ("scheduled", 0, [])
+    assert "the enum lacks the member" in caplog.text
+
+
+@pytest.mark.parametrize(("encode", "decode"), [(None, str), (str, None)])
+def test_registered_type_needs_two_functions(encode, decode):
+    with pytest.raises(TypeError, match="encode and decode must be functions"):
+        register_type(Money, "money", encode=encode, decode=decode)

@@ -8,11 +8,14 @@ from types import ModuleType
 
 import pytest
 
+from django_mqlite.extensions import extensions
 from django_mqlite.handlers.retries import MAX_POSTPONEMENTS
 from django_mqlite.message import TASK
+from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import UnknownTask, task_options
 from django_mqlite.task_backend.compat import TaskResultMismatch, signals, task, task_backends
+from django_mqlite.task_backend.from_messages import lacks_task, registered_task
 from django_mqlite.testing import drain
 from tests.support.operations import claim_one
 from tests.support.subsets import short_and_long
@@ -297,3 +300,31 @@ while not pathlib.Path({str(go_on)!r}).exists():
     wait_until(began.exists, "another thread to import it")
     go_on.touch()
     join_signal_threads()
+
+
+def test_ctrl_c_during_an_import_is_not_an_unknown_task(tmp_path, monkeypatch):
+    (tmp_path / "interrupted.py").write_text("raise KeyboardInterrupt")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    with pytest.raises(KeyboardInterrupt):
+        registered_task("interrupted.anything")
+
+
+def test_task_of_a_lazy_module_is_not_reported_as_missing(monkeypatch):
+    monkeypatch.setitem(sys.modules, "lazy", module := ModuleType("lazy"))
+    assert lacks_task("lazy.note")
+
+    module.__getattr__ = lambda name: getattr(calls, name)
+
+    assert not lacks_task("lazy.note")
+
+
+def test_part_of_a_workflow_waits_for_a_worker_with_the_app(tasks_queue, run_once, monkeypatch):
+    for extension in extensions.values():
+        monkeypatch.setattr(type(extension), "wrap_handler", lambda *_: None)
+    enqueue(calls.note.module_path, properties={WORKFLOW_ROLE: "run"})
+
+    run_once()
+
+    assert Message.objects.values_list("state", "delivery_count").get() == ("scheduled", 0)
+    assert calls.seen == []

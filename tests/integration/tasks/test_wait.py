@@ -173,3 +173,10 @@ def test_discard_fails_an_unfinished_task(name):
     assert (result.status, done.status) == ("FAILED", "SUCCESSFUL")
     assert result.wait(timeout=0).errors[0].exception_class.__name__ == "Discarded"
     assert calls.seen == []
+
+
+def test_wait_for_a_successful_result_needs_no_query(wait, django_assert_num_queries):
+    result = calls.bare.enqueue().wait()
+
+    with django_assert_num_queries(0):
+        assert wait(result).status == "SUCCESSFUL"

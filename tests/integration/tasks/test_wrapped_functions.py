@@ -361,3 +361,11 @@ def test_admin_masks_an_argument_that_a_decorator_moves(define):
     mask = KeyMask(["password"], {"args": ["ada", "swordfish"]}, task=ship.module_path)
 
     assert mask.body() == {"args": ["ada", MASK]}
+
+
+def test_key_can_name_the_variadic_parameters_of_a_wrapped_function(define):
+    ship = define(logged, lambda *items, **extra: None, group_id="{items[0]}-{extra[via]}")
+
+    ship.enqueue("book", via="air")
+
+    assert stored("group_id") == ["book-air"]

@@ -22,7 +22,7 @@ from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_ch
 from django_mqlite.worker.claiming.consumer import Consumer
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.running.pool import Pool
+from django_mqlite.worker.running.pool import Pool, unstarted
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep import sweep_timer
@@ -784,3 +784,15 @@ def test_worker_claims_at_each_token_of_a_key(clock, make_queue, make_consumer, 
             clock.advance(max(seconds, 0.001))
 
     assert times == pytest.approx([period_ms * number for number in range(4)], abs=3)
+
+
+def test_message_that_is_given_back_does_not_use_up_max_messages(make_consumer, pool, queue):
+    enqueue(queue, 3)
+    consumer = make_consumer(max_messages=2)
+    poll_until_idle(consumer)
+    pool.threads, ids = 3, pool.running_ids
+
+    pool._report(unstarted(pool.running[-1]))
+    poll_until_idle(consumer)
+
+    assert pool.running_ids == ids

@@ -225,3 +225,29 @@ def test_enqueue_notifies_a_worker_of_an_earlier_release(queue):
     )
 
     assert enqueue_notifies()
+
+
+def test_listener_that_breaks_before_it_is_muted_falls_back_to_polling(clock):
+    with closing(Wakeup("default")) as wakeup:
+        wakeup.wait(0, for_messages=False)
+        clock.advance(2 * MUTE_AFTER)
+        wakeup._notifier._connection.close()
+        assert wakeup.poll_interval > FAST_POLL
+
+        wakeup.wait(PATIENCE, for_messages=False)
+
+        assert wakeup.poll_interval == FAST_POLL
+
+
+def test_connection_that_cannot_listen_is_closed(monkeypatch):
+    opened, connect = [], notifier._connect
+
+    def record(*arguments):
+        opened.append(connect(*arguments))
+        return opened[-1]
+
+    monkeypatch.setattr(notifier, "_connect", record)
+    monkeypatch.setattr(notifier, "REQUEST_NOTIFICATIONS", "SELECT 1 / 0")
+
+    with closing(Wakeup("default")) as wakeup:
+        assert ([session.closed for session in opened], wakeup.poll_interval) == ([True], FAST_POLL)

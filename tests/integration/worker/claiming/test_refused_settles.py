@@ -10,6 +10,8 @@ from django.db import OperationalError, connection
 
 from django_mqlite import Reject
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.types import Completion
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     make_consumer,
     poll_until_idle,
@@ -128,3 +130,24 @@ def libc() -> str:
     """Return the clause that turns off the ICU locale of the tests' server, if it has one."""
     version = (Path(postgresql.socket_directory()) / "data" / "PG_VERSION").read_text()
     return " LOCALE_PROVIDER libc" if int(version) >= 15 else ""
+
+
+@pytest.mark.parametrize(
+    ("condition", "expected"),
+    [("result || '' LIKE '%é%'", ([True], TEXT)), ("state = 'completed'", ([False], None))],
+    ids=["stored as ASCII", "never stored"],
+)
+def test_receivers_learn_whether_a_refused_result_was_stored(
+    transactional_db, make_consumer, make_queue, condition, expected
+):
+    make_queue("jobs", retain_completed=60)
+    Message.objects.enqueue("jobs", 1)
+    (message,) = Message.objects.claim("jobs")
+    settles, answers = make_consumer().settles, []
+    outcome = Completion(result=f'"{TEXT}"')
+    settles.ready.append(Settlement(message, outcome, on_written=answers.append))
+
+    with refusing(condition):
+        settles.write()
+
+    assert (answers, Message.objects.get().result) == expected
