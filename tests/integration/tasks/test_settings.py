@@ -350,3 +350,10 @@ def test_results_are_read_where_messages_are_written(tasks_queue, settings, asse
 
     assert calls.note.get_result(result.id) == result
     assert_enqueued(task=calls.note, count=1)
+
+
+def test_import_error_of_our_own_backend_is_raised(settings, monkeypatch):
+    monkeypatch.setitem(settings.TASKS, "other", {"BACKEND": "django_mqlite.task_backend.Misspelt"})
+
+    with pytest.raises(ImportError, match="Misspelt"):
+        imported_backends()

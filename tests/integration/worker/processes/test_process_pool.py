@@ -224,3 +224,13 @@ def test_threads_of_a_queue_are_counted_in_each_child(make_worker):
     first, second, _ = (worker.claim() for _ in range(3))
 
     assert worker.pool.by_process == [[first], [second]]
+
+
+def test_child_gets_an_answer_if_its_message_was_settled_meanwhile(worker):
+    message = start(worker)
+    end(worker, message, has_receivers=True)
+
+    message.complete()
+    worker.wait(0)
+
+    assert [answer.is_committed for answer in orders(worker, protocol.Written)] == [False]
