@@ -376,7 +376,7 @@ def test_count_is_repeated_after_an_outage(clock, make_queue):
     ids = [dead_letter("jobs", number).pk for number in range(4)]
     retention = Retention()
     with pytest.raises(OperationalError):
-        retention.step(connection, fail, limit=100)
+        retention.step(connection, fail, limit=2)
 
     DeadLetter.objects.purge(ids[2:])
     finish(retention)

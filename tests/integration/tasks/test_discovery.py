@@ -373,11 +373,12 @@ def test_handler_without_an_import_path_can_be_periodic(deploy):
 
 
 @pytest.mark.parametrize(("option", "limit_ms"), [("timeout=90", 90_000), ("", 0)])
-def test_monitoring_knows_the_timeout_of_a_discovered_task(deploy, option, limit_ms):
+def test_monitoring_knows_a_timeout_that_was_declared_later(deploy, option, limit_ms):
     text = f"from django_mqlite import task\n@task(queue_name='jobs', {option})\ndef report(): ..."
-    deploy({"store_app/tasks": text})
-
+    deploy({"store_app/tasks": REPORT})
     importlib.import_module("store_app.tasks").report.enqueue()
+
+    deploy({"store_app/tasks": text})
 
     assert declared_limit_ms(Message.objects.get()) == limit_ms
 

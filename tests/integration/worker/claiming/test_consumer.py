@@ -794,5 +794,6 @@ def test_message_that_is_given_back_does_not_use_up_max_messages(make_consumer, 
 
     pool._report(unstarted(pool.running[-1]))
     poll_until_idle(consumer)
+    consumer.poll()
 
-    assert pool.running_ids == ids
+    assert (pool.running_ids, consumer.allowance.claimed) == (ids, 2)

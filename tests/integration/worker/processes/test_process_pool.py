@@ -219,11 +219,12 @@ def test_main_process_reports_the_dead_letter_of_a_leaving_child(
 
 
 def test_threads_of_a_queue_are_counted_in_each_child(make_worker):
-    worker = make_worker(children=2, threads=2, queue_threads={"jobs": 1})
+    worker = make_worker(children=2, threads=3, queue_threads={"jobs": 2})
+    Message.objects.enqueue_many("jobs", range(2))
 
-    first, second, _ = (worker.claim() for _ in range(3))
+    *placed, _ = (worker.claim() for _ in range(5))
 
-    assert worker.pool.by_process == [[first], [second]]
+    assert worker.pool.by_process == [placed[::2], placed[1::2]]
 
 
 def test_child_gets_an_answer_if_its_message_was_settled_meanwhile(worker):
