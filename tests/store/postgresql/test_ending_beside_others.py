@@ -1,8 +1,10 @@
 """A transaction of the caller ends the head of an ordering group that another transaction holds."""
 
+from contextlib import nullcontext
+
 import pytest
 from django.contrib.auth.models import Group, User
-from django.db import OperationalError, connection, transaction
+from django.db import connection, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Queue
@@ -10,6 +12,7 @@ from django_mqlite.queue.delivery import ordering_groups
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.queue.delivery.under_lease import settle_in_transaction
 from django_mqlite.queue.upkeep.sweeps import repair_groups
+from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import OrderingGroup
 from django_mqlite.timing import now_ms
 from django_mqlite.types import Abandonment
@@ -90,16 +93,37 @@ def test_free_group_gets_its_head_in_the_same_transaction(head, monkeypatch):
     assert claim_ids("jobs") == [follower]
 
 
-@pytest.mark.parametrize("by_worker", [False, True])
-def test_head_that_will_be_retried_waits_for_its_group(head, by_worker):
-    execute(connection, "SET lock_timeout = '20ms'")
-    importer = Caller()
-    importer.inside(follow)
+def test_group_gets_its_head_when_a_short_transaction_ends(head, monkeypatch):
+    monkeypatch.setattr(ordering_groups, "short_lock_waits", nullcontext)
+    request, handler = Caller(), Caller()
+    follower = request.inside(follow)
     try:
-        with pytest.raises(OperationalError, match="lock timeout"), transaction.atomic():
-            if by_worker:
-                settle_in_transaction(Settlement(head, Abandonment(delay_ms=0)), now=now_ms())
-            else:
-                head.abandon(delay=0)
+        handler.start(transaction.atomic(head.complete))
+        handler.wait_for_lock()
     finally:
-        importer.commit()
+        request.commit()
+    handler.end()
+
+    assert claim_ids("jobs") == [follower]
+
+
+@pytest.mark.parametrize("by_worker", [False, True])
+def test_head_that_will_be_retried_waits_instead_of_passing_its_group(head, by_worker):
+    @transaction.atomic
+    def retry():
+        if by_worker:
+            settle_in_transaction(Settlement(head, Abandonment(delay_ms=0)), now=now_ms())
+        else:
+            head.abandon(delay=0)
+
+    request, handler = Caller(), Caller()
+    request.inside(follow)
+    try:
+        handler.start(retry)
+        handler.wait_for_lock()
+    finally:
+        request.commit()
+    handler.end()
+
+    assert not for_connection(connection).groups.was_passed(OrderingGroup("jobs", head.line))
+    assert claim_ids("jobs") == [head.pk]
