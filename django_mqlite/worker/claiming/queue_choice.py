@@ -112,7 +112,7 @@ class QueueChoice:
             return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
         # Go on with the backlog, or only settle if no slot is free.
-        if has_backlog if free else settlements:
+        if (free and has_backlog) or (settlements and not free):
             self._sweeps.run_soon()
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
 

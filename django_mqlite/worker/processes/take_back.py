@@ -8,6 +8,7 @@ from ...models import Message
 from .child import Child
 
 REMEMBERED = 10_000
+"""The number of recent take-backs that a worker remembers."""
 
 
 class TakeBack:
@@ -18,7 +19,7 @@ class TakeBack:
 
     def __init__(self) -> None:
         self._tried: deque[tuple[int, datetime]] = deque(maxlen=REMEMBERED)
-        """The id and the due time of each, because a retry gets another chance."""
+        """The id and the due time of each message, so that its retry gets another chance."""
 
     def choose(
         self, late: list[Message], child: Child, children: Iterable[Child], *, is_silent: bool
@@ -27,7 +28,7 @@ class TakeBack:
         others = [c for c in children if c is not child and c.is_accepting and c.is_responsive]
         if child.is_stopped or any(other.free and not other.load for other in others):
             return late
-        # After a silence, another worker gets a chance.
+        # If the child is silent, another worker may be able to start the messages.
         if not (is_silent or any(other.free for other in others)):
             return []
         untried = [m for m in late if (m.pk, m.visible_at) not in self._tried]

@@ -7,6 +7,7 @@ import pytest
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.limits import Bucket, Rate
+from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted
@@ -241,3 +242,13 @@ def test_worker_refunds_a_message_that_it_postpones(backlog, reason):
         give_back(message, outcome=poison_messages.give_back(message).outcome)
 
     assert claim_ids("jobs") == [2]
+
+
+def test_postponed_workflow_gets_no_refund(backlog):
+    backlog(rate="1/h")
+    (message,) = claim_as_worker("jobs")
+    message.properties = {WORKFLOW_ROLE: "run"}
+
+    deliver(message, {}, "default")
+
+    assert (message.state, claim_ids("jobs")) == ("scheduled", [])

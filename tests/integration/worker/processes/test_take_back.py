@@ -88,3 +88,14 @@ def test_silent_child_with_receivers_has_its_lock_duration(worker, monkeypatch, 
     worker.wait(45, responsive=[1])
 
     assert kills == [45]
+
+
+def test_message_is_not_taken_back_for_a_child_without_a_free_slot(worker):
+    Message.objects.enqueue("jobs", None)
+    worker.occupy_children()
+    message = worker.claim()
+    worker.report(1, protocol.Started(worker.claim().claimed_token))
+
+    worker.wait(2, responsive=[1])
+
+    assert not worker.is_taken_back(message)
