@@ -74,7 +74,8 @@ coverage: $(ANALYSIS) ## Report the branches that no test takes, in any process;
 	@$(COVERAGE) erase
 	@$(if $(filter postgresql,$(DATABASE)),MQLITE_TEST_ENGINE=postgresql) \
 	$(COVERAGE) run -m pytest $(SELECTION); status=$$?; \
-	$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$status
+	$(COVERAGE) combine --quiet && $(COVERAGE) report && \
+	$(COVERAGE) html --directory build/coverage/html && exit $$status
 
 model: $(INSTALLED) ## Run the model test with many more examples
 	@seed=$${SEED:-$$(date +%s)}; echo "Seed $$seed: repeat this run with make model SEED=$$seed"; \
