@@ -152,6 +152,14 @@ def slow_search_ms():
         yield threshold
 
 
+@pytest.fixture(scope="session", autouse=True)
+def private_outages():
+    """Keep the database errors of one test from raising an alert in another."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("django_mqlite.monitoring.alerts.shared_times.temporary_directories", list)
+        yield
+
+
 @pytest.fixture
 def clock(mqlite_clock):
     """The clock in use, which stands still at the beginning of 2026."""

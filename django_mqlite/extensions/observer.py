@@ -55,6 +55,12 @@ class Observer(Protocol):
     def poll(self) -> None:
         """Do any periodic work that is due."""
 
+    def database_failed(self, error: Exception, *, seconds: float) -> None:
+        """Receive each error of an outage that has lasted for `seconds`."""
+
+    def database_worked(self) -> None:
+        """Learn that a poll has written to the database, and had no error."""
+
     def worker_stopped(self) -> None: ...
 
     # Called inside a write transaction, by any process
@@ -68,6 +74,9 @@ class Observer(Protocol):
         """Receive the messages that were released because their worker is dead or silent."""
 
     # Called by any process
+
+    def start_failed(self, error: Exception) -> None:
+        """Receive the database error that keeps a worker or reaper from starting."""
 
     def last_stop(self) -> int:
         """Return the time at which a worker last stopped as requested, or 0."""

@@ -4,7 +4,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache
@@ -26,6 +26,7 @@ from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
 from ..utils.error_text import DEATHS, stored_failures
 from ..utils.process_identity import resident_memory
 from .alerts import Alerts
+from .alerts.outage import OutageAlert
 from .inspection.shown_calls import is_call
 from .statistics.deaths import has_worked, record_dead_worker, record_deaths, record_lost_runs
 from .statistics.delivery_stats import DeliveryCounter, checked_counters, keep_counters, negated
@@ -194,6 +195,18 @@ class WorkerMonitor(Observer):
     def poll(self) -> None:
         if self._alerts and time.monotonic() >= self._alerts.due_at:
             self._alerts.poll()
+
+    def database_failed(self, error: Exception, *, seconds: float) -> None:
+        if self._alerts:
+            self._alerts.database_failed(error, seconds=seconds)
+
+    def database_worked(self) -> None:
+        if self._alerts:
+            self._alerts.database_worked()
+
+    def start_failed(self, error: Exception) -> None:
+        with closing(OutageAlert(self._using)) as outage:
+            outage.record_failure(error)
 
     def worker_stopped(self) -> None:
         if self._alerts:

@@ -5,6 +5,7 @@ import time
 from django.db import Error
 
 from ..exceptions import MessageReferenced
+from ..extensions.observer import Observer
 from ..transactions import close_broken_connection, is_lock_conflict, is_refusal
 from ..utils.foreign_code import get_logger
 
@@ -12,6 +13,7 @@ logger = get_logger("django_mqlite.worker")
 
 FIRST_RETRY_DELAY = 0.1
 MAX_RETRY_DELAY = 1.0
+REMINDER_INTERVAL = 120.0
 GIVE_UP_AFTER = 60.0
 """Seconds of continuous failure after which the process exits, so that it can be restarted."""
 
@@ -21,13 +23,14 @@ ADVICE = {
     "locked": "another writer held the lock longer than the timeout; look for long transactions",
     "lock timeout": "another transaction holds a group or a message; look for long transactions",
     "full": "the disk is full; free some disk space",
+    "no space left": "the disk is full; free some disk space",
     "readonly": "the file or its directory cannot be written by this user",
     "unable to open": "the file is missing, or this user cannot write in its directory",
     "no such table": "run `manage.py migrate`",
     "disk i/o": "the disk is full or failing; check its free space and the system log",
     "does not exist": "run `manage.py migrate`, and check NAME in DATABASES",
     "permission denied": "grant the user access to the queue's tables and functions",
-    "read-only": "the server is a standby; connect to the primary",
+    "read-only": "connect to the primary server, and check `default_transaction_read_only`",
     "connection": "check that the database server is running and can be reached",
     "too many clients": "increase `max_connections` of the server, or start fewer workers",
 }
@@ -50,13 +53,27 @@ def summary(error: Exception) -> str:
 
 
 class DatabaseErrors:
-    """The retry backoff of a loop whose database calls fail, all in one thread."""
+    """The retry backoff of a loop whose database calls fail, all in one thread.
 
-    def __init__(self, using: str) -> None:
+    It logs only warnings, because an ERROR could become a mail from every process.
+    """
+
+    def __init__(self, using: str, observer: Observer | None = None) -> None:
         self._using = using
-        self._since: float | None = None
+        self._observer = observer
+        self._polled_at = time.monotonic()
+        self._has_written = False
+        self._outage_since: float | None = None
+        self._failing_since: float | None = None
+        """The first of the failures in a row. Polls that only read may succeed during an outage."""
         self._delay = FIRST_RETRY_DELAY
         self._remind_at = 0.0
+
+    def start_poll(self) -> None:
+        self._polled_at, self._has_written = time.monotonic(), False
+
+    def record_write(self) -> None:
+        self._has_written = True
 
     def failed(self, error: Error, *, may_give_up: bool = True) -> float:
         """Return the seconds to wait before a retry; raise `error` after GIVE_UP_AFTER.
@@ -66,24 +83,31 @@ class DatabaseErrors:
         """
         close_broken_connection(self._using)
         now = time.monotonic()
-        if self._since is None:
-            self._since, self._delay = now, FIRST_RETRY_DELAY
-            logger.error("the database failed: %s (%s); retrying", summary(error), advice(error))
-        elif now - self._since > GIVE_UP_AFTER:
-            if may_give_up:
-                raise error
-            if now >= self._remind_at:
-                self._remind_at = now + GIVE_UP_AFTER
-                logger.error(
-                    "the database is still failing: %s (%s)", summary(error), advice(error)
-                )
+        self._report(error, now)
+        if self._failing_since is None:
+            self._failing_since, self._delay = now, FIRST_RETRY_DELAY
+        elif may_give_up and now - self._failing_since > GIVE_UP_AFTER:
+            raise error
         delay, self._delay = self._delay, min(self._delay * 2, MAX_RETRY_DELAY)
         return delay
 
+    def _report(self, error: Error, now: float) -> None:
+        if self._outage_since is None:  # it includes the time that the poll has waited
+            self._outage_since, self._remind_at = self._polled_at, now + REMINDER_INTERVAL
+            logger.warning("the database failed: %s (%s); retrying", summary(error), advice(error))
+        elif now >= self._remind_at:
+            self._remind_at = now + REMINDER_INTERVAL
+            logger.warning("the database is still failing: %s (%s)", summary(error), advice(error))
+        if self._observer is not None:
+            self._observer.database_failed(error, seconds=now - self._outage_since)
+
     def cleared(self) -> None:
-        """Reset the backoff after a successful call."""
-        if self._since is not None:
-            logger.info(
-                "the database is available again after %.1f s", time.monotonic() - self._since
-            )
-            self._since = None
+        """Reset the backoff after a successful poll. Only one that has written ends an outage."""
+        self._failing_since = None
+        if not self._has_written:
+            return
+        if self._outage_since is not None:
+            seconds, self._outage_since = time.monotonic() - self._outage_since, None
+            logger.info("the database is available again after %.1f s", seconds)
+        if self._observer is not None:
+            self._observer.database_worked()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_mqlite.monitoring.alerts import update_alerts
+from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import lasting_problems
 from tests.releases.releases import VERSION_0_5
 from tests.support.workers import ALIAS

@@ -40,7 +40,7 @@ class Command(ShellCommand):
         with as_command_error():
             check_metrics_extra(options)
             using = options["database"] or queue_alias()
-            check_writable(using)
+            check_writable(using, with_alert=not options["once"])
             if not options["skip_checks"]:
                 with checking(using):
                     self.check(databases=[using])

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext_lazy as _
 
-from . import calls, failures, other_databases, project, queues, schedules
+from . import calls, database, failures, other_databases, project, queues, schedules
 from .survey import Survey, Symptom
 
 FATAL = "fatal"
@@ -47,6 +47,8 @@ RULES = (
     Rule("low_disk_space", FATAL, PROJECT, project.full_disk, _("the disk is nearly full")),
     Rule("broken_code", FATAL, PROJECT, schedules.broken_code,
          _("tasks or schedules cannot be loaded")),
+    Rule("database_fails", STOPPED, PROJECT, database.unwritable,
+         _("the database accepts no writes")),
     Rule("large_wal", STOPPED, PROJECT, project.large_wal, _("the write-ahead log is too large")),
     Rule("long_transaction", STOPPED, PROJECT, project.long_transaction,
          _("a transaction has been open for too long")),

@@ -92,6 +92,7 @@ class Survey:
         with suppress(InvalidSettings):  # `doctor` reports them with the system checks
             settings = get_settings()
         self.using, self.queue_ages = using, settings.health_queue_ages
+        self.configured_age = settings.health_max_age_ms
         self._max_age = settings.health_max_age_ms if max_age_ms is None else max_age_ms
         self._slow_age = settings.health_slow_age_ms if max_age_ms is None else max_age_ms
         self.connection = connections[using]

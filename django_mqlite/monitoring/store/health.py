@@ -219,6 +219,11 @@ class Health(MetaRows, Protocol):
         times = {name: at for name, at in self.times(key).items() if now - at < 86_400_000}
         self._write(key, json.dumps(times | dict.fromkeys(names, now)), now=now)
 
+    def remove_time(self, key: str, name: str, *, now: int) -> None:
+        times = self.times(key)
+        times.pop(name, None)
+        self._write(key, json.dumps(times), now=now)
+
 
 def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
     """Return when the rate allowed a claim again; 0 unless the last claim used up most tokens."""

@@ -152,6 +152,11 @@ def watch_files(*paths: Path) -> kernel.FileWatch:
     return kernel.FileWatch(*paths)
 
 
+def user_id() -> int:
+    """Return the `st_uid` of the files that this process creates."""
+    return os.geteuid()
+
+
 def path_in_uri(path: str) -> Path:
     """Return the file for the decoded path of a `file:` URI."""
     return Path(path)

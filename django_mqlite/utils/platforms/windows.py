@@ -241,6 +241,10 @@ def watch_files(*paths: Path) -> NoReturn:
     raise OSError(errno.ENOSYS, "selectors can wait only for sockets")
 
 
+def user_id() -> int:
+    return 0
+
+
 def path_in_uri(path: str) -> Path:
     return Path(re.sub(r"^/(?=[A-Za-z]:)", "", path))
 

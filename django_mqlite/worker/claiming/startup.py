@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
+from ...extensions import new_observer
 from ...extensions.tasks import (
     SET_TASKS,
     created_queues,
@@ -40,12 +41,12 @@ class NotReady(MqliteError):
     """The worker cannot start. The message contains the solution."""
 
 
-def check_writable(using: str) -> None:
+def check_writable(using: str, *, with_alert: bool = False) -> None:
     """Acquire the write lock once, so that a read-only or locked database fails at startup.
 
     Also check that the tables are as their migrations created them: without the triggers, an
     ordered message would be stored and never delivered. Raises CopiedDatabase, and advances a
-    sequence that is behind.
+    sequence that is behind. `with_alert` reports an outage if starts keep failing.
     """
     try:
         check_schema(connections[using])
@@ -61,6 +62,8 @@ def check_writable(using: str) -> None:
             refuse_copy(using)
             advance_ids(connection)
     except Error as error:
+        if with_alert:
+            new_observer(using).start_failed(error)
         raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
     if differences:
         raise NotReady(

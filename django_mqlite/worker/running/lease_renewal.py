@@ -102,7 +102,9 @@ class LeaseRenewer:
             self._write_progress()
         except Error as error:
             if not self._failing:
-                logger.error("could not send a heartbeat: %s (%s); retrying", error, advice(error))
+                logger.warning(
+                    "could not send a heartbeat: %s (%s); retrying", error, advice(error)
+                )
             self._failing = True
             close_broken_connection(self._using)
             self._version = None  # the versions of two connections cannot be compared

@@ -279,26 +279,32 @@ class Reaper:
         The process is registered like a worker without queues, so that operators can see it.
         """
         preload()
-        errors, check = DatabaseErrors(self._using), DatabaseCheck(self._using, shutdown)
         entry = WorkerEntry(WorkerOptions(using=self._using, queues=(), threads=0))
+        errors = DatabaseErrors(self._using, entry.observer)
+        check = DatabaseCheck(self._using, shutdown)
         with watched(self._using, shutdown), service_connection(self._using):
             logger.info("the reaper has started on database %r", self._using)
-            while not shutdown.wait(self._poll_registered(errors, check, entry)):
-                pass
-            with suppress(Error):  # stale entries are recognized by their age
-                entry.remove()
+            try:
+                while not shutdown.wait(self._poll_registered(errors, check, entry)):
+                    pass
+            finally:
+                with suppress(Error):  # stale entries are recognized by their age
+                    entry.remove()
         logger.info("the reaper has stopped")
 
     def _poll_registered(
         self, errors: DatabaseErrors, check: DatabaseCheck, entry: WorkerEntry
     ) -> float:
+        errors.start_poll()
         try:
             if check.finds_copy():
                 return 0
-            entry.refresh(in_flight=0)
+            if entry.refresh(in_flight=0):
+                errors.record_write()
             seconds = self.poll()
         except Error as error:
             check.run_soon()
+            entry.record_error(error)
             return errors.failed(error)
         errors.cleared()
         return min(seconds, STANDALONE_POLL_INTERVAL * self.query_cost)

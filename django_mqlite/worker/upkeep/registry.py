@@ -24,11 +24,15 @@ from ...queue.workers import (
 from ...transactions.notifier import database_path
 from ...types import State, WorkerRecord
 from ...utils.process_identity import this_process
+from ..database_errors import concerns_some_rows
 from ..options import WorkerOptions
 from ..subprocesses import kill, marked_by
 
 WRITE_INTERVAL = 15.0
 """Seconds between two writes of a worker's registration."""
+
+RETRY_INTERVAL = 2.0
+"""The shorter interval after a database error."""
 
 
 class WorkerEntry:
@@ -51,16 +55,22 @@ class WorkerEntry:
         self._options = replace(self._options, queues=queues)
         self._next_write = 0.0
 
+    def record_error(self, error: Exception) -> None:
+        """Bring the next heartbeat forward, because it shows whether an outage has ended."""
+        if not concerns_some_rows(error):  # waiting for a locked row would only delay the work
+            self._next_write = min(self._next_write, time.monotonic() + RETRY_INTERVAL)
+
     def refresh(
         self, *, in_flight: int, stacks: Callable[[], Stacks] = dict, with_checks: bool = True
-    ) -> None:
-        """Write a heartbeat after each WRITE_INTERVAL, or earlier if the observer requests one."""
+    ) -> bool:
+        """Write a heartbeat if one is due or the observer requests one; return whether it has."""
         is_requested = self.observer.needs_heartbeat(is_busy=in_flight > 0)
-        if is_requested or time.monotonic() >= self._next_write:
+        if is_due := is_requested or time.monotonic() >= self._next_write:
             self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks())
         if with_checks:
             self.observer.poll()
+        return is_due
 
     def _write(self, in_flight: int, stacks: Stacks, *, is_last: bool = False) -> None:
         options, process = self._options, self._process
@@ -86,10 +96,12 @@ class WorkerEntry:
 
     def remove(self) -> None:
         """Delete the registration, after a last heartbeat if the observer needs one."""
-        if self.observer.needs_heartbeat(is_last=True):
-            self._write(0, {}, is_last=True)
-        unregister(self._options.using, self._options.name)
-        self.observer.worker_stopped()
+        try:
+            if self.observer.needs_heartbeat(is_last=True):
+                self._write(0, {}, is_last=True)
+            unregister(self._options.using, self._options.name)
+        finally:
+            self.observer.worker_stopped()
 
 
 def may_be_dead(record: WorkerRecord) -> bool:

@@ -6,6 +6,7 @@ import time
 from django.db import Error
 
 from ...exceptions import MessageReferenced
+from ...transactions import is_lock_conflict
 from ...utils.foreign_code import get_logger
 from ..database_errors import advice, concerns_some_rows, summary
 from .reaper import Reaper
@@ -101,4 +102,5 @@ class SweepTimer:
         self.due_at = self._not_before = now + REAP_AGAIN_AFTER
         if now >= self._error_logged_at + 60:
             self._error_logged_at = now
-            logger.error("the reaper failed: %s (%s); retrying", summary(error), advice(error))
+            log = logger.warning if is_lock_conflict(error) else logger.error
+            log("the reaper failed: %s (%s); retrying", summary(error), advice(error))

@@ -19,7 +19,8 @@ from django_mqlite.http.metrics import render
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import DeadLetter, Message, Queue, Schedule
-from django_mqlite.monitoring.alerts import Alerts, update_alerts
+from django_mqlite.monitoring.alerts import Alerts
+from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import find_problems, lasting_problems
 from django_mqlite.monitoring.health.rules import Problem
 from django_mqlite.queue.upkeep.storage import oldest_transaction
@@ -623,7 +624,7 @@ UNSERVED, LATE = (Problem(code=c, queue="jobs", text=c, advice="") for c in ("un
 def test_problem_that_flickers_or_changes_its_cause_is_one_alert(clock):
     changes = []
     for current in ([UNSERVED], [LATE], [], [LATE], [], [], [], [], [LATE]):
-        began, ended, _ = update_alerts("default", current, max_age_ms=60_000)
+        began, ended, *_ = update_alerts("default", current, max_age_ms=60_000)
         changes.append("+" * len(began) + "-" * len(ended))
         clock.advance(15)
 
@@ -636,7 +637,7 @@ def test_slower_of_two_workers_announces_nothing():
         assert update_alerts("default", [LATE], max_age_ms=60_000).began
         yield LATE
 
-    assert update_alerts("default", found_meanwhile(), max_age_ms=60_000) == ([], [], [])
+    assert not any(update_alerts("default", found_meanwhile(), max_age_ms=60_000))
 
 
 def check(worker):

@@ -26,7 +26,12 @@ for _ in range(25):
 
 
 class Inbox(list):
+    refusals = 0
+
     async def handle_DATA(self, server, session, envelope):  # noqa: N802 - aiosmtpd's name
+        if self.refusals:
+            self.refusals -= 1
+            return "451 Try again later"
         self.append(envelope)
         return "250 OK"
 

@@ -44,7 +44,7 @@ def test_repeated_error_is_logged_once_with_advice(time, caplog):
     delays(DatabaseErrors("default"), 5)
 
     (record,) = caplog.records
-    assert record.levelno == logging.ERROR
+    assert record.levelno == logging.WARNING
     assert "database is locked" in record.getMessage()
     assert "long transactions" in record.getMessage()
 
@@ -55,11 +55,42 @@ def test_success_resets_delay_log_and_deadline(time, caplog):
     delays(errors, 5)
     time.now += GIVE_UP_AFTER
 
+    errors.record_write()
     errors.cleared()
     time.now += GIVE_UP_AFTER
 
     assert delays(errors, 1) == [0.1]
-    assert [record.levelname for record in caplog.records] == ["ERROR", "INFO", "ERROR"]
+    assert [record.levelname for record in caplog.records] == ["WARNING", "INFO", "WARNING"]
+
+
+def test_outage_lasts_from_the_start_of_the_wait_until_the_next_write(time, caplog):
+    caplog.set_level(logging.INFO)
+    errors = DatabaseErrors("default")
+    time.now += 100
+    errors.start_poll()
+    errors.record_write()
+    time.now += 5
+    errors.failed(LOCKED)
+
+    errors.start_poll()
+    errors.cleared()  # it has only read
+    time.now += 0.3
+    errors.record_write()
+    errors.cleared()
+
+    assert caplog.messages[1:] == ["the database is available again after 5.3 s"]
+
+
+def test_worker_that_can_still_read_does_not_give_up(time, caplog):
+    errors = DatabaseErrors("default")
+
+    for _ in range(3):
+        errors.failed(LOCKED)
+        errors.cleared()
+        time.now += GIVE_UP_AFTER + 1
+
+    events = [text.partition(":")[0] for text in caplog.messages]
+    assert events == ["the database failed", "the database is still failing"]
 
 
 def test_success_without_an_error_logs_nothing(time, caplog):

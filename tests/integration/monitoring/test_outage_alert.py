@@ -1,0 +1,289 @@
+"""A database that takes no writes causes one mail, however many workers run or restart."""
+
+import logging
+import threading
+from contextlib import closing, contextmanager
+
+import pytest
+from django.db import OperationalError, connection
+from django.test import RequestFactory
+
+from django_mqlite.http import health as view
+from django_mqlite.monitoring.alerts import Alerts, announcer, shared_times
+from django_mqlite.monitoring.alerts.outage import OutageAlert
+from django_mqlite.queue.workers import register
+from django_mqlite.signals import problem_began
+from tests.integration.monitoring.test_alert_mail import inbox  # noqa: F401
+from tests.integration.monitoring.test_problems import record
+from tests.integration.monitoring.test_production import open_shop  # noqa: F401
+from tests.support.systems import posix_only
+from tests.support.waiting import PATIENCE, wait_until
+from tests.support.workers import ALIAS, IS_POSTGRESQL
+
+# ruff: noqa: F811 - the imported fixtures
+
+pytestmark = pytest.mark.rule("29.6")
+
+FULL = OperationalError("database or disk is full")
+
+
+@pytest.fixture
+def places(tmp_path, monkeypatch):
+    """The temporary directories of the machine."""
+    places = [tmp_path / "memory", tmp_path / "disk"]
+    for place in places:
+        place.mkdir()
+    monkeypatch.setattr(shared_times, "temporary_directories", lambda: places)
+    return places
+
+
+@pytest.fixture
+def fail(places, admins, clock):
+    """Return a function that lets a worker fail after each pause; by default, a new one."""
+
+    def fail(*pauses, worker=None):
+        for seconds in pauses:
+            clock.advance(seconds)
+            with closing(worker or OutageAlert("default")) as alert:
+                alert.record_failure(FULL)
+
+    return fail
+
+
+def recover():
+    with closing(OutageAlert("default")) as alert:
+        alert.record_success()
+
+
+@pytest.mark.parametrize("max_age", [60, 600])
+def test_restart_loop_is_mailed_once_after_a_minute(fail, mailoutbox, caplog, settings, max_age):
+    settings.MQLITE = {"HEALTH_MAX_AGE": max_age}
+    caplog.set_level(logging.INFO)
+    fail(0, 59)
+    assert mailoutbox == []
+
+    fail(1)
+    (mail,) = mailoutbox
+    fail(2, *[300] * 15)
+    recover()
+    recover()
+
+    assert mailoutbox == [mail]
+    assert mail.subject == "[Django] ERROR: problem database_fails has begun"
+    assert "disk is full.\nThe disk is full; free some disk space." in mail.body
+    assert [line.levelname for line in caplog.records] == ["ERROR", "INFO"]
+
+
+@pytest.mark.parametrize("between", ["a recovery", "a long pause", "a clock change"])
+def test_separate_short_outages_are_not_mailed(fail, mailoutbox, between):
+    fail(0, 50)
+    if between == "a recovery":
+        recover()
+
+    fail({"a recovery": 20, "a long pause": 601, "a clock change": -7_200}[between], 50)
+
+    assert mailoutbox == []
+    fail(10)
+    assert len(mailoutbox) == 1
+
+
+def test_failure_of_a_stopped_worker_does_not_count_for_a_healthy_one(fail, mailoutbox, clock):
+    healthy = OutageAlert("default")
+    healthy.record_success()
+    fail(0)
+    clock.advance(100)
+    healthy.record_success()
+
+    fail(1, worker=healthy)
+
+    assert mailoutbox == []
+
+
+def test_outage_that_returns_is_mailed_after_an_hour(fail, mailoutbox):
+    fail(0, 60)
+    recover()
+
+    fail(*[300] * 11)
+    assert len(mailoutbox) == 1
+    fail(300, 300)
+
+    assert [mail.subject.split()[-1] for mail in mailoutbox] == ["begun", "continues"]
+
+
+def test_refused_mail_is_repeated_by_the_next_start(fail, inbox):
+    inbox.refusals = 3
+
+    fail(0, 60, 2, 2)
+    assert (inbox.refusals, inbox) == (1, [])
+    fail(15, 30, 300)
+
+    assert len(inbox) == 1
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_either_directory_is_enough(fail, places, mailoutbox, kept):
+    fail(0)
+
+    places[1 - kept] /= "gone"
+    fail(60, 200, 200)
+
+    assert len(mailoutbox) == 1
+
+
+def test_without_files_a_running_worker_mails_and_its_successors_do_not(fail, places, mailoutbox):
+    places.clear()
+
+    fail(0, 60, 200, worker=OutageAlert("default"))
+    assert len(mailoutbox) == 1
+    fail(200, 200)
+
+    assert len(mailoutbox) == 1
+
+
+def test_process_that_holds_the_lock_is_not_waited_for(fail, mailoutbox):
+    fail(0)
+
+    with shared_times.SharedTimes("default").lock():
+        fail(60)
+
+    assert mailoutbox == []
+
+
+@posix_only
+@pytest.mark.parametrize("kind", ["link", "other user"])
+def test_foreign_directory_is_not_used(fail, places, tmp_path, monkeypatch, kind):
+    if kind == "link":
+        (tmp_path / "target").mkdir()
+        (places[0] / shared_times.SharedTimes("default").name).symlink_to(tmp_path / "target")
+    else:
+        monkeypatch.setattr(shared_times.system, "user_id", lambda: 54_321)
+
+    fail(0)
+
+    assert [*(places[0] / shared_times.SharedTimes("default").name).iterdir()] == []
+
+
+def test_receiver_that_waits_for_the_database_does_not_delay_the_mail(
+    admins, mailoutbox, monkeypatch
+):
+    def receive(**facts):
+        is_back.wait(2 * PATIENCE)
+
+    is_back = threading.Event()
+    monkeypatch.setattr(announcer, "REPORT_TIMEOUT", 0.01)
+    problem_began.connect(receive)
+
+    with closing(OutageAlert("default")) as alert:
+        alert.record_failure(FULL, seconds=60)
+        wait_until(lambda: mailoutbox, "the mail")
+        is_back.set()
+
+    problem_began.disconnect(receive)
+    assert len(mailoutbox) == 1
+
+
+@pytest.mark.django_db
+def test_further_machines_mail_fifteen_minutes_apart(admins, clock, mailoutbox):
+    workers, minutes = [Alerts("default", f"w{number}") for number in range(10)], []
+    for number in range(10):
+        register("default", record(f"w{number}", host=f"host-{number}", alerts=True))
+    for worker in workers * 2:
+        worker.poll()
+
+    for minute in range(35):
+        for worker in workers:
+            worker.database_failed(FULL, seconds=minute * 60)
+            worker.close()
+        minutes += [minute] * (len(mailoutbox) - len(minutes))
+        clock.advance(60)
+
+    assert minutes == [1, 16, 31]
+
+
+@pytest.mark.django_db
+def test_check_that_keeps_failing_is_mailed_although_heartbeats_work(admins, clock, mailoutbox):
+    def refuse(*arguments):
+        raise FULL
+
+    with closing(Alerts("default", "w1")) as alerts, connection.execute_wrapper(refuse):
+        for _ in range(5):
+            alerts.poll()
+            alerts.database_worked()
+            clock.advance(15)
+
+    assert len(mailoutbox) == 1
+
+
+# Real workers
+
+
+@contextmanager
+def without_writes(database):
+    """Hold SQLite's write lock, or make the PostgreSQL database read-only."""
+    if not IS_POSTGRESQL:
+        with database.locked():
+            yield
+        return
+    setting = f'ALTER DATABASE "{database.name}" SET default_transaction_read_only'
+    with database.other_program() as other:
+        other.execute(f"{setting} = on")
+        database.close()
+        other.execute(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+            " WHERE datname = current_database() AND pid <> pg_backend_pid()"
+        )
+        yield
+        other.execute(f"{setting} = off")
+    database.close()
+
+
+@pytest.fixture
+def shop(open_shop):
+    shop = open_shop(max_age=3)
+    shop.mail_server.start()
+    shop.environment["MQLITE_TEST_TIMEOUT"] = "0.5"
+    return shop
+
+
+def outage_mails(shop):
+    return [mail for mail in shop.inbox.to("ops@example.com") if "database_fails" in mail]
+
+
+def test_workers_and_restarts_send_one_mail_despite_refusals(shop, settings, monkeypatch):
+    def status():
+        monkeypatch.setattr(view, "verdict", view.Verdict())
+        return view.health(RequestFactory().get("/")).status_code
+
+    settings.MQLITE = {"HEALTH_MAX_AGE": 3}
+    monkeypatch.setattr(view, "queue_alias", lambda: ALIAS)
+    for _ in range(3):
+        shop.start("--no-reaper")  # they are idle, so only their heartbeats fail
+    shop.inbox.refusals = 2
+
+    with without_writes(shop.database):
+        (mail,) = wait_until(lambda: outage_mails(shop), "the alert")
+        assert "cannot be used" in shop.manage("runworker", code=1)
+        assert status() == 503
+        assert shop.health(code=1)[0]["code"] == "database_fails"
+        assert shop.logged("available again") == []
+
+    wait_until(lambda: "database_fails" in shop.signals("ended"), "the end of the alert")
+    wait_until(lambda: status() == 200, "the recovery")
+    assert ("read-only transaction" if IS_POSTGRESQL else "database is locked") in mail
+    assert outage_mails(shop) == [mail]
+    assert shop.signals("began").count("database_fails") == 1
+    assert len(shop.logged("ERROR.*database")) == 1
+
+
+def test_workers_that_never_start_send_one_mail(shop):
+    shop.environment["SHOP_MAX_AGE"] = "1"
+
+    def start():
+        shop.manage("runworker", code=1)
+        return outage_mails(shop)
+
+    with without_writes(shop.database):
+        assert start() == []
+        wait_until(start, "the alert")
+
+        assert len(start()) == 1
