@@ -150,7 +150,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
         handlers = get_handlers()
         log_broken_modules()
         using = options["database"] or queue_alias()
-        check_writable(using, with_alert=not options["burst"])
+        check_writable(using, with_alert=not options["burst"], shutdown=shutdown)
         check_before_next_query(connections[using])  # the checks import much before they query
         # The checks explain a missing queue better, so they run first if they can.
         resolve = cache(partial(_worker_options, using, handlers, options))

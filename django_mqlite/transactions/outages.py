@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
 
 from django.db import Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -37,8 +38,8 @@ def is_outage(using: str, error: BaseException) -> bool:
     if isinstance(error, RequestFailed):
         return not isinstance(error, TransactionTooLarge)
     if connections[using].vendor == "sqlite":
-        if getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT:
-            return False  # a half-read cursor keeps the connection from ever writing
+        if "database is locked" in str(error) and _is_on_old_snapshot(connections[using], error):
+            return False
         is_known = any(text in str(error) for text in SQLITE_OUTAGES)
         return is_known and isinstance(error, OperationalError)
     sqlstate = getattr(error.__cause__, "sqlstate", None) or ""
@@ -48,6 +49,22 @@ def is_outage(using: str, error: BaseException) -> bool:
         driver = connections[using].Database  # type: ignore[attr-defined]
         return isinstance(error.__cause__, driver.OperationalError | driver.InterfaceError)
     return sqlstate.startswith(POSTGRESQL_OUTAGES)
+
+
+def _is_on_old_snapshot(connection: Any, error: BaseException) -> bool:
+    """Return whether a half-read cursor keeps the connection from ever writing.
+
+    pysqlite3 has no error code for that, but SQLite refuses a checkpoint beside such a cursor.
+    """
+    driver = connection.Database
+    if hasattr(driver, "SQLITE_BUSY_SNAPSHOT") or not hasattr(error.__cause__, "sqlite_errorcode"):
+        return getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT
+    try:
+        if connection.connection is not None:
+            connection.connection.cursor(driver.Cursor).execute("PRAGMA wal_checkpoint").fetchall()
+    except driver.Error as refusal:
+        return "table is locked" in str(refusal)
+    return False
 
 
 @contextmanager

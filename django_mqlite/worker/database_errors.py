@@ -21,7 +21,7 @@ ADVICE = {
     "malformed": "the file is damaged; stop everything that uses it and restore the last backup",
     "not a database": "the file is damaged or not a SQLite database; check NAME in DATABASES",
     "locked": "another writer held the lock longer than the timeout; look for long transactions",
-    "lock timeout": "another transaction holds a group or a message; look for long transactions",
+    "lock timeout": "another transaction holds a row or a table; look for long transactions",
     "full": "the disk is full; free some disk space",
     "no space left": "the disk is full; free some disk space",
     "readonly": "the file or its directory cannot be written by this user",
@@ -31,6 +31,7 @@ ADVICE = {
     "does not exist": "run `manage.py migrate`, and check NAME in DATABASES",
     "permission denied": "grant the user access to the queue's tables and functions",
     "read-only": "connect to the primary server, and check `default_transaction_read_only`",
+    "was silent": "check the server and the network, and look for a transaction that locks a table",
     "connection": "check that the database server is running and can be reached",
     "too many clients": "increase `max_connections` of the server, or start fewer workers",
 }

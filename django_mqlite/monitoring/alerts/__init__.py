@@ -132,6 +132,7 @@ class Alerts:
 
     def close(self) -> None:
         """Wait a moment for the announcements."""
+        self._outage.forget_if_short()
         self._outage.close()
         self._announcer.wait()
         with suppress(Error):  # the next worker repeats the mail

@@ -38,11 +38,15 @@ class Announcer:
         self._thread: Thread | None = None
 
     def announce(self, changes: Changes) -> None:
-        if any(changes):
-            arguments = (changes, self._thread)
-            thread = Thread(target=self._run, args=arguments, name="mqlite-alerts", daemon=True)
+        if not any(changes):
+            return
+        arguments = (changes, self._thread)
+        thread = Thread(target=self._run, args=arguments, name="mqlite-alerts", daemon=True)
+        try:
             thread.start()
             self._thread = thread
+        except RuntimeError as error:  # the mail is repeated, because it gets no answer
+            logger.warning("an alert was not sent: %s", error)
 
     def wait(self, seconds: float = ANNOUNCE_TIMEOUT) -> None:
         if self._thread:
@@ -78,10 +82,11 @@ class Announcer:
 
     def _send_mails(self, changes: Changes) -> None:
         for problem in (*changes.to_mail, *changes.to_retry):
-            is_accepted = _mail(problem, _event(problem, changes))
-            if not is_accepted and problem in changes.to_mail:
+            event, is_retry = _event(problem, changes), problem in changes.to_retry
+            is_accepted = _mail(problem, event, is_retry=is_retry)
+            if not (is_accepted or is_retry):
                 time.sleep(FIRST_RETRY_DELAY)
-                is_accepted = _mail(problem, _event(problem, changes))
+                is_accepted = _mail(problem, event, is_retry=True)
             self._on_answer(problem, is_accepted)
 
 
@@ -99,7 +104,7 @@ def _log(level: int, problem: Problem, template: str, *texts: str) -> None:
     logger.log(level, template, *map(printable, texts), extra=_attributes(problem))
 
 
-def _mail(problem: Problem, event: str) -> bool:
+def _mail(problem: Problem, event: str, *, is_retry: bool) -> bool:
     """Return False if the mail has to be repeated."""
     name = printable(problem.schedule or problem.task or problem.queue)[:80]
     subject = f"problem {problem.code} {event}" + (name and f": {name}")
@@ -109,9 +114,9 @@ def _mail(problem: Problem, event: str) -> bool:
         )
         vars(record).update(_attributes(problem))
         record.stack_info = f"\n{printable(problem.text)}\n{printable(problem.advice)}"  # the body
-        mail_alert(logger.logger, record)
+        # A filter that drops only the retry is a rate limit, and lets a later one pass.
+        return mail_alert(logger.logger, record) or not is_retry
     except Exception as error:  # noqa: BLE001 - the project's mail backend
         template = "the alert about %s was not mailed: %s; retrying"
         logger.warning(template, problem.code, printable(safe_repr(error)))
         return False
-    return True

@@ -5,6 +5,7 @@ from concurrent.futures import Future
 from threading import Event
 from typing import Any
 
+import django
 from django.core import mail
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
@@ -15,72 +16,98 @@ HANDOVER_TIMEOUT = 2.0
 """Seconds for a subclass to start sending in another thread. Otherwise, it has its own channel."""
 
 
-class StrictHandler(AdminEmailHandler):
-    """A handler for a single record, which raises the error of the mail backend."""
-
-    def deliver(self, record: logging.LogRecord) -> None:
-        self.include_html = False  # the HTML part would have only the subject
-        self._sending, self._result = Event(), Future[None]()
-        self.emit(record)  # handle() would hold a lock that the process needs to exit
-        if self._sending.wait(HANDOVER_TIMEOUT):
-            self._result.result()
-
-    def send_mail(self, subject: Any, message: Any, *args: Any, **kwargs: Any) -> None:
-        self._sending.set()
-        try:
-            html = kwargs.get("html_message")
-            mail.mail_admins(subject, message, html_message=html, **self._backend_options())
-        except Exception as error:  # noqa: BLE001 - deliver() raises it
-            self._result.set_exception(error)
-        else:
-            self._result.set_result(None)
-
-    def _backend_options(self) -> dict[str, Any]:
-        if connect := getattr(self, "connection", None):  # before Django 6.1
-            connection = connect()
-            connection.fail_silently = False
-            return {"connection": connection}
-        if self.email_backend:
-            return {"connection": import_string(self.email_backend)()}
-        return {"using": vars(self).get("using")}
-
-
-def _strict_class(kind: type) -> type[StrictHandler]:
-    """Return a class in which the project's `super().send_mail()` reaches StrictHandler."""
-    if kind is AdminEmailHandler:
-        return StrictHandler
-    return type(kind.__name__, (kind, StrictHandler), {})
-
-
-def _strict_copy(handler: logging.Handler) -> StrictHandler:
-    strict = object.__new__(_strict_class(type(handler)))
-    vars(strict).update(vars(handler))
-    strict.filters = [condition for condition in handler.filters if condition is not _is_no_alert]
-    return strict
-
-
 def bypass_mail_handlers(logger: logging.Logger) -> None:
     """Keep the logger's own mail handlers from sending the alerts that mail_alert() sends."""
     for handler in mail_handlers(logger.name):
-        handler.addFilter(_is_no_alert)
+        if _skip_logged_alerts not in handler.filters:
+            handler.filters.insert(0, _skip_logged_alerts)  # before a rate limit counts them
 
 
-def _is_no_alert(record: logging.LogRecord) -> bool:
-    return (record.name, record.levelno) != ("django_mqlite.health", logging.ERROR)
+def _skip_logged_alerts(record: logging.LogRecord) -> bool:
+    is_alert = (record.name, record.levelno) == ("django_mqlite.health", logging.ERROR)
+    return not is_alert or hasattr(record, "is_alert_mail")
 
 
-def mail_alert(logger: logging.Logger, record: logging.LogRecord) -> None:
-    """Use the logger's mail handlers, or else Django's. If all of them fail, raise the error."""
-    if not (logger.isEnabledFor(record.levelno) and logger.filter(record)):
-        return
+def mail_alert(logger: logging.Logger, record: logging.LogRecord) -> bool:
+    """Use the logger's mail handlers, or else Django's; return False if none wants the record.
+
+    Raises the first error if all of them fail. Otherwise, a retry would repeat a mail.
+    """
+    record.is_alert_mail = True
+    if not (logger.isEnabledFor(record.levelno) and _passes(logger, record)):
+        return False
     own = mail_handlers(logger.name)
     handlers = [h for h in own if h.level <= record.levelno] if own else mail_handlers("django")
-    copies = [handler for handler in map(_strict_copy, handlers) if handler.filter(record)]
-    errors = []
-    for handler in copies:
-        try:
-            handler.deliver(record)
-        except Exception as error:  # noqa: BLE001 - the project's mail backend
-            errors.append(error)
-    if errors and len(errors) == len(copies):  # otherwise, a retry would repeat a mail
+    errors = [_emit(handler, record) for handler in handlers if _passes(handler, record)]
+    if errors and errors[0] and None not in errors:
         raise errors[0]
+    return bool(errors)
+
+
+def _passes(filters: logging.Filterer, record: logging.LogRecord) -> bool:
+    try:
+        return bool(filters.filter(record))
+    except Exception:  # noqa: BLE001 - a rate limit may need the failed database
+        return True
+
+
+def _emit(handler: logging.Handler, record: logging.LogRecord) -> Exception | None:
+    """Return the error that has prevented the mail, if there is one.
+
+    Projects override send_mail(), so their class runs between StrictOptions and StrictSender.
+    """
+    sending, outcome = Event(), Future[Exception | None]()
+    own = () if type(handler) is AdminEmailHandler else (type(handler),)
+    attributes = {"mqlite_sending": sending, "mqlite_outcome": outcome}
+    strict: Any = object.__new__(type("Strict", (StrictOptions, *own, StrictSender), attributes))
+    strict.__dict__ = vars(handler)
+    try:
+        strict.emit(record)  # handle() would hold a lock that the process needs to exit
+    except Exception as error:  # noqa: BLE001 - the project's code
+        if not sending.is_set():
+            return error
+        handler.handleError(record)
+    return outcome.result() if sending.wait(HANDOVER_TIMEOUT) else None
+
+
+class StrictOptions(AdminEmailHandler):
+    """The arguments for a subclass that sends the mail itself."""
+
+    def send_mail(self, *args: Any, **kwargs: Any) -> None:
+        if "fail_silently" in kwargs:
+            kwargs["fail_silently"] = False
+        if "html_message" in kwargs:  # it would have only the subject
+            kwargs["html_message"] = None
+        super().send_mail(*args, **kwargs)
+
+
+class StrictSender(AdminEmailHandler):
+    """A replacement for Django's send_mail(), which reports its outcome from any thread."""
+
+    mqlite_sending: Event
+    mqlite_outcome: Future[Exception | None]
+
+    def send_mail(self, subject: Any, message: Any, *args: Any, **kwargs: Any) -> None:
+        self.mqlite_sending.set()
+        try:
+            html = kwargs.get("html_message")
+            mail.mail_admins(subject, message, html_message=html, **_backend_options(self))
+        except Exception as error:  # noqa: BLE001 - the project's mail backend
+            self.mqlite_outcome.set_result(error)
+        else:
+            self.mqlite_outcome.set_result(None)
+
+    if django.VERSION < (6, 1):
+
+        def connection(self) -> Any:
+            return mail.get_connection(self.email_backend)
+
+
+def _backend_options(handler: Any) -> dict[str, Any]:
+    if django.VERSION < (6, 1):
+        connection = handler.connection()
+        connection.fail_silently = False  # a subclass may have created it
+        return {"connection": connection}
+    if handler.email_backend:
+        return {"connection": import_string(handler.email_backend)()}
+    return {"using": handler.using}

@@ -14,15 +14,14 @@ from django.utils import translation
 
 from ... import timing
 from ...conf import get_settings
-from ...worker.database_errors import GIVE_UP_AFTER
 from ..health.database import failure_symptom
 from ..health.rules import Problem
 from .announcer import Announcer
 from .shared_times import SharedTimes
 from .stored import MAIL_INTERVAL_MS, Alert, Changes, retry_time
 
-MAX_DELAY_MS = round(GIVE_UP_AFTER * 1000)
-"""A worker must alert before it gives up, because it may not be restarted."""
+MAX_DELAY_MS = 60_000
+"""The first machine must alert before its workers give up, because they may not be restarted."""
 
 MACHINES_APART_MS = 900_000
 """The time between the alerts of two machines, which cannot know of each other's mail."""
@@ -63,8 +62,8 @@ class OutageAlert:
         self._announcer.announce(changes)
 
     def _begin(self, at: int) -> None:
-        times, delay = self._times, min(get_settings().health_max_age_ms, MAX_DELAY_MS)
-        times["due"] = at + delay + self.rank * MACHINES_APART_MS
+        times = self._times
+        times["due"] = at + _delay_ms() + self.rank * MACHINES_APART_MS
         times["announced"] = times["tried"] = 0
         times["began"] = at
 
@@ -100,6 +99,15 @@ class OutageAlert:
                 alert = Alert(problem=self._problem(), began_at=began, gone_at=self._worked_at)
                 self._announcer.announce(Changes(ended=[alert]))
 
+    def forget_if_short(self) -> None:
+        """Keep an error during a shutdown and one after the reboot from counting as one outage."""
+        if self._error is None or self._is_cleared:
+            return
+        times = self._times
+        with times.lock() as is_locked:
+            if is_locked and times["seen"] - times["began"] < _delay_ms():
+                times["began"] = 0
+
     def _problem(self) -> Problem:
         with translation.override(None):
             symptom = failure_symptom(self._using, self._error)
@@ -111,3 +119,7 @@ class OutageAlert:
             self._announcer.wait()
         else:
             self._announcer.wait(EXIT_TIMEOUT)
+
+
+def _delay_ms() -> int:
+    return min(get_settings().health_max_age_ms, MAX_DELAY_MS)

@@ -39,11 +39,12 @@ class SharedTimes:
         self._unwritten: dict[str, int] = {}
 
     def __getitem__(self, name: str) -> int:
-        times = [0]
+        if name in self._unwritten:
+            return self._unwritten[name]
         for directory in self._directories():
             with suppress(OSError):
-                times.append((directory / name).stat().st_mtime_ns // 1_000_000)
-        return self._unwritten.get(name, max(times))
+                return (directory / name).stat().st_mtime_ns // 1_000_000
+        return 0
 
     def __setitem__(self, name: str, at: int) -> None:
         self._unwritten[name] = at

@@ -18,7 +18,7 @@ SILENT_AFTER_MS = 3_600_000
 
 
 def find_problems(using: str, *, max_age_ms: int | None = None) -> list[Problem]:
-    """Return the problems; `max_age_ms` replaces MQLITE['HEALTH_MAX_AGE']. Reads only."""
+    """Return the problems; `max_age_ms` replaces HEALTH_MAX_AGE. Changes nothing."""
     return [f.details for f in examine(Survey(using, max_age_ms=max_age_ms)) if f.is_problem]
 
 
@@ -71,7 +71,7 @@ class Health:
 
 
 def health(using: str, *, max_age_ms: int | None = None) -> Health:
-    """Return the findings and the figures of all queues. Reads only."""
+    """Return the findings and the figures of all queues. Changes nothing."""
     survey = Survey(using, max_age_ms=max_age_ms)
     overviews = overviews_of(using, bounded_stats(using), survey.live)
     result = health_of(survey, overviews, survey.gone)

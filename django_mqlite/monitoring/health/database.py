@@ -43,7 +43,7 @@ def _write_nothing(using: str) -> None:
 
 def failure_symptom(using: str, error: Exception | None) -> Symptom:
     """Describe an outage. A process that has only seen its end has no `error`."""
-    text = _("Workers cannot use database %(alias)s") % {"alias": repr(using)}
+    text = _("Database %(alias)s keeps failing") % {"alias": repr(using)}
     if error is None:
         return Symptom(f"{text}.", "")
     hint = advice(error)

@@ -144,7 +144,7 @@ class Finding(NamedTuple):
 
 
 def examine(survey: Survey, rules: Iterable[Rule] = ALARMS) -> list[Finding]:
-    """Apply the rules; return the problems, followed by the warnings. Reads only."""
+    """Apply the rules; return the problems, followed by the warnings. Changes nothing."""
     findings: list[Finding] = []
     for rule in rules:
         problems = [finding.details for finding in findings if finding.is_problem]

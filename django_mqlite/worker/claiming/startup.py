@@ -20,8 +20,9 @@ from ...handlers import Handler
 from ...models import Queue
 from ...queue.upkeep.copies import refuse_copy
 from ...store import for_connection
-from ...transactions import write_transaction
+from ...transactions import is_lock_timeout, short_lock_waits, write_transaction
 from ...transactions.ids import advance_ids
+from ...transactions.outages import LOCK_TIMEOUT
 from ...transactions.schema_check import (
     check_schema,
     missing_app_routine,
@@ -32,6 +33,7 @@ from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from ..database_errors import advice
 from ..options import QueueSelection
+from ..shutdown import Shutdown
 from .dormant_queues import next_is_task
 
 logger = get_logger("django_mqlite.worker")
@@ -41,30 +43,45 @@ class NotReady(MqliteError):
     """The worker cannot start. The message contains the solution."""
 
 
-def check_writable(using: str, *, with_alert: bool = False) -> None:
+def check_writable(
+    using: str, *, with_alert: bool = False, shutdown: Shutdown | None = None
+) -> None:
     """Acquire the write lock once, so that a read-only or locked database fails at startup.
 
     Also check that the tables are as their migrations created them: without the triggers, an
     ordered message would be stored and never delivered. Raises CopiedDatabase, and advances a
-    sequence that is behind. `with_alert` reports an outage if starts keep failing.
+    sequence that is behind.
+
+    `with_alert` reports an outage if starts keep failing, or if PostgreSQL's tables stay locked.
+    The wait for them ends only with `shutdown`, because a migration may be running.
     """
-    try:
-        check_schema(connections[using])
-        with ExitStack() as transaction:
-            connection, _ = transaction.enter_context(write_transaction(using))
-            # On a read-only file BEGIN IMMEDIATE alone does not fail.
-            for_connection(connection).storage.acquire_write_lock()
-            if engine_of(connection).has_short_transactions:  # too short for the comparison
-                transaction.close()
-            differences = schema_differences(connection)
-            missing = missing_app_table(connection) or missing_app_routine(connection)
-        if not (differences or missing):
-            refuse_copy(using)
-            advance_ids(connection)
-    except Error as error:
-        if with_alert:
-            new_observer(using).start_failed(error)
-        raise NotReady(f"Database {using!r} cannot be used: {error}; {advice(error)}.") from error
+    while True:
+        try:
+            return _check_once(using, limits_waits=with_alert)
+        except Error as error:
+            if with_alert:
+                new_observer(using).start_failed(error)
+            if not (with_alert and is_lock_timeout(error)) or (shutdown and shutdown.requested):
+                text = f"Database {using!r} cannot be used: {error}; {advice(error)}."
+                raise NotReady(text) from error
+            logger.warning("waiting for a transaction that locks the queue's tables")
+
+
+def _check_once(using: str, *, limits_waits: bool) -> None:
+    check_schema(connections[using])
+    with ExitStack() as transaction:
+        if limits_waits:
+            transaction.enter_context(short_lock_waits(using, LOCK_TIMEOUT))
+        connection, _ = transaction.enter_context(write_transaction(using))
+        # On a read-only file BEGIN IMMEDIATE alone does not fail.
+        for_connection(connection).storage.acquire_write_lock()
+        if engine_of(connection).has_short_transactions:  # too short for the comparison
+            transaction.close()
+        differences = schema_differences(connection)
+        missing = missing_app_table(connection) or missing_app_routine(connection)
+    if not (differences or missing):
+        refuse_copy(using)
+        advance_ids(connection)
     if differences:
         raise NotReady(
             f"The queue's tables in database {using!r} differ from what their migrations created: "

@@ -21,7 +21,6 @@ from django_mqlite.queue.delivery.under_lease import (
     run_atomically,
     settle_in_transaction,
 )
-from django_mqlite.sqlite3.driver import sqlite_in_use
 from django_mqlite.transactions.outages import is_outage
 from django_mqlite.types import Completion, Rejection
 from tests.support.engines import Running, database, execute
@@ -240,16 +239,11 @@ def test_watcher_learns_that_a_query_suspends_the_deadline(message):
 
 @pytest.mark.sqlite_only("a half-read cursor keeps its snapshot")
 @pytest.mark.not_on_libsql("every cursor is read at once")
-@pytest.mark.xfail(
-    sqlite_in_use().module == "pysqlite3",
-    reason="a known fault: pysqlite3 has no extended error codes, so the write is retried in vain",
-    strict=True,
-)
 def test_outdated_snapshot_is_not_an_outage(django_db_blocker, tmp_path):
     path = str(tmp_path / "file")
     with (
         django_db_blocker.unblock(),
-        database("reader", path) as reader,
+        database("reader", path, timeout=0.05) as reader,
         database("writer", path) as writer,
     ):
         execute(writer, "CREATE TABLE numbers AS VALUES (1), (2), (3)")
@@ -260,4 +254,10 @@ def test_outdated_snapshot_is_not_an_outage(django_db_blocker, tmp_path):
             with pytest.raises(OperationalError, match="locked") as caught:
                 execute(reader, "DELETE FROM numbers")
 
-    assert not is_outage("default", caught.value)
+            assert not is_outage("reader", caught.value)
+
+        execute(writer, "BEGIN IMMEDIATE")
+        with pytest.raises(OperationalError, match="locked") as caught:
+            execute(reader, "DELETE FROM numbers")
+
+        assert is_outage("reader", caught.value)

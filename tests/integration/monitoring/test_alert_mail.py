@@ -3,10 +3,12 @@
 import logging
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import django
 import pytest
 from aiosmtpd.controller import Controller
+from django.core.mail import mail_admins
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite import enqueue
@@ -26,6 +28,19 @@ class BackgroundHandler(AdminEmailHandler):
         sender = ThreadPoolExecutor()
         sender.submit(super().send_mail, *args, **kwargs)
         sender.shutdown(wait=False)
+
+
+class OwnSender(AdminEmailHandler):
+    def send_mail(self, *args, **kwargs):
+        if django.VERSION < (6, 1):
+            kwargs["connection"] = self.connection()
+        mail_admins(*args, **kwargs)
+
+
+class WithBrokenChat(AdminEmailHandler):
+    def send_mail(self, *args, **kwargs):
+        super().send_mail(*args, **kwargs)
+        raise ConnectionError
 
 
 @pytest.fixture
@@ -57,11 +72,13 @@ def check_after(queue, clock):
     return check_after
 
 
-@pytest.mark.parametrize("kind", [AdminEmailHandler, BackgroundHandler])
+@pytest.mark.parametrize("kind", [AdminEmailHandler, BackgroundHandler, OwnSender, WithBrokenChat])
 @pytest.mark.parametrize("logger", ["django", "django_mqlite"])
 def test_refused_alert_is_logged_and_arrives_once(
     inbox, check_after, monkeypatch, caplog, logger, kind
 ):
+    if kind is OwnSender:
+        monkeypatch.setattr(mail, "HANDOVER_TIMEOUT", 0)
     handler = kind()
     handler.setLevel(logging.ERROR)
     monkeypatch.setattr(logging.getLogger(logger), "handlers", [handler])
@@ -101,6 +118,19 @@ def test_filter_of_the_project_can_mute_an_alert(inbox, check_after, monkeypatch
     check_after(61, 4_000)
 
     assert inbox.refusals == 1
+
+
+@pytest.mark.parametrize("last", [True, OSError])
+def test_rate_limit_only_delays_a_retry(inbox, check_after, monkeypatch, last):
+    handler = AdminEmailHandler()
+    handler.setLevel(logging.ERROR)
+    handler.addFilter(Mock(filter=Mock(side_effect=[True, False, False, last])))
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [handler])
+    inbox.refusals = 1
+
+    check_after(61, 15, 15, 4_000)
+
+    assert len(inbox) == 1
 
 
 def changes(*problems):

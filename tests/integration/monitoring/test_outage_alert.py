@@ -3,6 +3,7 @@
 import logging
 import threading
 from contextlib import closing, contextmanager
+from unittest.mock import patch
 
 import pytest
 from django.db import OperationalError, connection
@@ -13,6 +14,7 @@ from django_mqlite.monitoring.alerts import Alerts, announcer, shared_times
 from django_mqlite.monitoring.alerts.outage import OutageAlert
 from django_mqlite.queue.workers import register
 from django_mqlite.signals import problem_began
+from django_mqlite.worker.claiming import startup
 from tests.integration.monitoring.test_alert_mail import inbox  # noqa: F401
 from tests.integration.monitoring.test_problems import record
 from tests.integration.monitoring.test_production import open_shop  # noqa: F401
@@ -97,6 +99,35 @@ def test_failure_of_a_stopped_worker_does_not_count_for_a_healthy_one(fail, mail
     fail(1, worker=healthy)
 
     assert mailoutbox == []
+
+
+def test_errors_before_and_after_a_reboot_are_not_mailed(fail, mailoutbox):
+    with closing(Alerts("default", "w1")) as stopping:
+        stopping.database_failed(FULL, seconds=5)
+
+    fail(90, 2, 2)
+
+    assert mailoutbox == []
+
+
+def test_units_with_private_directories_announce_the_end_once(fail, places, tmp_path, caplog):
+    caplog.set_level(logging.INFO)
+    fail(0, 60)
+
+    for private in (tmp_path, places[1]):
+        places[1] = private
+        recover()
+
+    assert caplog.text.count("has ended") == 1
+
+
+def test_lack_of_threads_only_delays_the_mail(fail, mailoutbox):
+    with patch.object(threading.Thread, "start", side_effect=RuntimeError):
+        fail(0, 60)
+
+    fail(120)
+
+    assert len(mailoutbox) == 1
 
 
 def test_outage_that_returns_is_mailed_after_an_hour(fail, mailoutbox):
@@ -193,7 +224,7 @@ def test_further_machines_mail_fifteen_minutes_apart(admins, clock, mailoutbox):
     for minute in range(35):
         for worker in workers:
             worker.database_failed(FULL, seconds=minute * 60)
-            worker.close()
+            worker._outage.close()
         minutes += [minute] * (len(mailoutbox) - len(minutes))
         clock.advance(60)
 
@@ -287,3 +318,26 @@ def test_workers_that_never_start_send_one_mail(shop):
         wait_until(start, "the alert")
 
         assert len(start()) == 1
+
+
+@pytest.mark.postgresql_only("on SQLite, the start fails")
+def test_start_that_waits_for_a_locked_table_is_mailed(
+    database, admins, places, clock, monkeypatch, mailoutbox
+):
+    def unlock_after_the_mail(record):
+        clock.advance(60)
+        if mailoutbox:
+            other.execute("ROLLBACK")
+
+    monkeypatch.setattr(startup, "missing_app_table", lambda connection: None)  # no workflows
+    monkeypatch.setattr(startup, "missing_app_routine", lambda connection: None)
+    monkeypatch.setattr(startup, "LOCK_TIMEOUT", 0.05)
+    monkeypatch.setattr(startup.logger.logger, "filters", [unlock_after_the_mail])
+    with database.other_program() as other:
+        other.execute("SET idle_in_transaction_session_timeout = '20s'")
+        other.execute("BEGIN; LOCK TABLE mqlite_messages")
+
+        startup.check_writable(ALIAS, with_alert=True)
+
+    (mail,) = mailoutbox
+    assert "lock timeout" in mail.body

@@ -331,7 +331,7 @@ def test_settle_that_cannot_be_written_is_retried_and_logged_once(start_one, poo
     poll_until_idle(consumer)
 
     assert state_of(message) == "gone"
-    assert [record.levelno for record in caplog.records] == [logging.ERROR]
+    assert [record.levelno for record in caplog.records] == [logging.WARNING]
 
 
 @pytest.mark.parametrize(
@@ -492,6 +492,9 @@ class FakeEntry:
         self.states.append((message.pk, message.state))
 
     def refresh(self, *, in_flight, stacks, with_checks):
+        pass
+
+    def database_worked(self):
         pass
 
     def set_queues(self, queues):
