@@ -59,6 +59,7 @@ class Command(ShellCommand):
             [*manage, "runserver", *self._server_arguments],
             [*manage, "mqlite", "worker", *arguments],  # another app may have a runworker too
             using=worker["database"] or queue_alias(),
+            is_burst=worker["burst"],
             warn=self.stderr.write,
         )
         autoreload.ensure_echo_on()  # the server may have ended inside a debugger

@@ -3,10 +3,13 @@
 import os
 import secrets
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from subprocess import PIPE, Popen
+from tempfile import TemporaryDirectory
 
 from django.conf import settings
 from django.db import Error, connections
@@ -17,6 +20,7 @@ from django_mqlite.queue.upkeep.copies import refusal
 from django_mqlite.transactions.schema_check import check_migrated
 from django_mqlite.utils.platforms import system
 from django_mqlite.worker.processes.project_files import project_files, project_roots
+from django_mqlite.worker.processes.readiness import READY_FILE
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 
 from . import guard
@@ -27,6 +31,9 @@ MARK = "MQLITE_RUNDEV"
 POLL_INTERVAL = 0.5
 """Seconds between two checks of the processes."""
 
+MAX_PAUSE = 10.0
+"""The longest pause before a restart. A process that has run this long restarts at once."""
+
 
 class RestartingProcess:
     """A process that starts again after an exit, once the cause may have been fixed.
@@ -34,28 +41,51 @@ class RestartingProcess:
     Both reloaders exit on some errors, such as a syntax error in the settings. `state` returns what
     the developer can fix; the process starts when that differs from the state at its last start.
     It returns None while a start would only repeat the last error.
+
+    A process that has created `ready_file` was able to start, so it restarts without a change.
     """
 
-    def __init__(self, start: Callable[[], Popen[bytes]], state: Callable[[], object]) -> None:
+    def __init__(
+        self,
+        start: Callable[[], Popen[bytes]],
+        state: Callable[[], object],
+        ready_file: Path | None = None,
+    ) -> None:
         self.has_restarted = False
         self.is_stopped = False
-        """True if the process has exited, and nothing has changed since it started."""
+        """True if the process has exited, and waits for a change."""
         self._start = start
         self._state = state
+        self._ready_file = ready_file
         self._started_with = state()
+        self._started_at = time.monotonic()
+        self._pause = 0.0
+        self._restart_at: float | None = None
         self.process = start()
 
     def poll(self) -> bool:
         """Restart the process if that may help; return True if it has just become stopped."""
         if self.process.poll() is None:
             return False
+        if self._ready_file and self._ready_file.exists():
+            self._ready_file.unlink()
+            self._schedule_restart()
         was_stopped, state = self.is_stopped, self._state()
-        self.is_stopped = state is None or state == self._started_with
-        self._started_with = state
-        if not self.is_stopped:
+        has_changed, self._started_with = state != self._started_with, state
+        is_due = self._restart_at is not None and time.monotonic() >= self._restart_at
+        self.is_stopped = state is None or (self._restart_at is None and not has_changed)
+        if not self.is_stopped and (has_changed or is_due):
             self.has_restarted = True
+            self._started_at, self._restart_at = time.monotonic(), None
             self.process = self._start()
         return self.is_stopped and not was_stopped
+
+    def _schedule_restart(self) -> None:
+        """Double the pause while the process keeps failing soon after its start."""
+        now = time.monotonic()
+        has_failed_soon = self.process.returncode != 0 and now - self._started_at < MAX_PAUSE
+        self._pause = min(max(1, 2 * self._pause), MAX_PAUSE) if has_failed_soon else 0
+        self._restart_at = now + self._pause
 
 
 def run_together(
@@ -63,6 +93,7 @@ def run_together(
     worker_command: Sequence[str],
     *,
     using: str,
+    is_burst: bool,
     warn: Callable[[str], None],
 ) -> int:
     """Run both commands until TERM or INT, and return 0; return 1 if the server cannot start.
@@ -71,10 +102,17 @@ def run_together(
     """
     shutdown = Shutdown()
     code = partial(project_files, project_roots())
-    with shutdown_on_signals(shutdown), _guarded() as environment:
+    with (
+        shutdown_on_signals(shutdown),
+        TemporaryDirectory(prefix="mqlite-") as directory,
+        _guarded() as environment,
+    ):
+        ready_file = Path(directory, "ready")
+        environment[READY_FILE] = str(ready_file)
         server = RestartingProcess(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
         start_worker = partial(_start_worker, worker_command, environment)
-        worker = RestartingProcess(start_worker, partial(_worker_state, using, code, code()))
+        state = partial(_worker_state, using, code, code())
+        worker = RestartingProcess(start_worker, state, None if is_burst else ready_file)
         while not shutdown.wait(POLL_INTERVAL):
             if server.poll():
                 if not server.has_restarted:  # no edit caused it: the port may be in use

@@ -46,6 +46,7 @@ from ..upkeep.watchdogs import make_names_absolute
 from . import protocol
 from .channel import Channel
 from .protocol import Token
+from .readiness import report_ready
 
 logger = get_logger("django_mqlite.worker")
 
@@ -112,6 +113,7 @@ class ChildRunner:
     def _serve(self) -> int:
         """Follow the orders until it is time to exit; return the exit code."""
         options = self._options
+        report_ready()
         queues = ", ".join(queue_labels(options.queues, options.queue_threads))
         logger.info("worker %s serves %s in process %d", options.name, queues, os.getpid())
         if self._shutdown.requested:

@@ -51,9 +51,11 @@ from django_mqlite import handler
 from .models import VERSION
 
 @handler("mail")
-@handler("default")
+@handler("default", timeout=0.1)
 def handle(message):
     print("handling with", VERSION, flush=True)
+    if message.data == "hang" and message.delivery_count == 1:
+        time.sleep(600)
     while message.data == "wait" and not Path("go-on").exists():
         time.sleep(0.01)
 """,
@@ -66,7 +68,7 @@ from .models import VERSION
 def view(request, what):
     if what == "debug":
         breakpoint()
-    enqueue("mail", what)
+    enqueue("default" if what == "hang" else "mail", what)
     return HttpResponse(VERSION)
 
 urlpatterns = [path("<what>", view)]
@@ -212,6 +214,59 @@ def test_second_signal_ends_a_busy_worker(project):
 
     wait_until(lambda: not project.processes(), "all processes to end")
     assert project.popen.returncode == 128 + signal.SIGTERM
+
+
+def test_killed_worker_is_replaced(project):
+    project.start()
+    project.wait_for(" serves ")
+    (worker,) = (process for process in project.processes() if "worker" in process.cmdline())
+
+    worker.kill()
+
+    project.wait_for_version("first")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("path", "arguments"), [("hang", ()), ("now", ("--max-messages=1",))])
+def test_worker_is_replaced_after_a_timeout_or_a_limit(project, path, arguments):
+    project.start("--", *arguments)
+    project.wait_for_version("first", path)
+    project.wait_for("stopped after")
+
+    project.get("now")
+
+    project.wait_for("handling with", 2)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("arguments", ["--burst", "--max-memory=1", "--queues=unknown"])
+def test_worker_that_would_exit_again_waits_for_a_change(project, arguments):
+    project.start("--", arguments)
+
+    project.wait_for("The worker has stopped")
+
+
+def test_restarts_slow_down_while_a_worker_keeps_failing(tmp_path, monkeypatch):
+    monkeypatch.setattr(processes, "time", time := Mock())
+    time.monotonic.return_value = 0
+    ready, start = tmp_path / "ready", Mock()  # its processes have always exited
+    worker = processes.RestartingProcess(start, dict, ready)
+
+    def pause_after(code, *, lifetime=0):
+        ready.touch()
+        start.reset_mock()
+        worker.process.returncode = code
+        time.monotonic.return_value += lifetime
+        for seconds in range(60):
+            assert not worker.poll()
+            if start.called:
+                return seconds
+            time.monotonic.return_value += 1
+        return None
+
+    assert [pause_after(1) for _ in range(6)] == [1, 2, 4, 8, 10, 10]
+    assert [pause_after(1, lifetime=60), pause_after(1), pause_after(0)] == [0, 1, 0]
+    assert worker.poll()  # the last one was never ready
 
 
 def test_port_in_use_ends_the_worker_too(project):
