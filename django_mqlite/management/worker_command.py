@@ -22,6 +22,7 @@ from django_mqlite.management.development.processes import MARK
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.utils.foreign_code import get_logger
+from django_mqlite.utils.platforms import system
 from django_mqlite.worker.claiming.queue_threads import threads_by_queue, total_threads
 from django_mqlite.worker.claiming.startup import check_writable, dormant_queues, served_queues
 from django_mqlite.worker.options import (
@@ -180,7 +181,7 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
 def _with_defaults_of_pool(options: Options) -> Options:
     if options["pool"] == "threads":
         return {**options, "processes": options["processes"] or 1}
-    cpus = min(os.cpu_count() or 1, DEFAULT_THREADS)  # each process needs database connections
+    cpus = min(system.usable_cpus(), DEFAULT_THREADS)  # each process needs database connections
     return {**options, "processes": options["processes"] or cpus, "threads": 1}
 
 

@@ -1,7 +1,9 @@
 """Linux: facts about processes from /proc, and file watches with inotify."""
 
 import ctypes
+import math
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -31,6 +33,42 @@ def started_at(pid: int) -> float:
     stat = Path(psutil.PROCFS_PATH, str(pid), "stat").read_bytes()
     after_name = stat.rpartition(b")")[2].split()
     return int(after_name[19]) / os.sysconf("SC_CLK_TCK")
+
+
+def usable_cpus() -> int:
+    cpus: float = len(os.sched_getaffinity(0))
+    with suppress(OSError, ValueError):  # a sandbox may hide or imitate the files
+        for cgroup in _cpu_cgroups():
+            cpus = min(cpus, _cpu_limit(cgroup))
+    return math.ceil(cpus)
+
+
+def _cpu_cgroups() -> Iterator[Path]:
+    """Yield the directories of this process's cgroups and their ancestors, in both versions."""
+    paths: dict[str, Path] = {}
+    for line in _own_lines("cgroup"):
+        _, controllers, name = line.split(":", 2)
+        if not controllers:
+            paths["cgroup2"] = Path(name)
+        elif "cpu" in controllers.split(","):
+            paths["cgroup"] = Path(name)
+    for line in _own_lines("mountinfo"):
+        _, _, _, root, mount_point, *_, file_system, _, _ = line.split(" ")
+        if (path := paths.get(file_system)) and path.is_relative_to(root):
+            own = path.relative_to(root)  # a container may mount only its part of the tree
+            yield from (mount_point / cgroup for cgroup in (own, *own.parents))
+
+
+def _own_lines(name: str) -> list[str]:
+    return os.fsdecode(Path(psutil.PROCFS_PATH, "self", name).read_bytes()).splitlines()
+
+
+def _cpu_limit(cgroup: Path) -> float:
+    for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
+        with suppress(OSError):
+            quota, period = b" ".join((cgroup / name).read_bytes() for name in names).split()
+            return math.inf if quota in {b"max", b"-1"} else int(quota) / int(period)
+    return math.inf
 
 
 def release_freed_blocks(size: int) -> None:

@@ -33,6 +33,10 @@ def pid_namespace() -> int:
     return 0
 
 
+def usable_cpus() -> int:
+    return os.cpu_count() or 1
+
+
 def release_freed_blocks(size: int) -> None:
     pass
 

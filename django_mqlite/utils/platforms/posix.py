@@ -116,6 +116,11 @@ DETACHED: Mapping[str, Any] = {"start_new_session": True}
 """The arguments of Popen for a process that Ctrl-C does not reach."""
 
 
+def usable_cpus() -> int:
+    """Return the number of CPUs; on Linux, within the affinity and the rounded-up CPU limit."""
+    return kernel.usable_cpus()
+
+
 def register_at_fork(**hooks: Callable[[], object]) -> None:
     """Call `os.register_at_fork()` if the system can fork."""
     os.register_at_fork(**hooks)

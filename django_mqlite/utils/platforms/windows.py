@@ -200,6 +200,10 @@ RESTART = 75
 _launchers: list[psutil.Process] = []
 
 
+def usable_cpus() -> int:
+    return os.cpu_count() or 1
+
+
 def register_at_fork(**hooks: Callable[[], object]) -> None:
     pass
 
