@@ -2,7 +2,7 @@
 
 import json
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, TypeGuard
@@ -143,6 +143,15 @@ def storable(text: object) -> str:
 def storable_within(text: str, length: int) -> str:
     """Return storable text of at most `length` characters."""
     return _clean(_plain_str(text)[:length])[:length]
+
+
+def chain_of(error: BaseException | None, until: object = None) -> Iterator[BaseException]:
+    """Yield the error, and then those that were being handled when it was raised."""
+    seen = {id(until)}
+    while error is not None and id(error) not in seen:
+        yield error
+        seen.add(id(error))
+        error = error.__context__
 
 
 def members_of(error: BaseException) -> list[BaseException]:

@@ -27,7 +27,7 @@ from ..results.sweep import report
 from ..runs import CommitFailed, TaskRun, read, records, running
 from .rate_limits import is_postponed
 from .time_limits import hard_limit_ms, prepare_limits
-from .tracer import trace_run
+from .tracer import is_repeatable, trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
 """The worker raises these two after a task has run. Other errors precede its start."""
@@ -126,7 +126,7 @@ def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Re
         cause = unfinished.get("message") or "no reason was recorded"
         if unfinished.get("class") == TIMEOUT:
             return Rejection(reason="TimeLimitExceeded", description=cause)
-        if not _is_repeatable(run.task):
+        if not is_repeatable(run.task):
             return _lost(cause)
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
@@ -135,10 +135,6 @@ def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Re
     if may_be_marked and read(lambda: records().get("revoked", request["id"])) is not None:
         return Rejection(reason="Discarded", description="the task was revoked")
     return None
-
-
-def _is_repeatable(task: Any) -> bool:
-    return bool(task.acks_late or getattr(task, "retry_on_worker_lost", False))
 
 
 def _lost(cause: str) -> Rejection:
@@ -168,7 +164,7 @@ def _outcome_of(error: BaseException, task: Any) -> Outcome:
     cause = describe_error(error).short
     if isinstance(error, MqliteError) and not isinstance(error, Error):  # it would happen again
         return Rejection(reason=NOT_RETRIED, description=cause)
-    return Abandonment() if _is_repeatable(task) else _lost(cause)
+    return Abandonment() if is_repeatable(task) else _lost(cause)
 
 
 def _trace(run: TaskRun) -> None:

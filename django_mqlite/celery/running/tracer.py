@@ -12,7 +12,7 @@ from celery import signals
 from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
-from celery.exceptions import Retry
+from celery.exceptions import Retry, TaskPredicate
 from celery.utils.functional import arity_greater, maybe_list
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from celery.worker import strategy
@@ -25,11 +25,12 @@ from ...utils.error_text import describe_error, formattable, is_error, is_too_la
 from ...utils.expansion import MAX_STORABLE
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
+from ...worker.stop_signals import interrupt_if_stopped
 from ..backend import ResultBackend
 from ..exceptions import NotSupported
 from ..monitoring.nodes import celery_worker
 from ..results.other_backends import is_external, record
-from ..runs import TaskRun, current_run, write_records
+from ..runs import CommitFailed, TaskRun, current_run, write_records
 from ..sizes import check_result
 from .time_limits import call_within_limits
 from .worker_signals import Worker
@@ -58,6 +59,10 @@ def trace_run(run: TaskRun) -> Any:
     if signals.task_received.receivers:
         _send_received(run)
     return _tracer_of(task)(request["id"], request["args"], request["kwargs"], request)
+
+
+def is_repeatable(task: Any) -> bool:
+    return bool(task.acks_late or getattr(task, "retry_on_worker_lost", False))
 
 
 def _log_received(run: TaskRun) -> None:
@@ -121,6 +126,9 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
         try:
             result = call_within_limits(run, partial(call, task, *args, **kwargs))
         except Exception as error:
+            is_failure = not isinstance(error, TaskPredicate)  # Retry, Ignore and Reject
+            if is_failure and is_repeatable(task) and interrupt_if_stopped(error):
+                raise CommitFailed(error) from None
             if not is_too_large(error):  # Celery formats it before any hook runs
                 raise
             error.__cause__ = error.__context__ = None

@@ -20,6 +20,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...queue.delivery.state import Delivery
 from ...transactions.own_connections import own_wrapper
 from ...utils.foreign_code import get_logger
+from ..stop_signals import watch_process
 from ..subprocesses import MARK, kill, started_processes, with_descendants
 
 logger = get_logger("django_mqlite.worker")
@@ -204,6 +205,7 @@ def _track_after(kind: type, method: str) -> None:
             kwargs["env"] = {**kwargs["env"], MARK: os.environ[MARK]}
         start(process, *args, **kwargs)
         started_processes[process.pid] = process
+        watch_process(process)
         if (activity := current_activity.get()) is not None:
             activity.add_process(process.pid)
 

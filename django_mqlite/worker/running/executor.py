@@ -20,6 +20,8 @@ from ...models import Message
 from ...queue.delivery.state import Delivery
 from ...utils.foreign_code import run_guarded
 from ...utils.tracing import delivery_span
+from ..shutdown import Shutdown
+from ..stop_signals import watch_delivery
 from .cancellation import Activity
 from .cleanup import (
     clean_up_connections,
@@ -45,6 +47,7 @@ class Executor:
     contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
     in_main_thread: bool = False
     """True if handlers run in the main thread, where each of them can be interrupted."""
+    shutdown: Shutdown | None = None
     _found: dict[Delivery, Handler] = field(default_factory=dict)
     """The handlers that is_async() has looked up, until they run."""
 
@@ -80,6 +83,7 @@ class Executor:
     def _run(self, message: Message) -> DeliveryResult:
         handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
+        watch_delivery(message.delivery, self.shutdown)
         message.delivery.code.use_this_thread()
         close_old_connections()
         with delivery_span(message) as finish:
@@ -124,6 +128,7 @@ class Executor:
 
         Cancellation is returned as an error.
         """
+        watch_delivery(message.delivery, self.shutdown)
         own_thread = self.contexts.enter(message)
         with delivery_span(message) as finish:
             handler = handler or handler_of(message, self.handlers)

@@ -21,6 +21,7 @@ from ...queue.delivery.under_lease import (
 )
 from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
+from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
 from .forks import ForkGuard, end_forked_children
 from .interrupts import Interruption
 from .middleware import await_in_middleware, call_in_middleware
@@ -35,6 +36,7 @@ def handle(handler: Handler, message: Message, using: str) -> DeliveryResult:
     try:
         return delivery_result(message, run_handler(handler, message, using))
     except BaseException as error:  # noqa: BLE001 - SystemExit ends the delivery, not the worker
+        interrupt_if_stopped(error)
         return failed(handler, message, error)
 
 
@@ -51,6 +53,7 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
             returned = await _run_async(handler, message)
         return delivery_result(message, returned)
     except BaseException as error:  # noqa: BLE001 - see handle()
+        await ainterrupt_if_stopped(error)
         return failed(handler, message, error)
 
 

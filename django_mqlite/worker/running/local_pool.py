@@ -47,7 +47,11 @@ def local_pool(
         contexts = stack.enter_context(closing(DeliveryContexts(on_thread_died, options.using)))
         in_main_thread, using = options.in_main_thread, options.using
         executor = Executor(
-            handlers=handlers, using=using, contexts=contexts, in_main_thread=in_main_thread
+            handlers=handlers,
+            using=using,
+            contexts=contexts,
+            in_main_thread=in_main_thread,
+            shutdown=shutdown,
         )
         loop = EventLoop(
             executor.coroutine_of,

@@ -2,10 +2,11 @@
 
 from functools import partial
 
+from ...utils.error_text import chain_of
 from ..exceptions import StepFailed
 from ..journal import Journal
 from ..store import Row
-from .shields import Shields, chain_of
+from .shields import Shields
 from .try_blocks import Block
 
 

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterator
 from types import CodeType, FrameType
 
+from ...utils.error_text import chain_of
 from ..exceptions import Cancelled, StepFailed, WaitTimeout
 from .try_blocks import CLEANUP, Block, enclosing_blocks
 
@@ -74,12 +75,3 @@ class Shields:
 
     def _errors(self) -> list[BaseException]:
         return list(chain_of(sys.exception(), until=self._outer_error))
-
-
-def chain_of(error: BaseException | None, until: object = None) -> Iterator[BaseException]:
-    """Yield the error, and then those that were being handled when it was raised."""
-    seen = {id(until)}
-    while error is not None and id(error) not in seen:
-        yield error
-        seen.add(id(error))
-        error = error.__context__

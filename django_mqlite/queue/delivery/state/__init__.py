@@ -36,6 +36,7 @@ class Summary(NamedTuple):
     postponed_ms: int | None
     retry_cause: str | None
     unwritten_progress: tuple[float, str] | None
+    is_interrupted: bool = False
 
 
 class Delivery:
@@ -189,6 +190,7 @@ class Delivery:
             self.ending.postponed_ms,
             self.ending.retry_cause,
             self.progress.unwritten,
+            self.ending.is_interrupted,
         )
 
     def apply(self, summary: Summary) -> None:
@@ -196,6 +198,8 @@ class Delivery:
             self.claim.lose(is_logged=True)
         if summary.is_suspended:
             self.ending.suspend()
+        if summary.is_interrupted:
+            self.ending.interrupt()
         if summary.postponed_ms is not None:
             self.ending.postpone(summary.postponed_ms)
         if summary.retry_cause is not None:

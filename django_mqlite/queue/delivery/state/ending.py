@@ -21,6 +21,9 @@ class Ending:
     is_suspended = False
     """True if the delivery ended because it has to wait: neither a success nor a failure."""
 
+    is_interrupted = False
+    """True if the worker's shutdown has caused the handler's error, so that it does not count."""
+
     retry_cause: str | None = None
     """Set if another message retries the work, so that completing this one is no success. It is the
     name of the exception, or "" if there was none."""
@@ -39,6 +42,9 @@ class Ending:
 
     def suspend(self) -> None:
         self.is_suspended = True
+
+    def interrupt(self) -> None:
+        self.is_interrupted = True
 
     def mark_retried(self, cause: str) -> None:
         self.retry_cause = cause
