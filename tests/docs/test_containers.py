@@ -43,11 +43,15 @@ def test_compose_waits_for_the_shutdown_and_shares_the_directory():
 
     assert int(worker["stop_grace_period"].removesuffix("s")) > options["shutdown_timeout"]
     assert worker["volumes"] == SERVICES["web"]["volumes"]
+    assert all(service["init"] for service in SERVICES.values())
 
 
 def test_deployment_waits_for_the_shutdown_and_exposes_the_probed_port():
-    options = options_of(CONTAINER["command"] + CONTAINER["args"])
+    init, command = CONTAINER["command"][:3], CONTAINER["command"][3:]
 
+    options = options_of(command + CONTAINER["args"])
+
+    assert init == ["tini", "-s", "--"]
     assert POD["terminationGracePeriodSeconds"] > options["shutdown_timeout"]
     assert options["metrics_host"] == "0.0.0.0"
     assert {probe["port"] for probe in PROBES} == {options["metrics_port"]}

@@ -40,17 +40,17 @@ def block(language: str, containing: str = "") -> str:
     return text
 
 
-def unit() -> dict[str, str]:
+def unit(section: str = "Service") -> dict[str, str]:
     parser = configparser.ConfigParser(interpolation=None)
     parser.optionxform = str
     parser.read_string(UNIT)
-    return dict(parser["Service"])
+    return dict(parser[section])
 
 
 PROCFILES = {server: block("", f"web: {server}") for server in ("gunicorn", "uvicorn")}
 COMMANDS = {
     "systemd": shlex.split(unit()["ExecStart"]),
-    "Dockerfile": json.loads(block("dockerfile").removeprefix("CMD")),
+    "Dockerfile": json.loads(block("dockerfile").partition("CMD")[2]),
     "Procfile": shlex.split(re.findall("^worker: (.*)", PROCFILES["gunicorn"], re.MULTILINE)[0]),
 }
 
@@ -156,6 +156,11 @@ def test_unit_leaves_the_worker_its_shutdown_time():
 
     assert int(unit()["TimeoutStopSec"]) > shutdown_timeout
     assert unit()["Restart"] == "always"
+
+
+def test_unit_stops_before_postgresql_and_survives_a_child_without_memory():
+    assert "postgresql.service" in unit("Unit")["After"].split()
+    assert unit()["OOMPolicy"] == "continue"
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="NOT TESTED: no systemd")
