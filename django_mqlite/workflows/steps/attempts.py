@@ -13,7 +13,6 @@ from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
-from ...worker.stop_signals import interrupt_if_stopped
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
@@ -69,6 +68,8 @@ class Attempts:
 
     def _fail(self, step: Row, error: BaseException) -> Row:
         """Record the failure of the last attempt, unless an attempt was interrupted."""
+        from ...worker.stop_signals import interrupt_if_stopped  # noqa: PLC0415 - only in workers
+
         if self._message.delivery.timer.is_overdue or interrupt_if_stopped(error):
             raise error
         restart_timeout(self._message.delivery)
