@@ -32,7 +32,8 @@ from tests.support.source import ROOT
 # Other programs that readers have, or are told to install.
 PROGRAMS = {
     ".", "cat", "createdb", "curl", "django-admin", "docker", "fuser", "litestream", "mail", "mv",
-    "npx", "openapi-generator-cli", "pg_dump", "pg_restore", "rm", "sqlite3", "systemctl", "touch",
+    "npx", "openapi-generator-cli", "pg_dump", "pg_restore", "rm", "sqlite3", "systemctl",
+    "sh", "tini", "touch",
 }  # fmt: skip
 OPERATORS = {"|", "||", "&&", ";", "&", ">"}
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
