@@ -7,6 +7,7 @@ from django.db import Error
 from ..exceptions import MessageReferenced
 from ..extensions.observer import Observer
 from ..transactions import close_broken_connection, is_lock_conflict, is_refusal
+from ..utils.database_advice import advice, summary
 from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.worker")
@@ -17,40 +18,10 @@ REMINDER_INTERVAL = 120.0
 GIVE_UP_AFTER = 60.0
 """Seconds of continuous failure after which the process exits, so that it can be restarted."""
 
-ADVICE = {
-    "malformed": "the file is damaged; stop everything that uses it and restore the last backup",
-    "not a database": "the file is damaged or not a SQLite database; check NAME in DATABASES",
-    "locked": "another writer held the lock longer than the timeout; look for long transactions",
-    "lock timeout": "another transaction holds a row or a table; look for long transactions",
-    "full": "the disk is full; free some disk space",
-    "no space left": "the disk is full; free some disk space",
-    "readonly": "the file or its directory cannot be written by this user",
-    "unable to open": "the file is missing, or this user cannot write in its directory",
-    "no such table": "run `manage.py migrate`",
-    "disk i/o": "the disk is full or failing; check its free space and the system log",
-    "does not exist": "run `manage.py migrate`, and check NAME in DATABASES",
-    "permission denied": "grant the user access to the queue's tables and functions",
-    "read-only": "connect to the primary server, and check `default_transaction_read_only`",
-    "was silent": "check the server and the network, and look for a transaction that locks a table",
-    "connection": "check that the database server is running and can be reached",
-    "too many clients": "increase `max_connections` of the server, or start fewer workers",
-}
-
-
-def advice(error: BaseException) -> str:
-    """Return advice for this database error."""
-    text = str(error).partition("\nLINE ")[0].lower()  # PostgreSQL quotes the statement there
-    return next((hint for fragment, hint in ADVICE.items() if fragment in text), "see the error")
-
 
 def concerns_some_rows(error: Exception) -> bool:
     """Return whether the database still works for other rows than those of the error."""
     return isinstance(error, MessageReferenced) or is_refusal(error) or is_lock_conflict(error)
-
-
-def summary(error: Exception) -> str:
-    """Return the first line, because PostgreSQL's details may quote a row with its body."""
-    return str(error).partition("\n")[0]
 
 
 class DatabaseErrors:

@@ -21,8 +21,8 @@ from django_mqlite.exceptions import MqliteError
 from django_mqlite.handlers.vocabulary import worded
 from django_mqlite.operations.confirmed import PendingChange
 from django_mqlite.types import BulkCount, State
+from django_mqlite.utils.database_advice import advice
 from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
-from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.progress_bar import progress_bar
 
 from .table import Cell, Column, TableStyle, format_table, truncated

@@ -105,9 +105,9 @@ class StrictSender(AdminEmailHandler):
 
 def _backend_options(handler: Any) -> dict[str, Any]:
     if django.VERSION < (6, 1):
-        connection = handler.connection()
-        connection.fail_silently = False  # a subclass may have created it
-        return {"connection": connection}
+        backend = handler.connection()
+        backend.fail_silently = False  # a subclass may have created it
+        return {"connection": backend}
     if handler.email_backend:
         return {"connection": import_string(handler.email_backend)()}
     return {"using": handler.using}

@@ -9,7 +9,7 @@ from ...queue.workers import LIVE_WITHIN_MS
 from ...store import for_connection
 from ...transactions import beside_callers_transaction
 from ...transactions.notifier import database_path
-from ...worker.database_errors import advice, summary
+from ...utils.database_advice import advice, summary
 from .survey import Survey, Symptom
 
 PROBE_TIMEOUT = 0.5

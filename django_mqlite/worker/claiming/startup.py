@@ -20,7 +20,7 @@ from ...handlers import Handler
 from ...models import Queue
 from ...queue.upkeep.copies import refuse_copy
 from ...store import for_connection
-from ...transactions import is_lock_timeout, short_lock_waits, write_transaction
+from ...transactions import engine_module, is_lock_timeout, short_lock_waits, write_transaction
 from ...transactions.ids import advance_ids
 from ...transactions.outages import LOCK_TIMEOUT
 from ...transactions.schema_check import (
@@ -29,9 +29,9 @@ from ...transactions.schema_check import (
     missing_app_table,
     schema_differences,
 )
+from ...utils.database_advice import advice
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
-from ..database_errors import advice
 from ..options import QueueSelection
 from ..shutdown import Shutdown
 from .dormant_queues import next_is_task
@@ -68,11 +68,14 @@ def check_writable(
 
 
 def _check_once(using: str, *, limits_waits: bool) -> None:
-    check_schema(connections[using])
+    connection = connections[using]
+    check_schema(connection)
     with ExitStack() as transaction:
-        if limits_waits:
+        if limits_waits and connection.vendor == "postgresql":
+            # write_transaction() checks the sequence before it sets the lock timeout.
             transaction.enter_context(short_lock_waits(using, LOCK_TIMEOUT))
-        connection, _ = transaction.enter_context(write_transaction(using))
+            transaction.enter_context(engine_module(connection).write_transaction(connection))
+        transaction.enter_context(write_transaction(using))
         # On a read-only file BEGIN IMMEDIATE alone does not fail.
         for_connection(connection).storage.acquire_write_lock()
         if engine_of(connection).has_short_transactions:  # too short for the comparison

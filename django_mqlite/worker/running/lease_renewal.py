@@ -14,9 +14,9 @@ from ...queue.delivery.progress import PROGRESS_INTERVAL_MS, write_newest_progre
 from ...queue.workers import ended_leases
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
+from ...utils.database_advice import advice
 from ...utils.engines import engine_of
 from ..brief_logger import logger
-from ..database_errors import advice
 from ..shutdown import Shutdown
 from .cancellation_leases import CancellationRenewal
 from .pool import Pool

@@ -7,8 +7,9 @@ from django.db import Error
 
 from ...exceptions import MessageReferenced
 from ...transactions import is_lock_conflict
+from ...utils.database_advice import advice, summary
 from ...utils.foreign_code import get_logger
-from ..database_errors import advice, concerns_some_rows, summary
+from ..database_errors import concerns_some_rows
 from .reaper import Reaper
 
 logger = get_logger("django_mqlite.worker")

@@ -17,8 +17,8 @@ from django.db import OperationalError, ProgrammingError, connection
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.utils.database_advice import advice
 from django_mqlite.worker import database_errors
-from django_mqlite.worker.database_errors import advice
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.watchdogs import CHECK_INTERVAL, DatabaseFiles

@@ -8,13 +8,9 @@ from types import SimpleNamespace
 import pytest
 from django.db import OperationalError
 
+from django_mqlite.utils.database_advice import advice
 from django_mqlite.worker import database_errors
-from django_mqlite.worker.database_errors import (
-    GIVE_UP_AFTER,
-    MAX_RETRY_DELAY,
-    DatabaseErrors,
-    advice,
-)
+from django_mqlite.worker.database_errors import GIVE_UP_AFTER, MAX_RETRY_DELAY, DatabaseErrors
 
 LOCKED = OperationalError("database is locked")
 
