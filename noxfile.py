@@ -38,9 +38,11 @@ NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_res
 EXIM_TESTS = "tests/neighbors/test_exim.py"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
+PROMETHEUS_TESTS = "tests/docs/test_prometheus.py"
 DISTURBANCE_TESTS = "tests/disturbances"
 IN_OWN_SESSIONS = [
-    f"--ignore={path}" for path in (LITESTREAM_TESTS, PARTITION_TESTS, DISTURBANCE_TESTS)
+    f"--ignore={path}"
+    for path in (LITESTREAM_TESTS, PROMETHEUS_TESTS, PARTITION_TESTS, DISTURBANCE_TESTS)
 ]
 
 NEIGHBORS = (
@@ -131,6 +133,14 @@ def litestream(session: nox.Session) -> None:
     session.conda_install("litestream=0.5.10", channel="conda-forge")
     install(session, NEWEST[1])
     pytest(session, LITESTREAM_TESTS, "--no-skips")
+
+
+@nox.session(python=NEWEST[0], venv_backend=CONDA, tags=["extra"])
+def prometheus(session: nox.Session) -> None:
+    """Evaluate the dashboard and the alert rules on a real Prometheus with two workers."""
+    session.conda_install("prometheus", channel="conda-forge")
+    install(session, NEWEST[1])
+    pytest(session, PROMETHEUS_TESTS, "--no-skips")
 
 
 @nox.session(tags=["extra"])
