@@ -1,10 +1,9 @@
 """Celery's `beat_schedule` as recurring schedules."""
 
 import re
-import sys
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -188,8 +187,7 @@ def _send_tick(entry: Any, using: str, properties: Mapping[str, str], key_suffix
 
     scheduler = Scheduler(entry.app, lazy=True)
     scheduler.apply_async = apply_async
-    with getattr(sys.modules.get("sentry_sdk"), "isolation_scope", nullcontext)():
-        scheduler.apply_entry(ScheduleEntry(**dict(entry, options=options)))
+    scheduler.apply_entry(ScheduleEntry(**dict(entry, options=options)))
     return sent.result(timeout=0)
 
 

@@ -18,6 +18,7 @@ from ..recurrence import Schedule, properties_of
 from ..types import ScheduleRecord
 from ..utils.engines import engine_of
 from ..utils.foreign_code import call_guarded, get_logger
+from ..utils.sentry import own_sentry_trace
 from .records import (
     AnotherProcessWasFaster,
     ScheduleLocked,
@@ -150,7 +151,8 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
     inherited, key_suffix = schedule.context or ({}, "")
     if schedule.task is not None:
         enqueue_call: Enqueue = schedule.enqueue_call or prepare_task(schedule)
-        return enqueue_call(using, {**inherited, **properties}, key_suffix)
+        with own_sentry_trace():  # a Celery task continues the trace of its sender
+            return enqueue_call(using, {**inherited, **properties}, key_suffix)
     options = {
         **schedule.options,
         "properties": {**inherited, **(schedule.options.get("properties") or {}), **properties},
