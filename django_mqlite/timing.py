@@ -10,6 +10,9 @@ from typing import Protocol
 
 from .utils.foreign_code import safe_repr
 
+CLOCK_TOLERANCE_MS = 60_000
+"""A stored time that is further in the future shows that the clock was set back."""
+
 
 class Clock(Protocol):
     """The interface of a clock."""

@@ -23,7 +23,7 @@ from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import ScheduleRecord, ScheduleStatus
 from ..utils.validation import checked_name, checked_text
-from .records import read_record, store_record, stored_schedules
+from .records import read_record, store_record, stored_schedules, waits_for_clock
 from .runtime import (
     DAMAGED,
     Entry,
@@ -199,6 +199,23 @@ class ScheduleOperations(Operations[M]):
             position = record.position if paused else max(record.position, now)
             save(replace(record, paused=paused, position=position))
         return True
+
+    @operation
+    def rewind(self, name: str) -> bool:
+        """Restart a schedule that has stopped because the clock was set back; else return False.
+
+        Ticks that were enqueued while the clock was ahead are enqueued again when they are due.
+        Raises ScheduleNotFound.
+        """
+        with self._changing(name) as (schedule, record, save, now):
+            if not waits_for_clock(schedule, record, now=now):
+                return False
+            rewound = replace(record, position=now, skipped_tick=0, error="")
+            last_tick, last_at = min(record.last_tick, now), min(record.last_at, now)
+            save(replace(rewound, last_tick=last_tick, last_at=last_at))
+        return True
+
+    arewind = async_twin(rewind)
 
     @operation
     def run_now(self, name: str) -> "Message | None":

@@ -154,7 +154,9 @@ class Dispatcher:
             self._log_restored(names, stored.differences(self._schedules, complete=self._complete))
         update_copies(self._using, stored)
         due = stored.due_times(self._schedules)
-        self._due = due | {name: at for name, at in self._due.items() if name in due}
+        # The position of a paused or failing schedule stays behind, so it would always be due.
+        waiting = {name for name, r in stored.records.items() if r and (r.paused or r.error)}
+        self._due = due | {name: self._due[name] for name in waiting & due.keys() & {*self._due}}
 
     def _decides(self, names: list[str]) -> bool:
         """Return whether this process was started last; otherwise log once which one was."""

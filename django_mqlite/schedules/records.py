@@ -78,6 +78,19 @@ def stored_schedules(using: str) -> StoredSchedules:
     return StoredSchedules(records=rows[False], copies=rows[True])
 
 
+def waits_for_clock(schedule: Schedule, record: ScheduleRecord, *, now: int) -> bool:
+    """Return whether the schedule will omit ticks because the clock was set back.
+
+    A single tick that has run early does not count.
+    """
+    if record.paused or record.position <= now + timing.CLOCK_TOLERANCE_MS:
+        return False
+    tick = schedule.ticks.after(now)
+    if tick == record.last_tick:
+        tick = schedule.ticks.after(record.last_tick)
+    return tick is not None and tick <= record.position
+
+
 @contextmanager
 def impatient_transaction(using: str) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     """Open a write transaction that raises ScheduleLocked instead of waiting for another one.

@@ -110,7 +110,8 @@ def store_entry(
     text = json.dumps({"options": options, "record": asdict(record), "due": due})
     if entry.has_index_rows:
         store.delete_index_rows(name, due=entry.due)
-    store.write_runtime_entry(name, text, due=due, now=now)
+    # Health checks find a position in the future by the date of the due row.
+    store.write_runtime_entry(name, text, due=due, now=max(now, record.position))
     if record.paused:
         store.mark_paused(name, now=now)
     elif record.error:

@@ -2,6 +2,7 @@
 
 import heapq
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
@@ -131,6 +132,16 @@ def _status(
 def declared_statuses(connection: BaseDatabaseWrapper) -> list[ScheduleStatus]:
     """Return the statuses of the declared schedules, whose number is bounded."""
     return statuses_of(connection, sorted(all_schedules()))
+
+
+def future_schedules(
+    connection: BaseDatabaseWrapper, *, after: int, limit: int
+) -> Iterator[tuple[Schedule, ScheduleRecord]]:
+    """Yield the readable schedules created at run time that are dated after this time."""
+    for name, text in schedules_store(connection).future_entries(after=after, limit=limit):
+        if text and (entry := read_entry(name, text)):
+            with suppress(TypeError, ValueError):
+                yield entry.schedule(), entry.record
 
 
 def runtime_findings(

@@ -20,7 +20,7 @@ from typing import Protocol
 from ..store import FeatureStore
 from ..store.base.meta import MetaRows
 from ..store.base.postgresql import PostgreSQL
-from ..store.base.rules import RUNTIME_PREFIX
+from ..store.base.rules import RECEIPT_LIFE_MS, RUNTIME_PREFIX
 from ..store.base.sqlite import SQLite
 from ..store.base.statement import Statement
 from ..store.sweeps import due_key, written_time
@@ -192,6 +192,25 @@ class Schedules(MetaRows, Protocol):
             elif (at := written_time(key)) is not None:
                 due[name] = at
         return paused, errors, due
+
+    # No index has the dates. To keep its cost constant, this reads only the next ten due rows,
+    # unless a message that was settled in the future shows that the clock was set back.
+    FUTURE_ENTRIES: Statement = Statement(f"""
+        SELECT name, (SELECT value FROM mqlite_meta WHERE key = 'runtime-schedule:' || name)
+          FROM (SELECT substr(key, 29) AS name, updated_at FROM mqlite_meta
+                 WHERE key > %(first)s AND key < 'runtime-due;'
+                 ORDER BY key
+                 LIMIT coalesce((SELECT 1000000 FROM mqlite_settlement_receipts
+                                  WHERE expires_at > %(after)s + {RECEIPT_LIFE_MS}
+                                  ORDER BY expires_at LIMIT 1), 10)) AS due
+         WHERE updated_at > %(after)s
+         LIMIT %(limit)s
+    """)
+
+    def future_entries(self, *, after: int, limit: int) -> list[tuple[str, str | None]]:
+        """Return the name and entry of the next schedules that are dated after this time."""
+        first = due_key(after, "")
+        return self.FUTURE_ENTRIES.all(self.connection, first=first, after=after, limit=limit)
 
 
 class SQLiteSchedules(SQLite, Schedules):

@@ -87,6 +87,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "SubscriptionManager": "subscribe unsubscribe",
         "ScheduleManager": """
             create_schedule change_schedule delete_schedule statuses status pause resume run_now
+            rewind
         """,
         "AccessKeyManager": "create_key authenticate find_key record_use revoke",
     },

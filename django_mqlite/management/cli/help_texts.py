@@ -208,7 +208,7 @@ DETAILS = {
 
         `not_started` and `changed` mean that the workers do not have this version of the schedule,
         so restart them. `clock_set_back` means that the schedule waits until the clock passes its
-        last tick again; to resume now, change a timing option such as `phase`.
+        last tick again; `resume` ends the wait, but ticks that ran early then run again.
 
         The JSON output of `why` has the status in `code`.
     """,

@@ -150,6 +150,10 @@ def _pause(schedules: ScheduleManager[Schedule], name: str, output: Output) -> N
 
 
 def _resume(schedules: ScheduleManager[Schedule], name: str, output: Output) -> None:
+    if schedules.rewind(name):
+        text = "resumed. Ticks that ran while the clock was ahead will run again"
+        _answer(name, output, True, paused=False, text=text)
+        return
     changed = schedules.resume(name)
     _answer(name, output, changed, paused=False, text="resumed" if changed else "was not paused")
 

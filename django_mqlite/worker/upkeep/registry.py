@@ -43,7 +43,7 @@ class WorkerEntry:
         self.observer.worker_started(options.name, children, is_burst=options.burst)
         self._options = options
         self._process = this_process()
-        self._started_at = timing.now_ms()
+        self._started_at = self._written_at = timing.now_ms()
         self._next_write, self._is_stopping = 0.0, False
 
     def set_stopping(self) -> None:
@@ -65,7 +65,9 @@ class WorkerEntry:
     ) -> bool:
         """Write a heartbeat if one is due or the observer requests one; return whether it has."""
         is_requested = self.observer.needs_heartbeat(is_busy=in_flight > 0)
-        if is_due := is_requested or time.monotonic() >= self._next_write:
+        # With a heartbeat in the future, the worker looks dead.
+        is_set_back = self._written_at > timing.now_ms() + timing.CLOCK_TOLERANCE_MS
+        if is_due := is_requested or is_set_back or time.monotonic() >= self._next_write:
             self._next_write = time.monotonic() + within_max_age(WRITE_INTERVAL)
             self._write(in_flight, stacks())
         if with_checks:
@@ -73,6 +75,9 @@ class WorkerEntry:
         return is_due
 
     def _write(self, in_flight: int, stacks: Stacks, *, is_last: bool = False) -> None:
+        self._written_at = timing.now_ms()
+        # With a start in the future, the worker would overrule the code of later deployments.
+        self._started_at = min(self._started_at, self._written_at)
         options, process = self._options, self._process
         slots = options.threads * options.processes
         record = WorkerRecord(

@@ -85,6 +85,7 @@ SCHEDULE_OPERATIONS = [
     ("pause", ("s",), {}),
     ("resume", ("s",), {}),
     ("run_now", ("s",), {}),
+    ("rewind", ("s",), {}),
 ]
 
 OTHER_OPERATIONS = [
