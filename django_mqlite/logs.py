@@ -92,7 +92,21 @@ def escape_tracebacks() -> None:
     for name in TASK_LOGGERS:
         logging.getLogger(name).addFilter(_escape_traceback)
         logging.getLogger(name).addFilter(_escape_arguments)
+        logging.getLogger(name).addFilter(_lower_expected_failure)
     logging.getLogger("django.dispatch").addFilter(_limit_traceback)
+
+
+expected_failure: ContextVar[BaseException | None] = ContextVar("expected_failure", default=None)
+"""The exception for which task_finished is being sent, if it is not a fault."""
+
+
+def _lower_expected_failure(record: logging.LogRecord) -> bool:
+    """Turn the framework's error into a warning. Django would mail it to ADMINS."""
+    error = expected_failure.get()
+    if record.levelno != logging.ERROR or error is None or error is not sys.exception():
+        return True
+    record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
+    return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
 
 
 def _escape_arguments(record: logging.LogRecord) -> bool:
@@ -183,7 +197,7 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
     return not has_handlers or _is_logging_patched()
 
 
-_TASK_FILTERS = [_escape_traceback, _escape_arguments]
+_TASK_FILTERS = [_escape_traceback, _escape_arguments, _lower_expected_failure]
 _LOGGING_GLOBALS = vars(logging)
 
 

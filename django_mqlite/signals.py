@@ -22,6 +22,7 @@ from .timing import moment
 from .transactions import after_commit
 from .transactions.notifier import notify_after_commit
 from .types import State
+from .utils.blame import FAULTS
 from .utils.foreign_code import call_guarded, get_logger
 
 if TYPE_CHECKING:
@@ -140,7 +141,9 @@ def send_dead_letter_after_commit(
     using: str, message: Released, sender: type[Any], *, reason: str, description: str
 ) -> None:
     """Report a message that a sweep or an operator made a dead letter."""
-    failed = FailedTask(using, message.id, reason, description)
+    # A limit per key makes a visitor's surplus calls expire. `health` reports expiry that lasts.
+    is_expected = reason not in FAULTS or not message.delivery_count
+    failed = FailedTask(using, message.id, reason, description, is_expected=is_expected)
     after_commit(using, partial(send_dead_letter_now, message, failed, sender=sender))
 
 
@@ -159,6 +162,7 @@ def send_dead_letter_now(message: "Message | Released", failed: FailedTask, **fa
         description=failed.description,
         exception=failed.exception,
         is_logged=is_logged,
+        is_expected=failed.is_expected,
         **facts,
     )
 

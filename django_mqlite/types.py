@@ -285,6 +285,7 @@ class WorkerRecord:
     `alerts`: it can check for problems and announce them.
     `succeeded_at`: the time of its last completion, or suspension of a workflow, in each queue.
     `retry_errors`: the class of the last exception for which each Celery task has called retry().
+    `receivers`: the slots in which the receivers of a finished call have run for over a second.
     """
 
     worker: str
@@ -309,6 +310,7 @@ class WorkerRecord:
     succeeded_at: Mapping[str, int] = field(default_factory=dict, hash=False)
     prefetch: int = 0
     is_stopping: bool = False
+    receivers: int = 0
 
 
 class LostRun(NamedTuple):

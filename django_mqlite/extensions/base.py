@@ -28,6 +28,8 @@ class FailedTask(NamedTuple):
     exception: BaseException | None = None
     letter: "Message | None" = None
     """The message, if this process has claimed it. It lacks the progress of earlier attempts."""
+    is_expected: bool = False
+    """True if the failure is logged only as a warning."""
 
 
 class ShutdownEvents(Protocol):

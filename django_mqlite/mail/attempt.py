@@ -128,7 +128,8 @@ def _anymail_attempt(email: Any, error: Exception | None, *, provider: str) -> A
             attempt.sent = dict.fromkeys((*email.cc, *email.bcc), "") | attempt.sent
         return attempt
     if "failed" not in statuses:
-        attempt.failure = Failure(Verdict.REFUSED, error, f"status {', '.join(sorted(statuses))}")
+        summary = f"status {', '.join(sorted(statuses))}"
+        attempt.failure = Failure(Verdict.REFUSED, error, summary, is_expected=True)
     elif (failure := failure_of(error, response)).verdict != Verdict.UNREADABLE:
         attempt.failure = failure
     else:

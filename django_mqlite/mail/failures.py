@@ -8,8 +8,10 @@ from typing import Any, NamedTuple
 
 from .replies import (
     ABOUT_MAILBOX,
+    ABOUT_SENDER,
     FULL_MAILBOX,
     blames_account,
+    blames_input,
     blames_mail,
     without_names,
     wording_of,
@@ -42,6 +44,8 @@ class Failure(NamedTuple):
     """The codes of the reply. Its text is not logged, because it often quotes an address."""
     wording: str = ""
     """The words of a refusal that does not show whether the mail or the account is at fault."""
+    is_expected: bool = False
+    """True if a recipient or the size is clearly at fault, so that `health` raises no alarm."""
 
 
 class NotAccepted(Exception):
@@ -71,7 +75,13 @@ REPLY_LOST = {
     "IncompleteRead", "ProtocolError", "ReadTimeout", "ReadTimeoutError", "SMTPServerDisconnected",
     "TimeoutError",
 }  # fmt: skip
-INVALID = {"AnymailRecipientsRefused", "TypeError", "ValueError"}
+INVALID = {
+    "AnymailRecipientsRefused",
+    "HeaderParseError",
+    "HeaderWriteError",
+    "TypeError",
+    "ValueError",
+}
 
 
 def failure_of(error: Exception, response: Any = None) -> Failure:
@@ -79,8 +89,13 @@ def failure_of(error: Exception, response: Any = None) -> Failure:
     if isinstance(error, SMTPRecipientsRefused):
         return refusal_of_recipients(error, error.recipients.values())
     if isinstance(error, SMTPResponseException):
-        wording = wording_of(_last_line(error.smtp_error))
-        return Failure(_smtp_verdict(error), error, summary_of(error), wording)
+        text = _last_line(error.smtp_error)
+        # In this reply, an unknown address is that of the sender. The code 552 refuses the size.
+        is_sender = isinstance(error, SMTPSenderRefused) and error.smtp_code != 552
+        is_expected = blames_input(text) and not is_sender
+        return Failure(
+            _smtp_verdict(error), error, summary_of(error), wording_of(text), is_expected
+        )
     response = getattr(error, "response", None) if response is None else response
     if isinstance(response, Mapping) and "ResponseMetadata" in response:
         return _ses_failure(error, response)
@@ -113,7 +128,15 @@ def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failu
     verdict = max((recipient_verdict(*reply) for reply in replies), default=Verdict.REFUSED)
     codes = sorted({code for code, _ in replies})
     wording = max((wording_of(_last_line(text)) for _, text in replies), default="")
-    return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}", wording)
+    is_expected = verdict <= Verdict.DEFERRED and all(_blames_recipient(*r) for r in replies)
+    return Failure(verdict, error, f"SMTP {', '.join(map(str, codes))}", wording, is_expected)
+
+
+def _blames_recipient(code: int, reply: bytes | str) -> bool:
+    """Return whether the reply to RCPT is clear. The code 501 refuses the syntax of the address."""
+    text = without_names(reply)
+    is_malformed = code == 501 and not ABOUT_SENDER.search(text)
+    return is_malformed or bool(FULL_MAILBOX.search(text)) or blames_input(text)
 
 
 def is_recipient_limit(code: int, reply: bytes | str) -> bool:
@@ -157,7 +180,9 @@ def _http_failure(error: Exception, status: int, text: str) -> Failure:
         verdict = Verdict.REFUSED
     else:
         verdict = Verdict.UNAVAILABLE
-    return Failure(verdict, error, f"HTTP {status}", wording_of(without_names(text)))
+    text = without_names(text)
+    is_expected = verdict == Verdict.REFUSED and (status == 413 or blames_input(text))
+    return Failure(verdict, error, f"HTTP {status}", wording_of(text), is_expected)
 
 
 def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:

@@ -45,6 +45,15 @@ PLAIN_WORD = re.compile(r"(?<![\w.-])[A-Z]?[a-z]+(?![\w-]|\.\w)")
 """A word that is not part of an id, which differs from mail to mail."""
 FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full(?!y)|quota)|over.?quota", re.IGNORECASE)
 ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account)", re.IGNORECASE)
+GREYLISTED = re.compile(r"gr[ae]y.?list", re.IGNORECASE)
+BAD_RECIPIENT = re.compile(
+    r"\b4\.(1\.[123]|2\.[01])\b|mailbox (is )?(unavailable|not found|disabled)|domain not found"
+    r"|(bad|inactive|invalid|no such|unknown) (mailbox|recipient)|marked as inactive"
+    r"|(mailbox|recipient|user) (not found|does not exist)|need fully-qualified address"
+    r"|\bto\W* (parameter|address)",
+    re.IGNORECASE,
+)
+ABOUT_SENDER = re.compile(r"\b[45]\.1\.[78]\b|sender|\bfrom\W* (address|parameter)", re.IGNORECASE)
 
 
 def without_names(reply: bytes | str) -> str:
@@ -66,6 +75,15 @@ def blames_account(text: str) -> bool:
     if ACCOUNT_STATUSES.intersection(STATUS.findall(text)):
         return True
     return bool(ACCOUNT_FAULT.search(text)) and not blames_mail(text)
+
+
+def blames_input(text: str) -> bool:
+    """Return whether a reply without names clearly blames the recipient, or the mail's size."""
+    if GREYLISTED.search(text):
+        return True
+    if ABOUT_SENDER.search(text) or blames_account(text):
+        return False
+    return blames_mail(text) or bool(UNKNOWN_ADDRESS.search(text) or BAD_RECIPIENT.search(text))
 
 
 def wording_of(text: str) -> str:

@@ -87,6 +87,7 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
     """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
     candidates = recipients = envelope["recipients"]
     failures, refused, deferred = [], list[str](), list[str]()
+    is_expected = True
     while True:
         offered = candidates[: envelope.get("round_size")]
         is_whole = len(offered) == len(recipients) and not envelope.get("is_remainder")
@@ -101,15 +102,23 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
             attempt.deferred += deferred
             return attempt
         failures.append(attempt.failure)
+        is_expected = is_expected and _is_expected(attempt.failure, offered, envelope)
         others = _not_to_blame(attempt, attempt.failure.verdict, candidates)
         if not 0 < len(others) < len(candidates):
             failure = max(failures, key=attrgetter("verdict", "wording"))
             if not envelope.get("was_refused"):  # while the server accepted other recipients
                 failure = server.reconsider(mail, failure)
-            return Attempt(failure=failure)
+            return Attempt(failure=failure._replace(is_expected=is_expected))
         kept, is_final = set(others), attempt.failure.verdict == Verdict.REFUSED
         (refused if is_final else deferred).extend(name for name in candidates if name not in kept)
         candidates = others
+
+
+def _is_expected(failure: Failure, offered: list[str], envelope: Mapping[str, Any]) -> bool:
+    """Return whether the recipients are to blame, even if the error does not show it."""
+    if failure.is_expected or failure.verdict != Verdict.REFUSED:
+        return failure.is_expected
+    return bool(envelope.get("was_refused")) or not all(map(_is_well_formed, offered))
 
 
 def _not_to_blame(attempt: Attempt, verdict: Verdict, candidates: list[str]) -> list[str]:
@@ -183,7 +192,7 @@ def _failed(failure: Failure, doubts: int) -> HandlerResult:
         is_final = failure.verdict == Verdict.UNREADABLE or doubts >= len(UNCONFIRMED_DELAYS_MS)
         return _unconfirmed(description, failure.error, doubts + 1, is_final=is_final)
     error = RedactedError(_with_doubts(failure.summary, doubts))
-    error.__cause__ = failure.error
+    error.__cause__, error.is_expected = failure.error, failure.is_expected and not doubts
     if failure.verdict == Verdict.REFUSED:
         reason = UNCONFIRMED if doubts else REFUSED  # the server may be refusing a second copy
         return HandlerResult(outcome=Rejection(reason=reason, description=description), error=error)

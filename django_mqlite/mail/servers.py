@@ -131,7 +131,7 @@ class Server:
                 self._outage.record(mail, failure, affects_all=False, count=MAX_FAILURES)
         if reason is None:
             return failure
-        return Failure(Verdict.DEFERRED, failure.error, f"{failure.summary}; {reason}")
+        return failure._replace(verdict=Verdict.DEFERRED, summary=f"{failure.summary}; {reason}")
 
     def _acquire(self, mail: Mail, new: Session) -> Session:
         """Return an idle session, or open the new one. Raises NotConnected and Retry."""

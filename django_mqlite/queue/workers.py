@@ -80,7 +80,7 @@ def identity_of(record: WorkerRecord) -> ProcessIdentity:
 FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("host", "boot_id"), str),
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
-    **dict.fromkeys(("supervisor_pid", "memory", "prefetch"), int),
+    **dict.fromkeys(("supervisor_pid", "memory", "prefetch", "receivers"), int),
     "queue_slots": dict,
     "succeeded_at": dict,
     "retry_errors": dict,

@@ -1,7 +1,7 @@
 """Send `task_finished` for a task whose success or failure has been committed."""
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Thread
 from typing import TYPE_CHECKING
@@ -10,7 +10,7 @@ from django.db import InterfaceError, OperationalError, connections
 
 from ..exceptions import DeadLettered, Discarded
 from ..extensions.base import FailedTask
-from ..logs import framework_prints_traceback
+from ..logs import expected_failure, framework_prints_traceback
 from ..queue.support.base import get_model
 from ..task_facts import NotATask
 from ..timing import moment, now_ms
@@ -40,11 +40,11 @@ def report_failure(failed: FailedTask) -> bool:
     if exception is None:  # a log that expects an exception would report "NoneType: None"
         kind = Discarded if failed.reason == "Discarded" else DeadLettered
         exception = kind(f"{failed.reason}: {failed.description}")
+    send = partial(_send, letter, exception, is_expected=failed.is_expected)
     if (letter.subject or "").rpartition(".")[0] in sys.modules:
-        return _send(letter, exception) and logs_finished_tasks() and framework_prints_traceback()
+        return send() and logs_finished_tasks() and framework_prints_traceback()
     # The import could block the thread that settles messages.
-    send = partial(_send_in_thread, letter, exception)
-    Thread(target=send, name="mqlite-task-finished", daemon=True).start()
+    Thread(target=_send_in_thread, args=[send], name="mqlite-task-finished", daemon=True).start()
     return False
 
 
@@ -73,14 +73,16 @@ def _letter_of(failed: FailedTask) -> "Message | None":
     return letter
 
 
-def _send_in_thread(message: "Message", exception: BaseException) -> None:
+def _send_in_thread(send: Callable[[], bool]) -> None:
     try:
-        _send(message, exception)
+        send()
     finally:
         connections.close_all()
 
 
-def _send(message: "Message", exception: BaseException | None = None) -> bool:
+def _send(
+    message: "Message", exception: BaseException | None = None, *, is_expected: bool = False
+) -> bool:
     """Send the signal; return False and log why if the task has no TaskResult in this code.
 
     Send it while the task's exception is being handled, like the framework's own backends, because
@@ -102,7 +104,11 @@ def _send(message: "Message", exception: BaseException | None = None) -> bool:
     except BaseException as error:  # noqa: BLE001 - only `exception` is raised here
         _, _, traceback = sys.exc_info()
         error.with_traceback(traceback and traceback.tb_next)  # without the frame of this function
-        send()
+        token = expected_failure.set(error if is_expected else None)
+        try:
+            send()
+        finally:
+            expected_failure.reset(token)
     else:
         send()
     return True

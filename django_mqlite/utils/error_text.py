@@ -8,6 +8,7 @@ from itertools import groupby
 from typing import Any, TypeGuard
 
 from ..exceptions import Interrupted, Retry
+from .blame import EXPECTED, JudgedError, is_expected
 from .expansion import expands_as_text
 from .foreign_code import call_guarded
 
@@ -36,9 +37,10 @@ class ErrorDetails:
     short: str
     parts: tuple[str, ...] = ()
     """The frames and messages of the traceback, which a log has to escape separately."""
+    is_expected: bool = False
 
 
-class RedactedError(Exception):
+class RedactedError(JudgedError):
     """A stand-in for its `__cause__`, whose text must not be logged.
 
     It is stored with the class of the cause, and only the traceback has the text of that error.
@@ -65,7 +67,7 @@ def formattable(error: BaseException) -> BaseException:
 def details_json(error: ErrorDetails, **facts: Any) -> str:
     """Return the texts from describe_error() as JSON: class, message, traceback and `facts`."""
     texts = {"class": error.kind, "message": error.message, "traceback": error.traceback}
-    return json.dumps(texts | facts)
+    return json.dumps(texts | facts | ({EXPECTED: True} if error.is_expected else {}))
 
 
 def describe_error(error: BaseException | str) -> ErrorDetails:
@@ -87,7 +89,14 @@ def describe_error(error: BaseException | str) -> ErrorDetails:
     tail = _clean(_end(trace, MAX_TRACEBACK))
     is_raised = any(map(is_frame, parts))  # most timeouts are not
     kept = tuple(parts[-MAX_PARTS:] if is_raised else ())
-    return ErrorDetails(kind=kind, message=text, traceback=tail, short=short, parts=kept)
+    return ErrorDetails(
+        kind=kind,
+        message=text,
+        traceback=tail,
+        short=short,
+        parts=kept,
+        is_expected=is_expected(error),
+    )
 
 
 def is_error(error: object) -> TypeGuard[BaseException]:

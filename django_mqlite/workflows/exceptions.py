@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from ..exceptions import MqliteError, Reject
+from ..utils.blame import JudgedError
 
 
 class StepOutcome(NamedTuple):
@@ -28,7 +29,7 @@ class _RunError(Reject):
         return self.description  # the reason would repeat the name of the class
 
 
-class StepFailed(_RunError):
+class StepFailed(_RunError, JudgedError):
     """The step has used up its attempts, or a child has failed. `outcomes` has one per call."""
 
     def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:

@@ -151,6 +151,8 @@ class Flow:
                 else:
                     call = partial(function, *args, **kwargs)
                     step = self._attempts.make(step, call, atomic=atomic)
+            if step.state == "failed":
+                self._replay.failures.judge(step, [step])
             outcomes = _outcomes([step])
         return self._values(step, outcomes)[0]
 
@@ -170,6 +172,8 @@ class Flow:
             replay.suspend_if_open(step)
             if rows or step.state == "done":
                 check_same_calls(step, rows, calls)
+            if step.state == "failed":
+                replay.failures.judge(step, rows)
             outcomes = _outcomes(rows)
         if step.state == "refused":  # not recorded: every replay lacks the same value
             raise StepFailed(name, [StepOutcome(None, error=step.value)] * len(calls))
@@ -237,7 +241,7 @@ class Flow:
             self._replay.forget_restart()
         if step.state == "failed":
             self._replay.failures.add(step)
-            raise StepFailed(step.name, outcomes)
+            raise self._replay.failures.error_of(step, outcomes)
         if step.state == "unstored":
             return [Missing(StepFailed(step.name, [outcome_of(step)]))]
         if step.state == "cancelled":

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from ..logs import log_name
@@ -12,7 +13,7 @@ from ..task_backend.runner import encoded_value
 from ..task_backend.value_errors import Missing
 from ..task_backend.value_types import UNSTORED
 from ..task_backend.values import decoded
-from ..utils.error_text import describe_error
+from ..utils.error_text import describe_error, details_json
 from ..utils.foreign_code import get_logger
 from .exceptions import StepFailed, StepOutcome
 from .store import Row
@@ -49,7 +50,7 @@ def error_as_json(error: BaseException) -> str:
     """Return the value of a step that has failed."""
     details = describe_error(error)
     name = details.kind.rpartition(".")[2]
-    return json.dumps({"class": name, "message": details.message, "traceback": details.traceback})
+    return details_json(replace(details, kind=name))
 
 
 def unstored_cause(document: Any) -> str | None:

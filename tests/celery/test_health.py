@@ -1,10 +1,12 @@
 """The health checks know Celery's time limits, and advise in Celery's words."""
 
 import pytest
+from celery.exceptions import Reject
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import find_problems
 from django_mqlite.queue.workers import register
+from django_mqlite.testing import drain
 from tests.support import task_runs
 from tests.support.operations import claim_as_worker, record
 
@@ -37,9 +39,26 @@ def test_only_a_limit_of_the_task_or_call_excuses_a_long_run(clock, app, task, l
 
 def test_advice_names_the_command_and_flag_of_celery(clock, add):
     add.delay(1, 2)
-    clock.advance(16)
+    clock.advance(61)
 
     assert find_problems("default")[0].advice == "Start `celery worker -Q celery`."
     assert "start `celery worker -Q celery`" in Message.objects.get().explain().text
     register("default", record())
     assert "`-Q` of a worker" in find_problems("default")[0].advice
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [(Reject("wrong file"), []), (ValueError(), []), (KeyError(), ["task_fails"])],
+)
+def test_rejections_and_expected_errors_are_no_problem(clock, task, error, expected):
+    def read():
+        raise error
+
+    upload = task(read, throws=(ValueError,))
+    for _ in range(3):
+        upload.delay()
+    drain()
+    clock.advance(61)
+
+    assert [problem.code for problem in find_problems("default")] == expected

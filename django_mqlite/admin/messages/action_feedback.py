@@ -1,6 +1,6 @@
 """The confirmation page of an action, and the report of its result."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from django.contrib import messages
@@ -10,6 +10,7 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 
 from ...models import Message
+from ...monitoring.inspection.unserved import unserved_warnings
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State
 from ..base import BaseAdmin
@@ -76,6 +77,11 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         if ids:
             words = {"count": len(ids), "ids": format_ids(ids)}
             model_admin.message_user(request, text % words, messages.WARNING)
+
+
+def warn_of_unserved(model_admin: BaseAdmin, request: HttpRequest, queues: Iterable[str]) -> None:
+    for warning in unserved_warnings(Message.objects.database, queues):
+        model_admin.message_user(request, warning, messages.WARNING)
 
 
 def warn_of_gone(model_admin: BaseAdmin, request: HttpRequest, id: int) -> None:

@@ -38,7 +38,14 @@ from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from ..words import ngettext_lazy
-from .action_feedback import confirmation, is_confirmed, note_of_discarded, report, warn_of_kept
+from .action_feedback import (
+    confirmation,
+    is_confirmed,
+    note_of_discarded,
+    report,
+    warn_of_kept,
+    warn_of_unserved,
+)
 from .actions import REDRIVE, Action, Options, is_permitted, target_queues
 from .page import MAX_VIEWABLE
 
@@ -244,7 +251,7 @@ def _run_on_many(
 ) -> TemplateResponse | None:
     """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
     progress = BulkProgress.from_post(request.POST)
-    kept = BulkCount()
+    kept, queues = BulkCount(), set[str]()
     stop_at = time.monotonic() + MAX_SECONDS
     database = Message.objects.database
     try:
@@ -259,6 +266,7 @@ def _run_on_many(
                 if count:
                     rows = [row for row in batch if row.pk not in count.kept]
                     following = _logged(model_admin, request, action, options, following, rows)
+                    queues.update(options.get("into") or row.queue for row in rows)
             progress, kept = following, kept.plus(count)
     except (OperationalError, MqliteError, PermissionDenied) as error:
         warn_of_kept(model_admin, request, kept)
@@ -271,6 +279,8 @@ def _run_on_many(
         model_admin.message_user(request, text, messages.ERROR)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
+    if action.name == REDRIVE.name:
+        warn_of_unserved(model_admin, request, queues)
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
         return _progress_page(model_admin, request, action, options, progress)

@@ -22,7 +22,7 @@ from ...transactions import write_transaction
 from ...types import State
 from ..base import BaseAdmin, log
 from ..words import has_task_words
-from .action_feedback import warn_of_gone
+from .action_feedback import warn_of_gone, warn_of_unserved
 from .actions import REDRIVE
 from .content import content_of
 from .masking import CELERY_REPRS
@@ -180,6 +180,7 @@ def _after_redrive(
     text = gettext("#%(old)d was edited and enqueued again as %(message)s.")
     text %= {"old": letter.pk, "message": copy}
     model_admin.message_user(request, text, messages.SUCCESS)
+    warn_of_unserved(model_admin, request, [copy.queue])
     return HttpResponseRedirect(model_admin.page_or_list_url(request, copy.pk))
 
 

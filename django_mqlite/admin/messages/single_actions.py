@@ -13,8 +13,8 @@ from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import printable
 from ..marks import state_word
-from .action_feedback import confirmation, is_confirmed, report, warn_of_gone
-from .actions import MESSAGE_ACTIONS, Action, is_permitted
+from .action_feedback import confirmation, is_confirmed, report, warn_of_gone, warn_of_unserved
+from .actions import MESSAGE_ACTIONS, REDRIVE, Action, is_permitted
 
 
 def offered_actions(
@@ -82,3 +82,5 @@ def _run_on_message(
         model_admin.message_user(request, nothing_changed(error), messages.ERROR)
     else:
         report(model_admin, request, action, count, action.done_single % {"message": message})
+        if count and action.name == REDRIVE.name:
+            warn_of_unserved(model_admin, request, [message.queue])

@@ -1,6 +1,7 @@
 """Commands for dead letters: retry, which is also named redrive, and purge."""
 
 from argparse import ArgumentParser
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -8,11 +9,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.monitoring.inspection.unserved import unserved_warnings
 from django_mqlite.operations.confirmed import PendingChange, prepare_purge, prepare_redrive
 from django_mqlite.operations.dead_letters import narrowed
+from django_mqlite.queue.support.batches import BATCH
 from django_mqlite.queue.support.references import format_ids
 from django_mqlite.queue.support.task_names import searched_tasks
-from django_mqlite.types import BulkCount
+from django_mqlite.types import UNFINISHED, BulkCount
 
 from ..terminal.arguments import (
     Options,
@@ -52,17 +55,32 @@ def _redrive(options: Options, output: Output) -> None:
         _refuse_id_or_task(queue, letters.connection)
     destination = {"into": into, "rate": options["rate"], "force": options.get("force") or None}
     if options["ids"]:
-        redriven = letters.redrive(checked_ids(options, output), **destination)
+        ids: Sequence[int] = checked_ids(options, output)
+        redriven = letters.redrive(ids, **destination)
     else:
         matching = selected(options, queue)
         pending = prepare_redrive(letters, matching, limit=options["limit"], **destination)
+        ids = pending.ids
         consent = {"yes": any(options[name] for name in ("yes", *SELECTIONS))}
         require_terminal(consent)
-        count, where = len(pending.ids), f" into queue {into}" if into else ""
+        count, where = len(ids), f" into queue {into}" if into else ""
         which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
         question = f"{output.worded('Retry', 'Redrive')} {which} of queue {queue}{where}?"
         redriven = output.apply_confirmed(pending, question, f"{noun}s", consent)
     _answer_bulk(options, "redriven", redriven, output)
+    if redriven:
+        queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
+        for warning in unserved_warnings(letters.database, queues):
+            output.note(warning)
+
+
+def _waiting_in(using: str, ids: Sequence[int]) -> Iterator[str]:
+    """Yield the queues of the messages that are unfinished."""
+    for start in range(0, len(ids), BATCH):
+        batch = Message.objects.using(using).filter(pk__in=ids[start : start + BATCH])
+        yield from (
+            name for name, state in batch.values_list("queue", "state") if state in UNFINISHED
+        )
 
 
 def _refuse_id_or_task(queue: str, connection: BaseDatabaseWrapper) -> None:

@@ -100,8 +100,12 @@ def _workers(options: Options, output: Output) -> None:
     states = {worker.worker: _state(worker) for worker in workers}
     alive = [name for name, state in states.items() if state != "dead"]
     leases = busy_slots(using, alive)
+    receivers = {w.worker: w.receivers for w in workers if w.worker in alive}
     # The leases beyond the slots are those of prefetched messages.
-    rows = [(w, states[w.worker], min(leases.get(w.worker, 0), w.slots)) for w in workers]
+    rows = [
+        (w, states[w.worker], min(leases.get(w.worker, 0) + receivers.get(w.worker, 0), w.slots))
+        for w in workers
+    ]
     deaths = recent_deaths(using, killed=states.keys() - alive)
     output.answer_table(
         {

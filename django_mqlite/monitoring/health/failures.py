@@ -103,9 +103,10 @@ def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
 
     `is_slow` selects the calls that poll with Retry, or have expired while the workers were busy.
     """
-    for calls in _by_task(survey):
+    for all_calls in _by_task(survey):
+        calls = _without_surplus(survey, all_calls)
         queue, task = calls[0].queue, calls[0].task
-        expired = [call for call in calls if call.reason == "TTLExpired" and not call.first_failure]
+        expired = list(filter(_has_expired, calls))
         is_few = 0 < len(expired) < MANY_EXPIRED
         was_busy = is_few and is_busy(survey, queue, max(call.finished_at for call in expired))
         judged = [c for c in calls if (_is_polling(c) or (was_busy and c in expired)) == is_slow]
@@ -126,8 +127,43 @@ def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
                 break
 
 
+def _has_expired(call: FailedMessage) -> bool:
+    return call.reason == "TTLExpired" and not call.first_failure
+
+
+def _without_surplus(survey: Survey, calls: list[FailedMessage]) -> list[FailedMessage]:
+    """Keep one expired call of each limit key, because its own limit holds back the others."""
+    kept = {(_has_expired(call) and call.limit_key) or call.id: call for call in calls}
+    queue = calls[0].queue
+    if len(kept) < len(calls) and (survey.serving(queue) or survey.is_restarting(queue)):
+        return list(kept.values())
+    return calls
+
+
+def rejected(survey: Survey) -> Iterator[Symptom]:
+    """Yield the tasks with enough calls that have refused their input since the last success."""
+    text = _("%(subject)s has failed at least %(count)d times in a row because of its input.")
+    advice = _("`manage.py mqlite show %(id)d` has the reason. Check whether it is justified.")
+    for failed in _by_task(survey):
+        calls = [call for call in failed if _blames_input(survey, call)]
+        if len(calls) >= MIN_FAILED and survey.is_counted(calls[0].queue, calls[0].task):
+            succeeded_at = survey.last_success(calls[0].queue, calls[0].task)
+            calls = [call for call in calls if failing_since(call) > succeeded_at]
+            if len(calls) >= MIN_FAILED:
+                words = _words(max(calls, key=failing_since))
+                yield survey.symptom(text, advice, count=len(calls), **words)
+
+
+def _blames_input(survey: Survey, call: FailedMessage) -> bool:
+    """The tick of a declared schedule has no visitor who could be to blame, or would notice."""
+    schedule = schedule_of(parse_object(call.tick_properties))
+    return bool(call.is_expected) and schedule not in survey.schedules.declared
+
+
 def is_failing(survey: Survey, call: FailedMessage) -> bool:
-    """Return False if a call has had only a brief fault, and its retry is ready or running."""
+    """Return False for bad input, and for a brief fault whose retry is ready or running."""
+    if _blames_input(survey, call):
+        return False
     if call.state in (State.ACTIVE, State.LOCKED) and call.has_failed:
         first, last = failing_since(call), _time(call.last_failure) or survey.now
         if _is_retry(call):

@@ -7,14 +7,17 @@ from typing import NamedTuple
 from django.utils.translation import gettext as _
 
 from ...store.base.rows import CancellationLease
-from ..inspection.explain.context import commands_for
 from ..inspection.explain.message import has_handler
+from ..inspection.unserved import unserved_advice
 from ..statistics.backlog import majority_of, trend_of
 from ..statistics.deaths import recent_deaths
 from ..statistics.slots import leases_in_slots, slots_for
 from ..store.calls import RunningMessage
 from ..store.health import DueQueue
-from .survey import RESTART_MS, Survey, Symptom
+from .survey import Survey, Symptom
+
+START_MS = 15_000
+"""The time that a new worker gets for its first claim."""
 
 REFILL_MS = 5_000
 """The time that a worker gets to fill a slot, for example to replace a child process."""
@@ -23,26 +26,24 @@ REFILL_MS = 5_000
 def unserved(survey: Survey) -> Iterator[Symptom]:
     for name, queue in survey.queues.items():
         since = min(queue.claimable_since, queue.unswept_since)
-        if not survey.outlasts_restart(since, name) or survey.has_consumer(name):
-            continue
-        # Unlike a worker, another program does not register, and may poll only now and then.
-        is_handled = has_handler(survey.using, name)
-        if survey.is_restarting(name) or not (is_handled or survey.is_old(since, name)):
+        if (
+            not survey.is_old(since, name)
+            or survey.has_consumer(name)
+            or survey.is_restarting(name)
+        ):
             continue
         text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
-        advice, words = _("Start `%(command)s`."), commands_for(name)
+        advice, words = unserved_advice(survey.using, name, survey.live), dict[str, str]()
         gone = [worker for worker in survey.gone if name in worker.queues]
-        if last := max(gone, key=lambda worker: worker.seen_at, default=None):
+        last = max(gone, key=lambda worker: worker.seen_at, default=None)
+        # The deployment that renamed the queue may have killed its worker.
+        if last and (has_handler(survey.using, name) or not survey.live):
             words |= {"worker": last.worker, "time": survey.age(last.seen_at)}
             text += _(" Worker %(worker)s was last seen %(time)s ago.")
             advice = _(
                 "Read its log and `manage.py mqlite workers`: it has died, is frozen, or cannot "
                 "write to the database. Then restart it."
             )
-        elif not is_handled:
-            advice = _("Start the program that consumes it, or add a handler or task for it.")
-        elif any(worker.queues for worker in survey.live):
-            advice = _("Add it to the `%(flag)s` of a worker, or restart the workers if it is new.")
         yield survey.symptom(text, advice, None, queue=name, **words)
 
 
@@ -98,13 +99,20 @@ def unclaimed(survey: Survey) -> Iterator[Symptom]:
             advice = _("`manage.py mqlite workers` lists the processes that died.")
         elif _is_between_claims(survey, name, slots):
             continue
+        elif receivers := sum(worker.receivers for worker in survey.serving(name)):
+            words["count"] = min(receivers, slots.free)
+            cause = _("signal receivers or log handlers block %(count)d of %(slots)d slots")
+            advice = _(
+                "Check that log handlers and the receivers of `task_finished` and "
+                "`message_dead_lettered` have timeouts. Then restart the worker."
+            )
         yield survey.symptom(_late(cause), advice, queue.claimable_since, **words)
 
 
 def _is_between_claims(survey: Survey, queue: str, slots: Slots) -> bool:
     """Return whether slots are free only because calls have just ended, or their worker is new."""
     workers = survey.serving(queue)
-    is_new = any(survey.now - w.started_at < min(RESTART_MS, survey.max_age()) for w in workers)
+    is_new = any(survey.now - w.started_at < min(START_MS, survey.max_age()) for w in workers)
     if is_new or not survey.is_old(max(survey.moved_at(queue), survey.stops.get(queue, 0)), queue):
         return True
     rivals = {name for w in workers if queue not in w.queue_slots for name in w.queues}
@@ -143,7 +151,10 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
         since, limits, calls = _backlog_since(survey, name, slots), queue.limits, slots.calls
         cause = _("its consumers do not keep up")
         advice = _("Add workers or slots, or give slow work its own queue.")
-        if survey.serving(name) and not slots.total:
+        if not survey.has_consumer(name):
+            cause = _("no live worker serves it")
+            advice = unserved_advice(survey.using, name, survey.live)
+        elif survey.serving(name) and not slots.total:
             cause = _("its workers are stopping")
         elif not limits.free_leases:
             cause = _("the slots of its max_in_flight (%(limit)d) are all busy")

@@ -91,6 +91,7 @@ RULES = (
 
     Rule("long_running", HINT, TASK, partial(calls.warnings, code="long_running")),
     Rule("unknown_task", HINT, TASK, partial(calls.warnings, code="unknown_task")),
+    Rule("rejected", HINT, TASK, failures.rejected),
     Rule("unused_event", HINT, TASK, partial(calls.warnings, code="unused_event")),
 
     Rule("other_database", ELSEWHERE, PROJECT, other_databases.stranded_work),

@@ -39,9 +39,6 @@ DEAD_LETTERS_COUNT_MS = 86_400_000
 FROZEN_AFTER_MS = 30_000
 """A worker that has missed two heartbeats is not waited for."""
 
-RESTART_MS = 15_000
-"""The time for which due work may have no worker, unless one has just been stopped."""
-
 
 class Symptom(NamedTuple):
     """The observation of a check. A slow one that `is_usual` stays a warning."""
@@ -114,7 +111,7 @@ class Survey:
         cancellations = for_connection(self.connection).cancellations
         has_discarded = any(queue.discarded for queue in self.queues.values())
         self.discarded = cancellations.stored() if has_discarded else []
-        self.schedules = Schedules(using, due_before=self.now - min(self._max_age, RESTART_MS))
+        self.schedules = Schedules(using, due_before=self.now - self._max_age)
 
     def slow_age(self, queue: str) -> int:
         """Return the milliseconds after which slow work is a problem."""
@@ -139,9 +136,8 @@ class Survey:
         return Symptom(text % words, advice % words, queue, task, schedule, id, lasted_ms)
 
     def outlasts_restart(self, since: int, queue: str = "") -> bool:
-        """Return whether work has had no worker for too long. A deployment gets more time."""
-        is_waiting = self.now - since > RESTART_MS
-        return self.is_old(since, queue) or (is_waiting and self.is_old(self.last_stop))
+        """Return whether work has had no worker for too long."""
+        return self.is_old(since, queue)
 
     @cached_property
     def last_stop(self) -> int:

@@ -18,6 +18,11 @@ def slots_for(queue: str, serving: Iterable[WorkerRecord]) -> int:
     )
 
 
+def receivers_in_slots(queue: str, serving: Iterable[WorkerRecord]) -> int:
+    """Return how many of the queue's slots are certainly blocked by receivers."""
+    return sum(max(0, w.receivers - w.slots + slots_for(queue, [w])) for w in serving)
+
+
 def _competes(queue: str, held: HeldLease, worker: WorkerRecord) -> bool:
     """Return True if the worker's lease occupies a slot that the queue could use."""
     other = held.lease.queue
@@ -52,7 +57,11 @@ class BusySlots:
     def of(self, queue: str, serving: Iterable[WorkerRecord]) -> int:
         """Return how many of the queue's slots in these workers are occupied."""
         return sum(
-            min(self._counts.get(worker.worker, 0), worker.slots)  # the rest is prefetched
+            # The rest is prefetched.
+            min(
+                self._counts.get(worker.worker, 0) + receivers_in_slots(queue, [worker]),
+                worker.slots,
+            )
             + sum(_competes(queue, held, worker) for held in self._leases.get(worker.worker, ()))
             for worker in serving
         )

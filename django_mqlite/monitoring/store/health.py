@@ -20,6 +20,7 @@ from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
 from ...store.limits import LIMIT_COLUMNS, queue_limits
+from ...utils.blame import EXPECTED, FAULTS
 from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
 from .queue_counts import READY, due_behind_keys
 
@@ -37,18 +38,21 @@ DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
 FAILING_STATES = ("active", "locked", "scheduled")
 
 
-def failures_text(join: str, *, failure_times: str) -> str:
+def failures_text(join: str, *, failure_times: str, mark: str) -> str:
     """Return the text of FAILURES. `join` adds the first `limit` of the `rows` of `q` as `m`.
 
-    Dead letters are read twice: the newest could all be too young to prove a lasting failure.
+    Dead letters are read twice: the newest could all be too young to prove a lasting failure. A
+    third sample has the faults that are buried under expected failures. `mark` reads EXPECTED.
     """
+    # The reason comes first, because SQLite has it in the index.
+    is_fault = f"dead_letter_reason IN {FAULTS} AND delivery_count > 0 AND {mark} IS NULL"
     samples = [
         (f"{OF_QUEUE.format(state)} ORDER BY {ORDERS[state]}", SHARE.format(state=state), MAY_FAIL)
         for state in FAILING_STATES
     ]
     samples += [
         (DEAD_LETTERS.format(until), "%(dead_letters)s", "true")
-        for until in ("%(now)s", "%(long_ago)s")
+        for until in ("%(now)s", "%(long_ago)s", f"%(long_ago)s AND {is_fault}")
     ]
     parts = (
         f"""
@@ -57,7 +61,9 @@ def failures_text(join: str, *, failure_times: str) -> str:
                m.dead_letter_reason, {HAS_FAILED} OR m.finished_at > 0,
                CASE WHEN CAST(m.properties AS TEXT) LIKE '%%"scheduled_for":%%'
                     THEN CAST(m.properties AS TEXT) END,
-               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%'
+               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%',
+               m.dead_letter_reason NOT IN {FAULTS} OR {mark} IS NOT NULL,
+               CASE WHEN q.max_in_flight_per_key > 0 OR q.key_rate_count > 0 THEN m.limit_key END
           FROM mqlite_queues AS q {join.format(rows=rows, limit=limit)}
          WHERE NOT q.paused AND {condition}
         """
@@ -106,6 +112,9 @@ class FailedMessage(NamedTuple):
     tick_properties: str | None
     """The properties as JSON, if they may be those of a schedule's tick."""
     has_workflow_role: int | None
+    is_expected: int | None
+    limit_key: str | None
+    """None unless the queue has a limit per key."""
 
 
 class Health(MetaRows, Protocol):
@@ -240,6 +249,7 @@ SQLITE_FAILURES = failures_text(
     failure_times="""
         CASE WHEN json_valid(errors) THEN json_extract(errors, '$[0].failed_at') END,
         CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].failed_at') END""",
+    mark=f"CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].{EXPECTED}') END",
 )
 
 
@@ -254,9 +264,10 @@ POSTGRESQL_FAILURES = failures_text(
     """CROSS JOIN LATERAL (
            SELECT id, subject, content_type, reply_to, properties, state, delivery_count,
                   uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
-                  dead_letter_reason
+                  dead_letter_reason, limit_key
              {rows} LIMIT {limit}) AS m""",
     failure_times="m.errors -> 0 ->> 'failed_at', m.errors -> -1 ->> 'failed_at'",
+    mark=f"errors -> -1 -> '{EXPECTED}'",
 )
 
 

@@ -117,7 +117,7 @@ def _log_dead_lettered(**facts: Any) -> None:
     elif is_mail_queue(facts["queue"]):
         text = "mail #%s of %s has failed: %s %s"
     logger.log(
-        logging.WARNING if is_logged else logging.ERROR,
+        logging.WARNING if is_logged or facts.get("is_expected") else logging.ERROR,
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),

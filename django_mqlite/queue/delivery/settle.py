@@ -27,6 +27,7 @@ from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.notifier import notify_after_commit, notify_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
+from ...utils.blame import FAULTS
 from ...utils.error_text import (
     ErrorDetails,
     describe_error,
@@ -333,9 +334,12 @@ def send_dead_lettered(
     exception = settlement.error if is_error(settlement.error) else None
     is_claimed_task = isinstance(message, Model) and message.content_type == TASK
     letter = _rebuild_letter(settlement) if is_claimed_task else None
+    is_expected = reason not in FAULTS or bool(
+        settlement.details and settlement.details.is_expected
+    )
     signals.send_dead_letter_now(
         message,
-        FailedTask(using, message.id, reason, description, exception, letter),
+        FailedTask(using, message.id, reason, description, exception, letter, is_expected),
         sender=_sender(message),
         worker=message.locked_by,
         logged_traceback=traceback_for_log(message, settlement.details),

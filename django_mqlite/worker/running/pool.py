@@ -89,6 +89,10 @@ class Pool(ABC):
         """True until the receivers of all finished messages have returned."""
         return False
 
+    def in_receivers(self) -> list[Message]:
+        """Return the finished messages that keep a slot for their receivers."""
+        return []
+
     @property
     def is_spent(self) -> bool:
         """True if the pool will never accept another message."""

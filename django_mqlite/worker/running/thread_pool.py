@@ -132,6 +132,9 @@ class ThreadPool(Pool):
     def by_process(self) -> list[list[Message]]:
         return [[*(self._running | self._receivers).values()]]
 
+    def in_receivers(self) -> list[Message]:
+        return list(self._receivers.copy().values())
+
     @property
     def has_receivers(self) -> bool:
         """False if all threads are stuck, so that the process does not wait for one of them."""

@@ -34,6 +34,9 @@ WRITE_INTERVAL = 15.0
 RETRY_INTERVAL = 2.0
 """The shorter interval after a database error."""
 
+RECEIVERS_INTERVAL = 1.0
+"""Seconds between two samples of the slots in which receivers run."""
+
 
 class WorkerEntry:
     """The registration of this worker, which its heartbeats keep alive."""
@@ -45,6 +48,7 @@ class WorkerEntry:
         self._process = this_process()
         self._started_at = self._written_at = timing.now_ms()
         self._next_write, self._is_stopping = 0.0, False
+        self._next_sample, self._sampled, self._receivers = 0.0, set[int](), 0
 
     def set_stopping(self) -> None:
         """Register the worker as stopping at the next refresh()."""
@@ -59,6 +63,15 @@ class WorkerEntry:
         """Bring the next heartbeat forward, because it shows whether an outage has ended."""
         if not concerns_some_rows(error):  # waiting for a locked row would only delay the work
             self._next_write = min(self._next_write, time.monotonic() + RETRY_INTERVAL)
+
+    def count_receivers(self, sample: Callable[[], list[Message]]) -> None:
+        """Register the slots of slow receivers at the next refresh(): no lease shows them."""
+        if (now := time.monotonic()) < self._next_sample:
+            return
+        ids = {message.pk for message in sample() if message.state != State.LOCKED}
+        if (count := len(ids & self._sampled)) != self._receivers:
+            self._receivers, self._next_write = count, 0.0
+        self._sampled, self._next_sample = ids, now + RECEIVERS_INTERVAL
 
     def refresh(
         self, *, in_flight: int, stacks: Callable[[], Stacks] = dict, with_checks: bool = True
@@ -95,6 +108,7 @@ class WorkerEntry:
             started_at=self._started_at,
             reaps=options.reaper,
             is_stopping=self._is_stopping,
+            receivers=min(self._receivers, slots),
         )
         with self.observer.heartbeat(record, stacks, is_last=is_last) as (full_record, write):
             register(options.using, full_record, write)

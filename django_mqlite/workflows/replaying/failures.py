@@ -1,9 +1,14 @@
 """The failed steps that a replay has passed, and which of them a redrive has to try again."""
 
+import json
+import sys
+from collections.abc import Sequence
 from functools import partial
 
-from ...utils.error_text import chain_of
-from ..exceptions import StepFailed
+from ...models import Message
+from ...utils.blame import EXPECTED, FAULTS
+from ...utils.error_text import chain_of, stored_failures
+from ..exceptions import StepFailed, StepOutcome
 from ..journal import Journal
 from ..store import Row
 from .shields import Shields
@@ -25,11 +30,34 @@ class Failures:
         """Failed compensations that are owed in any case if the run dies of their error."""
         self._last_versions: list[str] = []
         self._versions_in_handlers: dict[str, set[str]] = {}
+        self._expected: set[str] = set()
 
     @property
     def is_pending(self) -> bool:
         """True if reach() has to be called even for a step that has succeeded."""
         return bool(self.cancellable or self._unanswered or self._last_versions)
+
+    def judge(self, step: Row, rows: Sequence[Row]) -> None:
+        """Note whether a failed step is free of faults. `rows` are its children, or the step."""
+        if all(self._is_expected(row) for row in rows if row.state == "failed"):
+            self._expected.add(step.name)
+
+    def _is_expected(self, row: Row) -> bool:
+        error = json.loads(row.value or "{}")
+        if row.child is None:
+            return EXPECTED in error
+        if error.get("reason") not in FAULTS:
+            return True
+        child = Message.objects.using(self._journal.using).filter(pk=row.child)
+        errors = self._journal.retrying(child.values_list("errors", flat=True).first)
+        return any(EXPECTED in last for last in stored_failures(errors)[-1:])
+
+    def error_of(self, step: Row, outcomes: Sequence[StepOutcome]) -> StepFailed:
+        """Return the error to raise. A rejection must not hide an earlier fault."""
+        error = StepFailed(step.name, outcomes)
+        earlier = (cause for cause in chain_of(sys.exception()) if isinstance(cause, StepFailed))
+        error.is_expected = step.name in self._expected and all(e.is_expected for e in earlier)
+        return error
 
     def add(self, step: Row) -> None:
         """Track a step that raises StepFailed, according to the blocks that enclose it."""

@@ -69,8 +69,8 @@ def test_reported_dead_letter_has_the_stored_errors(queue, monkeypatch, earlier)
 
     Message.objects.settle(message, REJECTED, error=error)
 
-    *_, exception, letter = send.call_args.args[1]
-    assert (exception, letter.errors) == (error, row_of(message)["errors"])
+    failed = send.call_args.args[1]
+    assert (failed.exception, failed.letter.errors) == (error, row_of(message)["errors"])
 
 
 @pytest.mark.parametrize("is_held", [True, False])

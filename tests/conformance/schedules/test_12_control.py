@@ -520,12 +520,12 @@ def problems():
 @pytest.mark.rule("12.8")
 def test_overdue_schedule_is_a_problem_of_health_and_doctor(declare, clock):
     declare()
-    clock.advance(60 + 15)
+    clock.advance(60 + 60)
     assert problems() == []
 
     clock.advance(1)
 
-    text = "Schedule s has been due for 16 s, and no worker has dispatched it."
+    text = "Schedule s has been due for 1 min 1 s, and no worker has dispatched it."
     assert problems() == [("overdue", text)]
     assert f"PROBLEM: {text}\n" in failed("health")
     (finding,) = (f for f in diagnose("default", thorough=False).findings if f.text == text)

@@ -396,11 +396,11 @@ def test_stray_due_rows_enqueue_nothing_and_are_deleted(clock):
 
 def test_health_names_some_overdue_schedules_and_counts_the_others(clock):
     schedulable.fill(25)
-    clock.advance(3_600 + 15)
+    clock.advance(3_600 + 60)
     assert problems() == {}
     clock.advance(1)
 
     reported = health("default").found
 
     assert len(reported) == 10
-    assert reported[-1].text.startswith("Schedule s10009, like 15 more, has been due for 16 s")
+    assert reported[-1].text.startswith("Schedule s10009, like 15 more, has been due for 1 min 1 s")

@@ -439,10 +439,11 @@ def test_silent_worker_is_named(clock):
 @pytest.mark.parametrize(("died", "seconds"), [(True, 60), (False, 300)], ids=["crash", "stop"])
 def test_deployment_gets_more_time_than_a_crash(settings, monkeypatch, clock, died, seconds):
     monkeypatch.setitem(handlers._handlers, "jobs", handlers.Handler(queue="jobs", function=print))
-    settings.MQLITE = {"HEALTH_MAX_AGE": 300}
+    settings.MQLITE = {"HEALTH_MAX_AGE": 300, "QUEUES": {"jobs": {"health_max_age": 900}}}
+    enqueue("jobs", None)
+    clock.advance(300)
     register("default", record())
     unregister("default", "w1", died=died)
-    enqueue("jobs", None)
     clock.advance(seconds)
     assert find_problems("default") == []
 

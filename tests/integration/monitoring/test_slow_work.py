@@ -255,7 +255,7 @@ def test_other_consumer_serves_a_queue_until_it_stops(clock, monkeypatch, consum
 
     (problem,) = find_problems("default")
     assert problem.code == "unserved"
-    assert problem.advice.startswith("Start the program that consumes it")
+    assert problem.advice.endswith("start the program that consumes it, or write a handler.")
 
 
 def test_ticks_that_expired_behind_a_call_do_not_age_after_it(tick, clock):
@@ -535,7 +535,7 @@ def test_alert_mail_has_a_short_subject_and_the_details_in_its_body(clock, mailo
 
     (mail,) = mailoutbox
     assert mail.subject == "[Django] ERROR: problem unserved has begun: jobs"
-    assert "Queue jobs has work that is due, but no live worker serves it.\nStart" in mail.body
+    assert "Queue jobs has work that is due, but no live worker serves it.\nIf you" in mail.body
     assert mail.alternatives == []
 
 

@@ -99,7 +99,8 @@ def test_redrive_moves_messages_into_another_queue_at_a_rate(letters):
 
 
 @pytest.mark.usefixtures("message_words")
-def test_redrive_of_a_whole_queue_asks_with_count_and_destination(letters, reply):
+def test_redrive_of_a_whole_queue_asks_with_count_and_destination(letters, reply, start_worker):
+    start_worker("others")
     reply("y\n")
     stdout, stderr = io.StringIO(), io.StringIO()
 

@@ -10,14 +10,12 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import health
 from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.monitoring.health.project import LARGE_WAL
-from django_mqlite.monitoring.health.survey import RESTART_MS
 from django_mqlite.queue.workers import LIVE_WITHIN_MS
 from django_mqlite.utils.engines import engine_of
 from tests.support.operations import claim_one, enqueue_and_claim
 
 from .calls import answer, failed, mqlite
 
-RESTART = RESTART_MS / 1_000
 UNSERVED = "Queue jobs has work that is due, but no live worker serves it."
 LATE = "Queue jobs has had work due for 1 min 1 s: "
 
@@ -70,7 +68,11 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
 
     assert (document["healthy"], document["problems"]) == (False, [UNSERVED])
     assert document["oldest_due_age"] == 61
-    advice = "Start the program that consumes it, or add a handler or task for it."
+    advice = (
+        "If you have renamed it, keep the old name in MQLITE['QUEUES'] and in any `@handler` "
+        "until it is empty, and restart the workers. Otherwise, start the program that "
+        "consumes it, or write a handler."
+    )
     assert document["details"] == [
         {
             "code": "unserved",
@@ -90,10 +92,10 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
 @pytest.mark.parametrize(
     ("age", "workers", "problem"),
     [
-        (RESTART, [], None),
-        (RESTART + 0.001, [], UNSERVED),
-        (RESTART + 1, [["more-jobs"]], UNSERVED),
-        (RESTART + 1, [[]], UNSERVED),
+        (60, [], None),
+        (60.001, [], UNSERVED),
+        (61, [["more-jobs"]], UNSERVED),
+        (61, [[]], UNSERVED),
         (60, [["jobs"]], None),
         (61, [["jobs"]], f"{LATE}its workers do not claim it, although 1 of 1 slots are free."),
     ],

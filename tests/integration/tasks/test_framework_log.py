@@ -8,6 +8,7 @@ import pytest
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.task_backend.compat import signals
+from django_mqlite.worker.upkeep.registry import release_all
 
 from . import calls
 
@@ -89,12 +90,15 @@ def test_failure_outside_an_attempt_logs_one_error(
 ):
     if signals.__name__ != "django_tasks.signals":  # other tests also import the backport
         monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
-    message = Message.objects.enqueue("default", body, content_type=TASK, subject=path)
+    message = Message.objects.enqueue(
+        "default", body, content_type=TASK, subject=path, max_delivery_count=1
+    )
+    Message.objects.claim("default", worker="w1")
 
-    Message.objects.discard(message.pk)
+    release_all("default", "w1", "its worker process is dead")
 
     assert errors(caplog) == [logger]
-    assert f"task #{message.pk} of default ({path}) has failed: Discarded" in caplog.text
+    assert f"task #{message.pk} of default ({path}) has failed: MaxDelivery" in caplog.text
 
 
 def test_dead_letter_of_an_unknown_task_has_one_traceback(tasks_queue, run_all, caplog):

@@ -99,7 +99,7 @@ def test_failure_is_logged_although_success_is_not(tasks_queue, finish, log_like
     result = finish(calls.reject)
 
     assert [(record.levelname, record.args[0]) for record in handler.buffer] == [
-        ("ERROR", result.id)
+        ("WARNING", result.id)
     ]
 
 

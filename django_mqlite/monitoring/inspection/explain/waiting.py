@@ -20,7 +20,7 @@ from ....utils.formatting import (
     format_time,
     state_label,
 )
-from ...statistics.slots import slots_for
+from ...statistics.slots import receivers_in_slots, slots_for
 from .context import (
     ExplainContext,
     commands_for,
@@ -165,6 +165,16 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
         )
         facts["longest"], words = longest.lease.id, {"duration": format_duration(longest.ran_ms)}
         return explanation_of(message, "no_free_slot", text + _ahead_text(context), words, **facts)
+    if 0 < slots <= len(context.held) + (count := receivers_in_slots(message.queue, serving)):
+        text = _("signal receivers or log handlers block %(count)d of %(slots)d slots")
+        return explanation_of(
+            message,
+            "no_free_slot",
+            text + _ahead_text(context),
+            {"count": count},
+            longest=None,
+            **facts,
+        )
     if context.key:
         return _at_limit(message, context, context.key)
     text = ngettext(

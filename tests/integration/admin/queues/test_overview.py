@@ -227,7 +227,7 @@ def test_schedules_that_are_overdue_failing_or_paused_are_shown(
     clock.advance(60)
     dispatcher.poll()
     Message.objects.all().delete()
-    clock.advance(80)
+    clock.advance(121)
 
     assert notices(text_of(viewer.get(QUEUES))) == [
         "alarm Schedule a is overdue",

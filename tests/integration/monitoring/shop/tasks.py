@@ -6,8 +6,9 @@ from pathlib import Path
 
 from django.dispatch import receiver
 
-from django_mqlite import handler, periodic, task
+from django_mqlite import Reject, handler, periodic, task
 from django_mqlite.signals import problem_began, problem_ended
+from django_mqlite.task_backend.compat import signals
 
 
 def is_planted(fault):
@@ -31,6 +32,12 @@ def confirm(): ...
 @task
 def charge():
     fail_if("charge")
+
+
+@task(max_attempts=1)
+def read_upload():
+    fail_if("storage")
+    raise Reject("InvalidFile")
 
 
 @task(takes_context=True)
@@ -88,3 +95,10 @@ def apply_event(message):
 def record_signal(sender, *, signal, using, problem, **facts):
     with Path(os.environ["SHOP_FAULTS"], "signals").open("a") as file:
         file.write(f"{'began' if signal is problem_began else 'ended'} {problem.key}\n")
+
+
+if is_planted("receiver"):
+
+    @receiver(signals.task_finished)
+    def notify_chat(sender, **facts):
+        hang_if("receiver")

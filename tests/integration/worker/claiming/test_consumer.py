@@ -491,6 +491,9 @@ class FakeEntry:
     def delivery_ended(self, message, ended_ms, outcome):
         self.states.append((message.pk, message.state))
 
+    def count_receivers(self, sample):
+        pass
+
     def refresh(self, *, in_flight, stacks, with_checks):
         pass
 

@@ -1,0 +1,47 @@
+"""The advice for a queue that no worker serves, and the warning for a retry into one."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from django.utils.translation import gettext as _
+
+from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
+from ...handlers import get_handlers
+from ...queue.workers import live_workers
+from ...types import WorkerRecord
+from .explain.context import commands_for
+from .explain.message import has_handler
+
+
+def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str:
+    """Return the step that gives the queue a consumer."""
+    if not has_handler(using, queue):
+        return _(
+            "If you have renamed it, keep the old name in MQLITE['QUEUES'] and in any `@handler` "
+            "until it is empty, and restart the workers. Otherwise, start the program that "
+            "consumes it, or write a handler."
+        )
+    advice = _("Start `%(command)s`.")
+    if any(worker.queues for worker in live):
+        advice = _("Add it to the `%(flag)s` of a worker, or restart the workers if it is new.")
+    return advice % commands_for(queue)
+
+
+def unserved_warnings(using: str, queues: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each of these queues in which retried work would wait for a worker."""
+    text = _("Queue %(queue)s has no live worker.")
+    workers = [worker for worker in live_workers(using) if worker.queues and not worker.is_stopping]
+    served = {queue for worker in workers for queue in worker.queues}
+    for queue in sorted(set(queues) - served):
+        if not (workers and _is_dormant(using, queue)):
+            yield f"{text % {'queue': queue}} {unserved_advice(using, queue, workers)}"
+
+
+def _is_dormant(using: str, queue: str) -> bool:
+    """Return whether the queue has tasks, and workers register for it only on finding one."""
+    with suppress(Exception):  # `health` reports a broken module
+        declared = open_queues() | created_queues(using)
+        return queue in declared - {*get_handlers(), *queues_of_tasks()} and has_handler(
+            using, queue
+        )
+    return False

@@ -1,0 +1,40 @@
+"""Distinguish a fault from an *expected* failure: refused input, or work that was called off.
+
+An expected failure is at most a warning, because any visitor of a site can cause one.
+"""
+
+from ..exceptions import Reject
+from .foreign_code import call_guarded
+
+RAISED_FAULTS = (
+    "Compensated", "InDoubt", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
+    "MessageTooLarge", "NotATask", "ReturnValueRefused", "StepFailed", "UnknownTask",
+    "WorkflowError",
+)  # fmt: skip
+"""The reasons with which the package itself raises Reject for a fault."""
+
+FAULTS = (
+    *RAISED_FAULTS, "MailUnconfirmed", "MaxDeliveryCountExceeded", "NotRetried", "TaskFailed",
+    "TimeLimitExceeded", "TTLExpired", "Unreadable", "WorkerLost",
+)  # fmt: skip
+"""The reasons of dead letters that are faults, unless their last error is marked as EXPECTED."""
+
+EXPECTED = "expected"
+"""The key that marks a stored error."""
+
+
+class JudgedError(Exception):
+    """An error of the package that is expected or not, depending on its cause."""
+
+    is_expected = False
+
+
+def is_expected(error: object) -> bool:
+    """Return whether the exception is an expected failure. Never raises."""
+    return call_guarded(lambda: _is_expected(error), lambda broken: False)
+
+
+def _is_expected(error: object) -> bool:
+    if isinstance(error, JudgedError):
+        return error.is_expected
+    return isinstance(error, Reject) and getattr(error, "reason", "") not in RAISED_FAULTS
