@@ -69,7 +69,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_metrics",
     "integration/monitoring/test_problems", "integration/monitoring/test_production",
     "integration/monitoring/test_quiet_", "integration/monitoring/test_slow_work",
-    "integration/monitoring/test_sentry",
+    "integration/monitoring/test_sentry", "integration/monitoring/test_wrong_clock",
     "integration/monitoring/test_tracing",
     "integration/monitoring/test_bad_input", "integration/monitoring/test_causes",
     "integration/testing/test_drain",

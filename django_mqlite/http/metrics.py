@@ -215,7 +215,7 @@ class DatabaseCollector(Collector):
         yield _gauge(
             "django_mqlite_worker_slots_busy",
             "Messages that the live workers are handling.",
-            sum(min(busy.get(worker.worker, 0), worker.slots) for worker in workers),
+            sum(min(busy.get(w.worker, 0) + w.receivers, w.slots) for w in workers),
         )
         yield _queue_gauges(
             "django_mqlite_queue_workers",

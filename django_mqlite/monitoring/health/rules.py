@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext_lazy as _
 
-from . import calls, database, failures, other_databases, project, queues, schedules
+from . import calls, clock, database, failures, other_databases, project, queues, schedules
 from .survey import Survey, Symptom
 
 FATAL = "fatal"
@@ -49,6 +49,8 @@ RULES = (
          _("tasks or schedules cannot be loaded")),
     Rule("database_fails", STOPPED, PROJECT, database.unwritable,
          _("the database accepts no writes")),
+    Rule("clock_set_back", STOPPED, PROJECT, clock.stopped_schedules,
+         _("schedules have stopped because the clock was set back")),
     Rule("large_wal", STOPPED, PROJECT, project.large_wal, _("the write-ahead log is too large")),
     Rule("long_transaction", STOPPED, PROJECT, project.long_transaction,
          _("a transaction has been open for too long")),
@@ -58,6 +60,7 @@ RULES = (
          _("queue %(queue)s waits for a discarded call")),
     Rule("late", STOPPED, QUEUE, queues.unswept, _("queue %(queue)s is late")),
     Rule("late", STOPPED, QUEUE, queues.unclaimed, _("queue %(queue)s is late")),
+    Rule("late", STOPPED, QUEUE, clock.stopped_messages, _("queue %(queue)s is late")),
     Rule("stuck", STOPPED, QUEUE, calls.behind_stopped,
          _("queue %(queue)s is stuck behind a call")),
     Rule("late", SLOW, QUEUE, queues.backlog, _("queue %(queue)s has a backlog")),

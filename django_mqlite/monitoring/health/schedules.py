@@ -45,7 +45,7 @@ def _declared(survey: Survey) -> Iterator[tuple[str, Schedule, ScheduleRecord | 
 
 def _overdue_ticks(survey: Survey) -> dict[str, int]:
     ticks = {n: s.ticks.after(r.position) for n, s, r in _declared(survey) if r and not r.error}
-    return {name: at for name, at in ticks.items() if at and survey.outlasts_restart(at)}
+    return {name: at for name, at in ticks.items() if at and survey.is_old(at)}
 
 
 def _errors_of_workers(survey: Survey) -> list[str]:
@@ -119,7 +119,7 @@ def overdue(survey: Survey) -> Iterator[Symptom]:
         "schedule."
     )
     declared = {} if _errors_of_workers(survey) else _overdue_ticks(survey)
-    created = {name: at for name, at in survey.schedules.due.items() if survey.outlasts_restart(at)}
+    created = {name: at for name, at in survey.schedules.due.items() if survey.is_old(at)}
     for name, subject in _listed(declared, created):
         advice = log_advice if any(worker.reaps for worker in survey.live) else _start_advice()
         time = survey.age(declared.get(name) or created[name])

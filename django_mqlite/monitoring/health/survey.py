@@ -28,6 +28,7 @@ from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
+from ..store.clock import clock_store
 from ..store.health import STOPS, health_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
@@ -97,11 +98,14 @@ class Survey:
         self.workers = registered_workers(using)
         self.live, self.silent = split_by_life(self.workers)
         self.now, self.counts = timing.now_ms(), cache(self._counts)
+        self.horizon = self.now + timing.CLOCK_TOLERANCE_MS
+        """Later times come from a clock that ran ahead. They are not signs of recent activity."""
         # On SQLite, a transaction would take the write lock.
         is_server = self.connection.vendor == "postgresql"
         with transaction.atomic(using) if is_server else nullcontext():
             self._store.avoid_jit()
             self.queues = self._store.due_queues(now=self.now)
+            self.future_messages = clock_store(self.connection).future_messages(after=self.horizon)
             self.failures = self._store.failures(
                 now=self.now,
                 long_ago=self.now - self._max_age - 1,
@@ -135,17 +139,13 @@ class Survey:
         id, lasted_ms = words.get("id"), math.inf if since is None else self.now - since
         return Symptom(text % words, advice % words, queue, task, schedule, id, lasted_ms)
 
-    def outlasts_restart(self, since: int, queue: str = "") -> bool:
-        """Return whether work has had no worker for too long."""
-        return self.is_old(since, queue)
-
     @cached_property
     def last_stop(self) -> int:
-        return self._store.last_stop()
+        return at if (at := self._store.last_stop()) <= self.horizon else 0
 
     @cached_property
     def stops(self) -> Mapping[str, int]:
-        return self._store.times(STOPS)
+        return {queue: at for queue, at in self._store.times(STOPS).items() if at <= self.horizon}
 
     @cached_property
     def gone(self) -> list[WorkerRecord]:
@@ -174,11 +174,12 @@ class Survey:
         times = [call.locked_at for call in self.running if call.queue == queue]
         times += [call.discarded_at for call in self.discarded if call.queue == queue]
         times += [worker.succeeded_at.get(queue, 0) for worker in self.live]
+        times = [at for at in times if at <= self.horizon]
         return max(*times, *(self._settles.get((queue, of_worker), 0) for of_worker in (0, 1)))
 
     @cached_property
     def _settles(self) -> Mapping[tuple[str, int], int]:
-        return self._store.last_settles(since=self.now - self._max_age)
+        return self._store.last_settles(since=self.now - self._max_age, until=self.horizon)
 
     @cached_property
     def running(self) -> list[RunningMessage]:

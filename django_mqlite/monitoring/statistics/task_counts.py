@@ -14,6 +14,7 @@ from itertools import accumulate, zip_longest
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from ...timing import CLOCK_TOLERANCE_MS
 from ...types import DeliveryTimes
 from .delivery_stats import OUTCOMES, DurationTotals, middle_of_class
 
@@ -147,7 +148,7 @@ class TaskCounts:
 
 def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
     """Return the sum of the counts, with the periods of the last day."""
-    since = DAY.since(now)
+    since, all_counts = DAY.since(now), [_backdated(counts, now=now) for counts in all_counts]
     periods = [p for counts in all_counts for p in counts.periods if p.began_ms >= since]
     runs = sorted((run for counts in all_counts for run in counts.last_runs), reverse=True)
     succeeded_at = max((counts.last_success_ms for counts in all_counts), default=0)
@@ -164,6 +165,23 @@ def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
         run_classes=_added(counts.run_classes for counts in all_counts),
         wait_ms=sum(counts.wait_ms for counts in all_counts),
         run_ms=sum(counts.run_ms for counts in all_counts),
+    )
+
+
+def _backdated(counts: TaskCounts, *, now: int) -> TaskCounts:
+    """Move the times of a clock that ran ahead to before the last heartbeat.
+
+    A success in the future would hide every failure until then.
+    """
+
+    def dated(at: int) -> int:
+        return now - 30_000 if at > now + CLOCK_TOLERANCE_MS else at
+
+    return replace(
+        counts,
+        last_success_ms=dated(counts.last_success_ms),
+        failing_since_ms=dated(counts.failing_since_ms),
+        last_runs=[run._replace(ended_at=dated(run.ended_at)) for run in counts.last_runs],
     )
 
 

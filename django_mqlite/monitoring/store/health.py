@@ -168,13 +168,15 @@ class Health(MetaRows, Protocol):
         SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS}
           FROM (SELECT queue, lock_token, expires_at FROM mqlite_settlement_receipts
                  WHERE expires_at >= %(since)s + {RECEIPT_LIFE_MS}
+                   AND expires_at <= %(until)s + {RECEIPT_LIFE_MS}
                  ORDER BY expires_at DESC LIMIT 100000) AS newest
          GROUP BY 1, 2
     """)
 
-    def last_settles(self, *, since: int) -> dict[tuple[str, int], int]:
+    def last_settles(self, *, since: int, until: int) -> dict[tuple[str, int], int]:
         """Return the time of the last settle, by queue and by whether a worker has made it."""
-        return {row[:2]: row[2] for row in self.LAST_SETTLES.all(self.connection, since=since)}
+        rows = self.LAST_SETTLES.all(self.connection, since=since, until=until)
+        return {row[:2]: row[2] for row in rows}
 
     def failures(
         self, *, now: int, long_ago: int, died_after: int, limit: int
@@ -236,7 +238,7 @@ class Health(MetaRows, Protocol):
 
 def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
     """Return when the rate allowed a claim again; 0 unless the last claim used up most tokens."""
-    if limits.bucket is None or not taken_at:
+    if limits.bucket is None or limits.bucket.is_restarted or not taken_at:
         return 0
     rate = limits.bucket.rate
     if 2 * (level // rate.period_ms) >= rate.count:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from django import urls
 from django.utils import timezone, translation
 
+from ...utils.sentry import start_sentry_trace
 from .cache_clients import CacheClients
 
 T = TypeVar("T")
@@ -40,6 +41,7 @@ def _copy(context: Context, mutable: dict[ContextVar[Any], Any]) -> Context:
     context = context.copy()
     for variable, value in mutable.items():
         context.run(variable.set, copy(value))
+    context.run(start_sentry_trace)
     return context
 
 

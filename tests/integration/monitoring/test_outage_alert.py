@@ -300,7 +300,7 @@ def test_workers_and_restarts_send_one_mail_despite_refusals(shop, settings, mon
 
     wait_until(lambda: "database_fails" in shop.signals("ended"), "the end of the alert")
     wait_until(lambda: status() == 200, "the recovery")
-    assert ("read-only transaction" if IS_POSTGRESQL else "database is locked") in mail
+    assert ("read-only" if IS_POSTGRESQL else "database is locked") in mail.replace("=\r\n", "")
     assert outage_mails(shop) == [mail]
     assert shop.signals("began").count("database_fails") == 1
     assert len(shop.logged("ERROR.*database")) == 1

@@ -165,7 +165,7 @@ def test_list_needs_no_query_per_row(
     Message.objects.enqueue("jobs", 1)
 
     # The overview also looks for problems, and reads the counts of tasks.
-    for_problems = 13 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
+    for_problems = 15 + 6 * (connection.vendor == "postgresql") if url.endswith("/queue/") else 0
 
     for_errors = url == DEAD_LETTERS  # their groups, or the search for a class
 

@@ -517,7 +517,7 @@ def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue
             Message.objects.enqueue(f"queue-{turn}-{number}", 1)
 
     on_server = 6 * (connection.vendor == "postgresql")  # its state, and a transaction
-    assert counts[0] == counts[1] <= 23 + on_server
+    assert counts[0] == counts[1] <= 25 + on_server
 
 
 def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, make_queue, clock):
