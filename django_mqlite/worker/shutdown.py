@@ -44,7 +44,7 @@ class Shutdown:
         """True if a signal made a request; the process may have requested shutdown by itself."""
         self.deadline = math.inf
         """The monotonic time after which no handler is awaited, whatever the shutdown timeout."""
-        self._requested_at = math.inf
+        self.requested_at = math.inf
         self._event = Event()
         self._wake_callbacks: list[Callable[[], None]] = []
         self._exit_callbacks: list[Callable[[], None]] = []
@@ -56,7 +56,7 @@ class Shutdown:
     def request(self, *, failed: bool = False) -> None:
         """Request shutdown; if `failed` is true, the process exits with code 1."""
         self.failed = self.failed or failed
-        self._requested_at = min(self._requested_at, time.monotonic())
+        self.requested_at = min(self.requested_at, time.monotonic())
         self._event.set()
         for wake in self._wake_callbacks:
             wake()
@@ -68,7 +68,7 @@ class Shutdown:
 
     def seconds_left(self, timeout: float) -> float:
         """Return the rest of a timeout that counts from the first request; it may be negative."""
-        return min(self._requested_at + timeout, self.deadline) - time.monotonic()
+        return min(self.requested_at + timeout, self.deadline) - time.monotonic()
 
     def on_request(self, wake: Callable[[], None]) -> None:
         """Call `wake` when shutdown is requested."""

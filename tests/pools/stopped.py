@@ -27,7 +27,7 @@ def like_a_shell():
 
 
 def like_ffmpeg():
-    subprocess.run(program("trap 'exit 255' TERM INT"), check=True)
+    subprocess.run([*program("trap 'exit 255' TERM INT"), "ffmpeg"], check=True)
 
 
 def own_error():
@@ -73,6 +73,22 @@ def failing_with_a_helper():
             failing()
         finally:
             helper.terminate()
+
+
+def like_ssh():
+    subprocess.run(program(last="exit 255"), check=True)
+
+
+def terminating():
+    tolerant()
+    process = subprocess.Popen(["sleep", "600"])
+    process.terminate()
+    raise subprocess.CalledProcessError(process.wait(), process.args)
+
+
+def failing_long_after_a_signal():
+    subprocess.call("kill $$", shell=True)
+    failing()
 
 
 def run(name):

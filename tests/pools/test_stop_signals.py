@@ -114,17 +114,19 @@ def test_success_and_celery_task_without_acks_late_are_not_repeated(pool, databa
 
 
 @pools("threads")
-def test_other_failures_during_a_shutdown_count(pool, database):
-    stopped.plain.enqueue("failing")
-    stopped.plain.enqueue("failing_with_a_helper")
-    worker, _ = start(pool, 2)
+def test_other_failures_during_a_shutdown_count(pool, database, set_constants):
+    set_constants({DELAY: 0})
+    ways = "failing", "failing_with_a_helper", "failing_long_after_a_signal", "like_ssh"
+    for way in (*ways, "terminating"):
+        stopped.plain.enqueue(way)
+    worker, _ = start(pool, 5)
 
     worker.terminate()
     worker.wait_said("no more claims")
     database.go_on()
 
     assert worker.exit_code() == 0
-    assert counts(database) == [("dead_lettered", 1, 0)] * 2
+    assert counts(database) == [("dead_lettered", 1, 0)] * 5
 
 
 @pools("threads")

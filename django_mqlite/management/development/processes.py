@@ -2,6 +2,7 @@
 
 import os
 import secrets
+import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -107,6 +108,7 @@ def run_together(
         TemporaryDirectory(prefix="mqlite-") as directory,
         _guarded() as environment,
     ):
+        shutdown.on_exit_now(partial(shutil.rmtree, directory, ignore_errors=True))
         ready_file = Path(directory, "ready")
         environment[READY_FILE] = str(ready_file)
         server = RestartingProcess(lambda: Popen(server_command, env=environment), code)  # noqa: S603 - manage.py
