@@ -18,6 +18,7 @@ from .failures import (
     refusal_of_recipients,
     summary_of,
 )
+from .replies import MANDRILL_ACCOUNT
 from .stored import StoredEmail
 from .traffic import Traffic
 
@@ -129,7 +130,8 @@ def _anymail_attempt(email: Any, error: Exception | None, *, provider: str) -> A
         return attempt
     if "failed" not in statuses:
         summary = f"status {', '.join(sorted(statuses))}"
-        attempt.failure = Failure(Verdict.REFUSED, error, summary, is_expected=True)
+        is_expected = not MANDRILL_ACCOUNT.search(str(getattr(response, "text", "")))
+        attempt.failure = Failure(Verdict.REFUSED, error, summary, is_expected=is_expected)
     elif (failure := failure_of(error, response)).verdict != Verdict.UNREADABLE:
         attempt.failure = failure
     else:

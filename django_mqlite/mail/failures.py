@@ -10,6 +10,7 @@ from .replies import (
     ABOUT_MAILBOX,
     ABOUT_SENDER,
     FULL_MAILBOX,
+    GREYLISTED,
     blames_account,
     blames_input,
     blames_mail,
@@ -92,10 +93,10 @@ def failure_of(error: Exception, response: Any = None) -> Failure:
         text = _last_line(error.smtp_error)
         # In this reply, an unknown address is that of the sender. The code 552 refuses the size.
         is_sender = isinstance(error, SMTPSenderRefused) and error.smtp_code != 552
-        is_expected = blames_input(text) and not is_sender
-        return Failure(
-            _smtp_verdict(error), error, summary_of(error), wording_of(text), is_expected
-        )
+        verdict = _smtp_verdict(error)
+        is_about_mail = verdict <= Verdict.DEFERRED or bool(GREYLISTED.search(text))
+        is_expected = is_about_mail and blames_input(text) and not is_sender
+        return Failure(verdict, error, summary_of(error), wording_of(text), is_expected)
     response = getattr(error, "response", None) if response is None else response
     if isinstance(response, Mapping) and "ResponseMetadata" in response:
         return _ses_failure(error, response)
@@ -135,8 +136,8 @@ def refusal_of_recipients(error: Exception, replies: Collection[Reply]) -> Failu
 def _blames_recipient(code: int, reply: bytes | str) -> bool:
     """Return whether the reply to RCPT is clear. The code 501 refuses the syntax of the address."""
     text = without_names(reply)
-    is_malformed = code == 501 and not ABOUT_SENDER.search(text)
-    return is_malformed or bool(FULL_MAILBOX.search(text)) or blames_input(text)
+    is_about_address = code == 501 or bool(FULL_MAILBOX.search(text))
+    return (is_about_address and not ABOUT_SENDER.search(text)) or blames_input(text)
 
 
 def is_recipient_limit(code: int, reply: bytes | str) -> bool:
@@ -199,7 +200,9 @@ def _ses_failure(error: Exception, response: Mapping[str, Any]) -> Failure:
     else:
         verdict = Verdict.UNAVAILABLE
     summary = f"SES {', '.join(sorted(map(str, codes)))}"
-    return Failure(verdict, error, summary, wording_of(without_names(text)))
+    text = without_names(text)
+    is_expected = verdict == Verdict.REFUSED and blames_input(text)
+    return Failure(verdict, error, summary, wording_of(text), is_expected)
 
 
 def _verdict_by_class(error: Exception) -> Verdict:

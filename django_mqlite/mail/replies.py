@@ -47,13 +47,20 @@ FULL_MAILBOX = re.compile(r"\b[45]\.2\.2\b|mailbox.*(full(?!y)|quota)|over.?quot
 ABOUT_MAILBOX = re.compile(r"\b[45]\.2\.1\b|mailbox|inbox|\buser (is|has|account)", re.IGNORECASE)
 GREYLISTED = re.compile(r"gr[ae]y.?list", re.IGNORECASE)
 BAD_RECIPIENT = re.compile(
-    r"\b4\.(1\.[123]|2\.[01])\b|mailbox (is )?(unavailable|not found|disabled)|domain not found"
+    r"\b4\.(1\.[123]|2\.1)\b|mailbox (is )?(unavailable|not found|disabled)|domain not found"
     r"|(bad|inactive|invalid|no such|unknown) (mailbox|recipient)|marked as inactive"
-    r"|(mailbox|recipient|user) (not found|does not exist)|need fully-qualified address"
-    r"|\bto\W* (parameter|address)",
+    r"|(mailbox|recipient|user) (not found|does not exist)"
+    r"|need fully-qualified address|illegal address"
+    r"|(?<!-)\bto\W* (parameter|address)",
     re.IGNORECASE,
 )
-ABOUT_SENDER = re.compile(r"\b[45]\.1\.[78]\b|sender|\bfrom\W* (address|parameter)", re.IGNORECASE)
+ABOUT_SENDER = re.compile(
+    r"\b[45]\.1\.[78]\b|sender|\bfrom\W* (address|parameter)"
+    r"|\b5\.7\.\d|helo|client host",
+    re.IGNORECASE,
+)
+MANDRILL_ACCOUNT = re.compile(r'"reject_reason":\s*"(unsigned|invalid-sender|test-mode-limit)"')
+"""The faults of the account that Mandrill reports as a rejected recipient."""
 
 
 def without_names(reply: bytes | str) -> str:

@@ -14,8 +14,8 @@ RAISED_FAULTS = (
 """The reasons with which the package itself raises Reject for a fault."""
 
 FAULTS = (
-    *RAISED_FAULTS, "MailUnconfirmed", "MaxDeliveryCountExceeded", "NotRetried", "TaskFailed",
-    "TimeLimitExceeded", "TTLExpired", "Unreadable", "WorkerLost",
+    *RAISED_FAULTS, "MailUnconfirmed", "MaxDeliveryCountExceeded", "NotRetried", "RetryNotSent",
+    "TaskFailed", "TimeLimitExceeded", "TTLExpired", "Unreadable", "WorkerLost",
 )  # fmt: skip
 """The reasons of dead letters that are faults, unless their last error is marked as EXPECTED."""
 

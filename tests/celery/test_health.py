@@ -62,3 +62,16 @@ def test_rejections_and_expected_errors_are_no_problem(clock, task, error, expec
     clock.advance(61)
 
     assert [problem.code for problem in find_problems("default")] == expected
+
+
+def test_retry_that_cannot_be_sent_is_a_problem(clock, task):
+    def fetch(self):
+        raise self.retry(kwargs={"unknown": 1})
+
+    broken = task(fetch, bind=True)
+    for _ in range(3):
+        broken.delay()
+    drain()
+    clock.advance(61)
+
+    assert [problem.code for problem in find_problems("default")] == ["task_fails"]

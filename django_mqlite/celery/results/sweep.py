@@ -46,6 +46,7 @@ REVOCATIONS = {"Discarded": "revoked", "Deleted": "revoked", "TTLExpired": "expi
 ERRORS = {
     "NotATask": exceptions.InvalidTaskError,
     "Rejected": exceptions.Reject,
+    "RetryNotSent": exceptions.Reject,
     "TimeLimitExceeded": exceptions.TimeLimitExceeded,
     "UnknownTask": exceptions.NotRegistered,
     "WorkerLost": exceptions.WorkerLostError,

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import partial, wraps
 from inspect import iscoroutine
 from threading import Lock
+from traceback import walk_tb
 from types import SimpleNamespace
 from typing import Any
 
@@ -192,7 +193,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
                 write_records(lambda records: records.forget_postponements(id, keep=keep))
             else:
                 description = text_of(self.retval.reason or "")
-                run.outcome = Rejection(reason="Rejected", description=description)
+                run.outcome = Rejection(reason=_reason_of(self.retval), description=description)
                 run.error = self.retval
             run.commit()
         super().handle_reject(task, req, **options)
@@ -204,6 +205,12 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
         # Celery would store a second outcome, and call the errbacks and on_failure again.
         logger.error("a hook of task %r has failed", task.name, exc_info=self.retval)
         return None
+
+
+def _reason_of(reject: Exception) -> str:
+    """Return a fault's reason if Celery has raised Reject itself, because a retry was not sent."""
+    *_, (origin, _) = walk_tb(reject.__traceback__)
+    return "RetryNotSent" if origin.f_globals.get("__name__") == Task.__module__ else "Rejected"
 
 
 def _ending(task_id: str) -> TaskRun | None:

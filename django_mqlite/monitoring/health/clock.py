@@ -32,7 +32,7 @@ def stopped_schedules(survey: Survey) -> Iterator[Symptom]:
             "the same for any others. Ticks that ran while the clock was ahead then run again."
         )
         listed = ", ".join(names[:MAX_LISTED]) + ", …" * (len(names) > MAX_LISTED)
-        time = format_time(max(positions.values()), now=survey.now)
+        time = format_time(min(positions.values()), now=survey.now)
         yield survey.symptom(text, advice, schedule=names[0], names=listed, time=time)
 
 

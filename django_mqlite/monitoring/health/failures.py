@@ -135,9 +135,12 @@ def _without_surplus(survey: Survey, calls: list[FailedMessage]) -> list[FailedM
     """Keep one expired call of each limit key, because its own limit holds back the others."""
     kept = {(_has_expired(call) and call.limit_key) or call.id: call for call in calls}
     queue = calls[0].queue
-    if len(kept) < len(calls) and (survey.serving(queue) or survey.is_restarting(queue)):
-        return list(kept.values())
-    return calls
+    if len(kept) == len(calls) or not (survey.serving(queue) or survey.is_restarting(queue)):
+        return calls
+    keys, since = survey.queues[queue].limits.keys, min(call.enqueued_at for call in calls)
+    # A concurrency limit has held nothing back unless some call has run.
+    has_run = survey.queues[queue].has_leases or survey.moved_at(queue) >= since
+    return list(kept.values()) if has_run or (keys and keys.rate) else calls
 
 
 def rejected(survey: Survey) -> Iterator[Symptom]:

@@ -26,11 +26,10 @@ REFILL_MS = 5_000
 def unserved(survey: Survey) -> Iterator[Symptom]:
     for name, queue in survey.queues.items():
         since = min(queue.claimable_since, queue.unswept_since)
-        if (
-            not survey.is_old(since, name)
-            or survey.has_consumer(name)
-            or survey.is_restarting(name)
-        ):
+        if not survey.is_old(since, name) or survey.has_consumer(name):
+            continue
+        # The grace period for a deployment must not make a known problem look solved.
+        if survey.is_restarting(name) and not survey.has_open_alert(name):
             continue
         text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
         advice, words = unserved_advice(survey.using, name, survey.live), dict[str, str]()

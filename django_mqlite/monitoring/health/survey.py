@@ -15,7 +15,7 @@ from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
 from ...queue.upkeep.dropped_ticks import dropped_ticks
 from ...queue.upkeep.storage import DatabaseFile, DatabaseServer
-from ...queue.workers import registered_workers, split_by_life
+from ...queue.workers import parse_object, registered_workers, split_by_life
 from ...recurrence import Schedule
 from ...schedules.records import StoredSchedules, stored_schedules
 from ...schedules.statuses import runtime_findings
@@ -157,6 +157,11 @@ class Survey:
         times = [w.seen_at for w in self.gone if queue in w.queues and has_worked(w)]
         is_killed = any(0 <= self.now - at <= min(60_000, self.max_age(queue)) for at in times)
         return is_killed or not self.is_old(self.stops.get(queue, 0), queue)
+
+    def has_open_alert(self, queue: str) -> bool:
+        """Return whether the last check by a worker found a problem with the queue."""
+        alert = parse_object(self._store.alerts()).get(f"queue {queue}")
+        return isinstance(alert, dict) and not alert.get("gone_at")
 
     def serving(self, queue: str) -> list[WorkerRecord]:
         return [worker for worker in self.live if queue in worker.queues]

@@ -1,12 +1,11 @@
 """The failed steps that a replay has passed, and which of them a redrive has to try again."""
 
 import json
-import sys
 from collections.abc import Sequence
 from functools import partial
 
 from ...models import Message
-from ...utils.blame import EXPECTED, FAULTS
+from ...utils.blame import EXPECTED, FAULTS, is_expected
 from ...utils.error_text import chain_of, stored_failures
 from ..exceptions import StepFailed, StepOutcome
 from ..journal import Journal
@@ -55,8 +54,8 @@ class Failures:
     def error_of(self, step: Row, outcomes: Sequence[StepOutcome]) -> StepFailed:
         """Return the error to raise. A rejection must not hide an earlier fault."""
         error = StepFailed(step.name, outcomes)
-        earlier = (cause for cause in chain_of(sys.exception()) if isinstance(cause, StepFailed))
-        error.is_expected = step.name in self._expected and all(e.is_expected for e in earlier)
+        earlier = self._shields.errors()
+        error.is_expected = step.name in self._expected and all(map(is_expected, earlier))
         return error
 
     def add(self, step: Row) -> None:

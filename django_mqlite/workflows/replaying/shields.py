@@ -51,7 +51,7 @@ class Shields:
 
     def handles(self, classes: type | tuple[type, ...]) -> bool:
         """Return whether the workflow is handling an error of one of these classes."""
-        return any(isinstance(error, classes) for error in self._errors())
+        return any(isinstance(error, classes) for error in self.errors())
 
     def is_compensating(self) -> bool:
         """Return whether the workflow is winding down, as opposed to trying an alternative."""
@@ -67,11 +67,11 @@ class Shields:
 
     def handled_steps(self) -> set[str]:
         """Return the names of the steps whose errors the workflow is handling."""
-        return {error.step for error in self._errors() if isinstance(error, OUTCOMES)}
+        return {error.step for error in self.errors() if isinstance(error, OUTCOMES)}
 
     def own_error(self) -> BaseException | None:
         """Return the error that the workflow is handling, unless a step has raised it."""
-        return None if self.handles(OUTCOMES) else next(iter(self._errors()), None)
+        return None if self.handles(OUTCOMES) else next(iter(self.errors()), None)
 
-    def _errors(self) -> list[BaseException]:
+    def errors(self) -> list[BaseException]:
         return list(chain_of(sys.exception(), until=self._outer_error))

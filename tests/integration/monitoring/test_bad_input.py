@@ -57,6 +57,14 @@ def with_cleanup(flow, file):
         flow.step("clean", read.func, "bad")
 
 
+@workflow(max_attempts=1)
+def in_body(flow, file):
+    try:
+        read.func(file)
+    finally:
+        flow.step("clean", read.func, "bad")
+
+
 @workflow
 def confirm_address(flow):
     flow.wait("confirmed", timeout=10)
@@ -86,7 +94,7 @@ def run(work, file, count=3):
 
 
 KINDS = pytest.mark.parametrize(
-    "work", [read, in_step, in_children, with_cleanup], ids=lambda work: work.name
+    "work", [read, in_step, in_children, with_cleanup, in_body], ids=lambda work: work.name
 )
 
 
@@ -207,8 +215,20 @@ def test_flood_of_one_key_or_group_is_no_alarm(make_queue, clock, options, key):
     assert findings(clock, after=0, queue="codes") == set()
 
 
+def test_expired_calls_of_a_key_that_never_ran_are_an_alarm(make_queue, clock):
+    make_queue("codes", max_in_flight_per_key=1, default_ttl=60)
+    for _ in range(3):
+        enqueue("codes", None, limit_key="api")
+    clock.advance(61)
+    expire("default", limit=10)
+
+    assert findings(clock, queue="codes") == ALARM
+
+
 def test_each_reason_of_the_package_is_classified():
-    pattern = re.compile(r'(?:(?:Reject|DeadLetter|__init__)\(\s*(?:self, )?|reason=)"([A-Z]\w+)"')
+    pattern = re.compile(
+        r'(?:(?:Reject|DeadLetter|__init__)\(\s*(?:self, )?|reason=|module__ else )"([A-Z]\w+)"'
+    )
     sources = (path.read_text(encoding="utf-8") for path in python_files(PACKAGE))
     reasons = {reason for source in sources for reason in pattern.findall(source)}
 

@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite import enqueue, task
 from django_mqlite.models import DeadLetter, Message, Schedule
+from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import health
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.testing import drain
@@ -48,6 +49,17 @@ def test_backlog_is_not_blamed_on_a_worker_that_has_exited(clock):
 
     assert "no live worker serves it" in warning.text
     assert "slots" not in warning.advice
+
+
+def test_announced_problem_does_not_end_with_the_last_worker(clock):
+    enqueue("jobs", None)
+    clock.advance(120)
+    register("default", record(receivers=4))
+    update_alerts("default", health("default").found, max_age_ms=60_000)
+
+    unregister("default", "w1")
+
+    assert [problem.code for problem in health("default").found] == ["unserved"]
 
 
 def test_work_without_a_worker_is_a_problem_only_after_a_minute(clock, make_queue):
