@@ -45,19 +45,31 @@ QUEUES = {
 LEASE = 0.2
 
 NOTE = """
-    INSERT INTO claimed (queue, at, live) VALUES (NEW.queue, NEW.locked_at,
+    INSERT INTO claimed (message, queue, at, live) VALUES (NEW.id, NEW.queue, NEW.locked_at,
         (SELECT count(*) FROM mqlite_messages
           WHERE queue = NEW.queue AND state = 'locked' AND locked_until > NEW.locked_at));
 """
 IS_CLAIM = "NEW.state = 'locked' AND OLD.state <> 'locked'"
+# A worker gives a poison candidate back without starting it, which refunds its token.
+IS_GIVEN_BACK = """OLD.state = 'locked' AND NEW.state IN ('active', 'scheduled')
+                   AND NEW.delivery_count < OLD.delivery_count"""
+GIVE_BACK = """
+    UPDATE claimed SET at = NULL WHERE id = (SELECT max(id) FROM claimed WHERE message = NEW.id);
+"""
 SQLITE = [
-    "CREATE TABLE claimed (id INTEGER PRIMARY KEY, queue TEXT, at INTEGER, live INTEGER)",
+    "CREATE TABLE claimed (id INTEGER PRIMARY KEY, message INT, queue TEXT, at INT, live INT)",
+    f"""CREATE TRIGGER note_return AFTER UPDATE OF state ON mqlite_messages
+        WHEN {IS_GIVEN_BACK} BEGIN {GIVE_BACK} END""",
     f"""CREATE TRIGGER note_claim AFTER UPDATE OF state ON mqlite_messages
         WHEN {IS_CLAIM} BEGIN {NOTE} END""",
 ]
 POSTGRESQL = [
     """CREATE TABLE claimed (id BIGINT GENERATED ALWAYS AS IDENTITY,
-                             queue TEXT, at BIGINT, live INTEGER)""",
+                             message BIGINT, queue TEXT, at BIGINT, live INTEGER)""",
+    f"""CREATE FUNCTION note_return() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN {GIVE_BACK} RETURN NULL; END $$""",
+    f"""CREATE TRIGGER note_return AFTER UPDATE OF state ON mqlite_messages
+        FOR EACH ROW WHEN ({IS_GIVEN_BACK}) EXECUTE FUNCTION note_return()""",
     f"""CREATE FUNCTION note_claim() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN {NOTE} RETURN NULL; END $$""",
     f"""CREATE TRIGGER note_claim AFTER UPDATE OF state ON mqlite_messages
@@ -105,9 +117,12 @@ def claims(request, tmp_path_factory, migrated, django_db_blocker):
             processes[number].kill()
             processes[number].wait()
             processes[number] = start(number)
-        wait_until(lambda: reach_the_limits(claims_of(database)), "the limits to be reached")
+        claims = wait_until(
+            lambda: reach_the_limits(noted := claims_of(database)) and noted,
+            "the limits to be reached",
+        )
         assert database.is_sound()
-        return claims_of(database)
+        return claims
 
 
 def claims_of(database):
@@ -115,10 +130,14 @@ def claims_of(database):
     return {name: database.rows(sql.format(name)) for name in QUEUES}
 
 
+def delivery_times(claims):
+    return [at for at, _ in claims if at is not None]
+
+
 def reach_the_limits(claims):
     """Return whether the processes have used all leases and the whole rate; slow ones need time."""
     rated = QUEUES["rated"]
-    return exceeds([at for at, _ in claims["rated"]], rated.count - 1, rated.period_ms) and all(
+    return exceeds(delivery_times(claims["rated"]), rated.count - 1, rated.period_ms) and all(
         any(live >= limits.max_in_flight for _, live in claims[name])
         for name, limits in QUEUES.items()
     )
@@ -151,7 +170,7 @@ def test_live_leases_never_exceed_the_limit_and_reach_it(claims, queue):
 @pytest.mark.rule("17.3")
 @pytest.mark.parametrize("queue", ["rated", "both"])
 def test_no_time_span_has_more_deliveries_than_the_rate(claims, queue):
-    times = [at for at, _ in claims[queue]]
+    times = delivery_times(claims[queue])
     limits = QUEUES[queue]
 
     assert times == sorted(times)
@@ -161,7 +180,7 @@ def test_no_time_span_has_more_deliveries_than_the_rate(claims, queue):
 @pytest.mark.rule("17.3")
 def test_processes_use_the_rate_up(claims):
     """Otherwise the test above proves nothing."""
-    times = [at for at, _ in claims["rated"]]
+    times = delivery_times(claims["rated"])
     limits = QUEUES["rated"]
 
     assert exceeds(times, limits.count - 1, limits.period_ms)
