@@ -141,7 +141,7 @@ def send_dead_letter_after_commit(
     using: str, message: Released, sender: type[Any], *, reason: str, description: str
 ) -> None:
     """Report a message that a sweep or an operator made a dead letter."""
-    # A limit per key makes a visitor's surplus calls expire. `health` reports expiry that lasts.
+    # A limit per key makes a visitor's surplus calls expire. `health` reports repeated expiry.
     is_expected = reason not in FAULTS or not message.delivery_count
     failed = FailedTask(using, message.id, reason, description, is_expected=is_expected)
     after_commit(using, partial(send_dead_letter_now, message, failed, sender=sender))

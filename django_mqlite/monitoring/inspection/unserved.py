@@ -41,7 +41,6 @@ def _is_dormant(using: str, queue: str) -> bool:
     """Return whether the queue has tasks, and workers register for it only on finding one."""
     with suppress(Exception):  # `health` reports a broken module
         declared = open_queues() | created_queues(using)
-        return queue in declared - {*get_handlers(), *queues_of_tasks()} and has_handler(
-            using, queue
-        )
+        dormant = declared - {*get_handlers(), *queues_of_tasks()}
+        return queue in dormant and has_handler(using, queue)
     return False
