@@ -33,6 +33,13 @@ ACCOUNT_FAULTS = {
 }
 
 
+@pytest.fixture(autouse=True)
+def fixed_jitter(monkeypatch):
+    """Fix the order of retries: three new refusals after the last success keep every mail."""
+    for module in ("handlers.retries", "mail.outages", "queue.delivery.settle"):
+        monkeypatch.setattr(f"django_mqlite.{module}.random", Random(0).random)
+
+
 def refuse(server, addresses, reply=VAGUE):
     server.replies |= {address: [reply] * 999 for address in addresses}
 
