@@ -101,6 +101,7 @@ class Settings:
     health_queue_ages: Mapping[str, int] = field(default_factory=dict)
     listen: bool | Mapping[str, Any] = True
     workers_per_database: bool = False
+    follow_accept_content: bool = False
     refuse_copies: bool = True
     reuse_sessions: bool = True
     tokens: tuple[str, ...] = ()
@@ -490,6 +491,7 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
     "REFUSE_COPIES": ("refuse_copies", read_flag),
+    "FOLLOW_ACCEPT_CONTENT": ("follow_accept_content", read_flag),
     "WORKERS_PER_DATABASE": ("workers_per_database", read_flag),
     "REUSE_SESSIONS": ("reuse_sessions", read_flag),
     "SCHEDULES": ("schedules", _schedules),

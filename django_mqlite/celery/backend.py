@@ -27,12 +27,13 @@ from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
 from .callers import as_broker
-from .envelope import PASSED_RESULTS_FACTOR, as_text
-from .exceptions import NotSupported
+from .envelope import PASSED_RESULTS_FACTOR
 from .results import chords
 from .results.storage import forget, put, stored_group, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
+from .serializers.policy import is_json
+from .serializers.values import as_text, from_text, state_in
 from .sizes import check_result
 
 logger = get_logger("django_mqlite")
@@ -50,11 +51,6 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 
     def __init__(self, app: Any, **options: Any) -> None:
         super().__init__(app, expires_type=float, **options)  # as with Redis, it may be text
-        if "json" not in self.content_type:
-            raise NotSupported(
-                f"django-mqlite stores results only as JSON, never as {self.serializer}. Set "
-                "CELERY_RESULT_SERIALIZER = 'json'."
-            )
         self.compression = None
 
     @property
@@ -81,9 +77,9 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 
     def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
         has_value = state not in states.EXCEPTION_STATES
-        check_result(result if has_value else None)
+        check_result(result if has_value and is_json(self.serializer) else None)
         meta = self._get_result_meta(result, state, traceback, request)
-        value = as_text(self, {**meta, "task_id": task_id})
+        value = self._meta_as_text({**meta, "task_id": task_id}, request)
         limit = get_settings().max_body_bytes
         # The limit is for the return value, not for an exception, the arguments or the children.
         is_large = len(value.encode()) > limit
@@ -108,12 +104,28 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         else:
             put("result", task_id, value, self._keep_ms, state)
 
+    def _meta_as_text(self, meta: Meta, request: Any) -> str:
+        """With `result_extended`, store the repr of arguments that only their serializer takes."""
+        try:
+            return as_text(self, meta, meta["status"])
+        except EncodeError:
+            if "args" not in meta:
+                raise
+        shown = {part: getattr(request, f"{part}repr", None) for part in ("args", "kwargs")}
+        return as_text(self, meta | shown, meta["status"])
+
+    def _meta_from_text(self, text: str) -> Meta:
+        meta: Meta = self.meta_from_decoded(from_text(self, text))
+        return meta
+
+    def get_state(self, task_id: str) -> str:
+        """Return a task's state without decoding its result. Celery calls this in the sweep."""
+        value = stored_results([task_id]).get(str(task_id))
+        return state_in(self, value) if value else str(states.PENDING)
+
     def _get_task_meta_for(self, task_id: str) -> Meta:
         value = stored_results([task_id]).get(str(task_id))
-        meta: Meta = (
-            self.decode_result(value) if value else {"status": states.PENDING, "result": None}
-        )
-        return meta
+        return self._meta_from_text(value) if value else {"status": states.PENDING, "result": None}
 
     def _forget(self, task_id: str) -> None:
         forget("result", str(task_id))
@@ -125,7 +137,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 
     def _restore_group(self, group_id: str) -> Meta | None:
         value = stored_group(str(group_id))
-        return {"result": result_from_tuple(self.decode(value), self.app)} if value else None
+        return {"result": result_from_tuple(from_text(self, value), self.app)} if value else None
 
     def _delete_group(self, group_id: str) -> None:
         forget("group", str(group_id))
@@ -203,7 +215,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             value = unfinished[task_id] = stored.get(str(task_id))
             if value is None or value == before:
                 continue
-            meta = self.decode_result(value)
+            meta = self._meta_from_text(value)
             if on_message is not None:
                 on_message(meta)
             if meta["status"] in states.READY_STATES:

@@ -8,7 +8,6 @@ from celery import Task
 from celery.backends.rpc import RPCBackend
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Error, Info, Warning
-from kombu import serialization
 
 from ..conf import get_settings
 from ..handlers.discovery import broken_modules, handlers_can_be_read
@@ -26,6 +25,7 @@ from .project import (
     sends_on_rollback,
 )
 from .running.hooks import uncalled_hooks
+from .serializers.checks import check_decoded_formats, check_serializers
 from .settings import ineffective_settings, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
@@ -60,6 +60,7 @@ def check_deployment(**_: Any) -> list[CheckMessage]:
 
 
 def _deployment_infos(app: Any) -> Iterator[CheckMessage]:
+    yield from check_decoded_formats(app)
     if runs_own_beat(app):
         yield Info(
             "Workers do not send Celery's periodic tasks, because django_celery_beat is installed "
@@ -119,35 +120,13 @@ def _check_version(_app: Any) -> Iterator[CheckMessage]:
 
 
 def _check_formats(app: Any) -> Iterator[CheckMessage]:
-    used = {name_of(app, "task_serializer"): app.conf.task_serializer}
-    if str(app.conf.result_backend).startswith(SCHEME):
-        used[name_of(app, "result_serializer")] = app.conf.result_serializer
-    for name, task in sorted(app.tasks.items()):
-        if task.serializer != app.conf.task_serializer and not _is_json(task.serializer):
-            yield Warning(
-                f"Tasks are stored only as JSON, but the serializer of task {name!r} is "
-                f"{task.serializer!r}, so sending it raises an error.",
-                hint="Set its serializer to 'json'. If you never send it, add 'mqlite.W043' to "
-                "SILENCED_SYSTEM_CHECKS.",
-                id="mqlite.W043",
-            )
-    for where, serializer in used.items():
-        if not _is_json(serializer):
-            yield Error(
-                f"Tasks and results are stored only as JSON, but {where} is {serializer!r}.",
-                hint=f"Set {where} to 'json', and pass ids instead of objects.",
-                id="mqlite.E021",
-            )
+    yield from check_serializers(app)
     if app.conf.task_protocol != 2:
         yield Error(
             "Celery's protocol 1 is not supported.",
             hint=f"Remove {name_of(app, 'task_protocol')}.",
             id="mqlite.E021",
         )
-
-
-def _is_json(serializer: str) -> bool:
-    return "json" in serialization.registry.name_to_type.get(serializer, "")
 
 
 def _check_limits(app: Any) -> Iterator[CheckMessage]:

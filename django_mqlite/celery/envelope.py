@@ -2,28 +2,30 @@
 
 Its body is a JSON object with `args`, `kwargs` and the other parts of Celery's protocol 2. The
 subject is the task's name. The correlation id is the task's id, which its retries share.
+
+An *opaque* envelope has an opaque value and its `outline` in place of `args`, `kwargs` and `embed`.
 """
 
 import json
 import math
-import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from celery.app.task import Context
-from celery.backends.base import BaseBackend
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu import serialization
 from kombu.compression import decompress
 from kombu.utils.json import dumps, loads
 
 from ..message import CELERY, MessageOptions
+from ..message.opaque import OPAQUE, is_opaque
 from ..timing import MAX_DURATION_MS
 from ..utils.foreign_code import safe_repr
 from .exceptions import NotSupported
 from .priorities import priority_sign
 from .project import stored_name
+from .serializers import outlines, policy, values
 
 JSON = "application/json"
 
@@ -46,23 +48,24 @@ MAX_KEPT_WHOLE = 4_096
 
 CELERYS_HEADERS = {*vars(Context), "argsrepr", "kwargsrepr", "lang", "task"} - {"headers"}
 
-ESCAPES = re.compile(r"\\\\|(?:\\u(?!00[0-7])[0-9a-f]{4})+")
-"""Escaped characters beyond ASCII, or an escaped backslash, which may precede the letter u."""
+
+UNENCODED = "mqlite_unencoded"
+"""The property in which the transport passes on the serializer and the body of an opaque call."""
+
+FOR_OLDER_WORKERS = {
+    "args": None,
+    "kwargs": None,
+    "embed": {"task": "(needs django-mqlite 0.6)", "errbacks": [{}]},
+    "content_type": JSON,
+}
+"""The parts of an opaque envelope that only 0.5.0 and earlier read. They postpone an unknown task,
+and retry a report with an invalid errback or a join without a body, until a new worker takes it."""
 
 
-def json_type_of(published: dict[str, Any]) -> str:
-    """Return the content type of what Celery has published. Raises NotSupported."""
-    if "json" not in (kind := str(published["content_type"])):
-        raise NotSupported(
-            f"django-mqlite accepts only JSON, never pickle, and this message is {kind}. Set "
-            "CELERY_TASK_SERIALIZER = 'json', and remove any serializer= option."
-        )
-    return kind
-
-
-def from_published(published: dict[str, Any]) -> dict[str, Any]:
+def from_published(published: dict[str, Any], app: Any) -> dict[str, Any]:
     """Return the envelope for what Celery has published. Raises NotSupported."""
-    headers, body, kind = dict(published["headers"]), published["body"], json_type_of(published)
+    headers, body, kind = dict(published["headers"]), published["body"], published["content_type"]
+    properties = {**published["properties"], "priority": published["priority"]}
     if not headers.keys() >= {"id", "task"}:
         raise NotSupported(
             "mqlite:// accepts only tasks in Celery's protocol 2. Remove CELERY_TASK_PROTOCOL to "
@@ -70,15 +73,42 @@ def from_published(published: dict[str, Any]) -> dict[str, Any]:
         )
     if compression := headers.pop("compression", None):
         body = decompress(body, compression)
-    args, kwargs, embed = json.loads(body)
-    return {
-        "args": args,
-        "kwargs": kwargs,
-        "embed": embed,
-        "headers": headers,
-        "properties": {**published["properties"], "priority": published["priority"]},
-        "content_type": kind,
-    }
+    if unencoded := properties.pop(UNENCODED, None):
+        _refuse_unwanted(kind, app)
+        serializer, (_, _, embed) = unencoded
+        opaque = values.wrap(kind, published["content_encoding"], body)
+        call = _opaque_call(opaque, outlines.outline_of(embed or {}, serializer))
+    elif "json" in kind:
+        args, kwargs, embed = json.loads(body)
+        call = {"args": args, "kwargs": kwargs, "embed": embed, "content_type": kind}
+    else:
+        raise NotSupported(f"mqlite:// cannot store a body that is already encoded as {kind}.")
+    return {**call, "headers": headers, "properties": properties, "app": app.main}
+
+
+def _refuse_unwanted(content_type: str, app: Any) -> None:
+    """Keep other formats out of a project that uses and accepts only JSON."""
+    is_listed = policy.is_listed(content_type, app.conf.accept_content)
+    if not (is_listed or policy.follows_accept_content(app)):
+        raise NotSupported(
+            f"This project accepts only JSON, and this task is {content_type}. Remove its "
+            f"serializer= option, or {policy.missing_consent(content_type, app)}."
+        )
+
+
+def _opaque_call(opaque: values.Opaque, outline: dict[str, Any]) -> dict[str, Any]:
+    return {**FOR_OLDER_WORKERS, OPAQUE: opaque, "outline": outline}
+
+
+def embed_of(envelope: dict[str, Any]) -> Any:
+    """Return the tasks that follow the call, or their outline."""
+    return envelope["outline" if is_opaque(envelope) else "embed"]
+
+
+def opaque_serializer(body: bytes) -> str | None:
+    """Return the serializer of an opaque envelope, and None for any other."""
+    envelope = json.loads(body)
+    return policy.serializer_of(envelope[OPAQUE]["content_type"]) if is_opaque(envelope) else None
 
 
 def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
@@ -150,10 +180,12 @@ def without_canvas(body: bytes) -> bytes | None:
     """
     if len(body) <= MAX_KEPT_WHOLE:
         return None
-    envelope = json.loads(body)
-    if not any(map(envelope["embed"].get, CANVAS_KEYS)):
+    embed = embed_of(envelope := json.loads(body))
+    if not any(map(embed.get, CANVAS_KEYS)):
         return None
-    envelope["embed"] |= dict.fromkeys(CANVAS_KEYS)
+    embed |= dict.fromkeys(CANVAS_KEYS)
+    if is_opaque(envelope):
+        envelope[OPAQUE]["data"] = ""
     return encode(envelope)
 
 
@@ -171,7 +203,10 @@ def custom_headers(body: bytes) -> dict[str, Any]:
 
 
 def request_of(body: bytes, queue: str) -> dict[str, Any]:
-    """Return the request for Celery's tracer. Raises an error for a body that is no envelope."""
+    """Return the request for Celery's tracer. Raises an error for a body that is no envelope.
+
+    An opaque value is not decoded: `args` and `kwargs` are None, and the embed is its outline.
+    """
     envelope = _decode(body)
     properties = envelope["properties"]
     if "queue" in envelope and stored_name(envelope["queue"]) == queue:
@@ -199,18 +234,37 @@ def request_of(body: bytes, queue: str) -> dict[str, Any]:
 def _decode(body: bytes) -> Any:
     """Decode an envelope. Only the serializer that has encoded the arguments may decode them."""
     envelope = json.loads(body)
-    if (kind := json_type_of(envelope)) == JSON:
+    if is_opaque(envelope):
+        return {**loads(body), "embed": outlines.as_embed(envelope["outline"])}
+    if not policy.is_json(policy.serializer_of(kind := envelope["content_type"])):
+        raise ValueError("Only an opaque envelope can have a format other than JSON.")
+    if kind == JSON:
         return serialization.loads(body, JSON, "utf-8")
     parts = ("args", "kwargs", "embed")
     call = json.dumps([envelope.pop(name) for name in parts])
-    values = serialization.loads(call, kind, "utf-8", accept=[kind])
-    return {**loads(json.dumps(envelope)), **dict(zip(parts, values, strict=True))}
+    decoded = serialization.loads(call, kind, "utf-8", accept=[kind])
+    return {**loads(json.dumps(envelope)), **dict(zip(parts, decoded, strict=True))}
 
 
-def of_join(request: Context, inherited: dict[str, Any], app: Any) -> bytes:
+def accepted_call(body: bytes, app: Any) -> dict[str, Any]:
+    """Return the parts that request_of() has left undecoded. This can run code from the body.
+
+    Raises ContentDisallowed, also for JSON if the project accepts only a signed format.
+    """
+    envelope = json.loads(body)
+    if is_opaque(envelope):
+        args, kwargs, embed = values.decode_call(envelope[OPAQUE], app)
+        return {**outlines.EMPTY_EMBED, **(embed or {}), "args": args, "kwargs": kwargs}
+    if policy.follows_accept_content(app):
+        values.require_consent(envelope["content_type"], app)
+    return {}
+
+
+def of_join(request: Context, inherited: dict[str, Any], serializer: str | None, app: Any) -> bytes:
     """Return the body of the message that ends the chord of this member.
 
     The chord's body is its next link, so it fails if this message is discarded, for example.
+    With a serializer, the envelope is opaque.
     """
     headers = {
         **inherited,
@@ -221,18 +275,10 @@ def of_join(request: Context, inherited: dict[str, Any], app: Any) -> bytes:
         "root_id": request.root_id,
     }
     priority = (request.delivery_info or {}).get("priority")
-    envelope = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "headers": headers}
-    envelope |= {"properties": {"priority": priority}, "content_type": JSON, "app": app.main}
-    return encode(envelope)
-
-
-def as_text(backend: BaseBackend, value: Any) -> str:
-    """Return a result as JSON. Raises EncodeError, which fails the task that returned it."""
-    encoded = backend.encode(value)
-    return ESCAPES.sub(_unescaped, encoded.decode() if isinstance(encoded, bytes) else encoded)
-
-
-def _unescaped(match: re.Match[str]) -> str:
-    if match[0] == r"\\":
-        return match[0]
-    return str(json.loads(f'"{match[0]}"')).encode(errors="backslashreplace").decode()
+    if serializer:
+        outline = dict(outlines.body_outline(request.chord, serializer))
+        call = _opaque_call(outline.pop(OPAQUE), {"chain": [outline]})
+    else:
+        call = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "content_type": JSON}
+    rest = {"headers": headers, "properties": {"priority": priority}, "app": app.main}
+    return encode(call | rest)

@@ -14,8 +14,8 @@ from ..models import Message
 from ..recurrence import Schedule
 from .beat import beat_schedules
 from .catalog import declared_limit_ms, known_tasks, signature_named
-from .envelope import request_of
-from .project import celery_apps, import_tasks, routed_queues
+from .envelope import accepted_call, request_of, sender_in
+from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
 from .store import ANY_DUE, RETRIES
@@ -51,8 +51,10 @@ class CeleryExtension(Extension):
         return handler_of(message)
 
     def call_of(self, message: Message) -> Mapping[str, Any] | None:
-        is_call = message.reply_to not in CELERY_OWN
-        return request_of(bytes(message.body), message.queue) if is_call else None
+        if message.reply_to in CELERY_OWN:
+            return None
+        app = app_of_task(message.subject, sender_in(body := bytes(message.body)))
+        return request_of(body, message.queue) | accepted_call(body, app)
 
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""

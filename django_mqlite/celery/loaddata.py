@@ -11,6 +11,7 @@ from ..models import Message
 from ..queue.upkeep.loaddata import Load, reserve_ids
 from ..types import UNFINISHED
 from ..utils.foreign_code import get_logger
+from .envelope import embed_of
 from .models import Record
 
 logger = get_logger("django_mqlite.tasks")
@@ -29,7 +30,7 @@ class ChordLoad(Load):
         if message.content_type == CELERY and message.state in UNFINISHED:
             with suppress(ValueError, LookupError, TypeError):  # a worker reports an invalid body
                 call = json.loads(bytes(message.body))
-                if call["embed"]["chord"]:
+                if embed_of(call)["chord"]:
                     self._chords.add(str(call["headers"]["group"]))
 
     def finish(self) -> None:

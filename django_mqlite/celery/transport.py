@@ -16,9 +16,11 @@ from kombu.transport import base
 from kombu.utils.json import dumps
 
 from .callers import from_anywhere
+from .envelope import UNENCODED
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
 from .sending.publishing import bound_queue, publish
+from .serializers.policy import is_json
 from .sizes import check_call
 
 POOL_SIZE = 1_000
@@ -31,6 +33,14 @@ MAILBOX = ".pidbox"
 
 _unread = local()
 """The `replies` to the thread's last command, which Celery reads on another connection."""
+
+
+class Reply(KombuMessage):
+    """A reply that this process has written as JSON, which the project need not accept."""
+
+    def decode(self) -> Any:
+        self.accept = {str(self.content_type)}
+        return super().decode()
 
 
 class Channel(base.StdChannel):
@@ -48,8 +58,7 @@ class Channel(base.StdChannel):
         if exchange.endswith(MAILBOX):
             from .monitoring.commands import run_command  # noqa: PLC0415 - it imports both workers
 
-            # The project may accept only the content type of its own JSON serializer.
-            reply = partial(KombuMessage, content_type=message["content_type"], channel=self)
+            reply = partial(Reply, content_type=message["content_type"], channel=self)
             _unread.replies = deque(reply(dumps(body)) for body in run_command(message))
         elif not exchange or exchange != app.conf.event_exchange:  # nobody can receive events
             from_anywhere(publish)(message, bound_queue(exchange, routing_key, app), app)
@@ -106,11 +115,21 @@ def skip_declarations() -> None:
     @wraps(producer_publish)
     def publish_once(producer: Any, body: Any, *args: Any, **options: Any) -> Any:
         if isinstance(getattr(producer.connection, "transport", None), Transport):
-            check_call([body, options.get("headers")])
-            options.update(declare=None, retry=False)
+            options.update(_serializer_options(producer, body, options), declare=None, retry=False)
+            check_call([None if options[UNENCODED] else body, options.get("headers")])
         return producer_publish(producer, body, *args, **options)
 
     Producer.publish = publish_once  # type: ignore[method-assign, assignment]
+
+
+def _serializer_options(producer: Any, body: Any, options: dict[str, Any]) -> dict[str, Any]:
+    """Pass on the body of an opaque call for its outline. Remote control always uses JSON."""
+    serializer = options.get("serializer") or producer.serializer or "json"
+    if is_json(serializer) or options.get("content_type"):
+        return {UNENCODED: None}
+    if str(options.get("exchange")).endswith(MAILBOX):
+        return {UNENCODED: None, "serializer": "json"}
+    return {UNENCODED: (serializer, body)}
 
 
 def _sending_app() -> Any:

@@ -7,9 +7,9 @@ from ..exceptions import Reject
 from .foreign_code import call_guarded
 
 RAISED_FAULTS = (
-    "Compensated", "InDoubt", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
-    "MessageTooLarge", "NotATask", "ReturnValueRefused", "StepFailed", "UnknownTask",
-    "WorkflowError",
+    "Compensated", "ContentDisallowed", "InDoubt", "InvalidRateLimit", "InvalidTimeLimit",
+    "MailRefused", "MessageTooLarge", "NotATask", "ReturnValueRefused", "StepFailed",
+    "UnknownTask", "WorkflowError",
 )  # fmt: skip
 """The reasons with which the package itself raises Reject for a fault."""
 

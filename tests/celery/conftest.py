@@ -10,12 +10,17 @@ from django_mqlite.models import Queue
 
 
 @pytest.fixture
-def app(make_queue, monkeypatch):
+def app_settings():
+    return {}
+
+
+@pytest.fixture
+def app(make_queue, monkeypatch, app_settings):
     monkeypatch.setattr(_state, "_apps", WeakSet())
     monkeypatch.setattr(_state, "default_app", _state.default_app)
     monkeypatch.setattr(_state._tls, "current_app", _state._tls.current_app)
     monkeypatch.setattr("sys.path", list(sys.path))  # Celery adds the working directory
-    with Celery("tests", broker="mqlite://", backend="mqlite://") as app:
+    with Celery("tests", broker="mqlite://", backend="mqlite://", **app_settings) as app:
         app.set_default()
         Queue.objects.sync()
         yield app

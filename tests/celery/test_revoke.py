@@ -266,8 +266,7 @@ def test_sent_event_does_not_fail_the_call(app, add):
 @pytest.mark.parametrize(
     ("settings", "name"),
     [
-        ({"task_serializer": "pickle", "accept_content": ["pickle"]}, "CELERY_TASK_SERIALIZER"),
-        ({"result_serializer": "pickle"}, "CELERY_RESULT_SERIALIZER"),
+        ({"task_routes": {"add": {"serializer": "pickle"}}}, "accept_content"),
         ({"task_protocol": 1}, "CELERY_TASK_PROTOCOL"),
     ],
 )

@@ -1,7 +1,6 @@
 """The tasks that Redis would keep in the list of a queue."""
 
 import json
-from base64 import b64encode
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -10,6 +9,7 @@ from django.db import connections
 from django.db.models import Q
 
 from ...message import CELERY
+from ...message.opaque import OPAQUE
 from ...message.task_properties import CELERY_OWN
 from ...models import Message
 from ...queue.support.batches import BATCH
@@ -20,6 +20,7 @@ from ..callers import as_broker
 from ..models import Record
 from ..project import stored_name
 from ..runs import read
+from ..serializers.values import wrap
 from .nodes import live_nodes, queues_of
 
 
@@ -98,18 +99,17 @@ class Backlog:
 
 def _as_in_redis(message: Message, queue: str) -> bytes:
     headers, properties = {"id": message.correlation_id, "task": message.subject}, {}
-    call: list[Any] = [[], {}, {}]
-    content_type = envelope.JSON
+    body = wrap(envelope.JSON, "utf-8", "[[], {}, {}]")
     with suppress(ValueError, TypeError, KeyError):  # a body that is not an envelope
         stored = json.loads(bytes(message.body))
         call = [stored[part] for part in ("args", "kwargs", "embed")]
         headers, properties = stored["headers"], dict(stored["properties"])
-        content_type = stored["content_type"]
+        body |= stored.get(OPAQUE) or wrap(stored["content_type"], "utf-8", json.dumps(call))
     delivery = {"delivery_info": {"exchange": "", "routing_key": queue}, "body_encoding": "base64"}
     item = {
-        "body": b64encode(json.dumps(call).encode()).decode(),
-        "content-encoding": "utf-8",
-        "content-type": content_type,
+        "body": body["data"],
+        "content-encoding": body["content_encoding"],
+        "content-type": body["content_type"],
         "headers": headers,
         "properties": {**properties, **delivery, "delivery_tag": str(message.pk)},
     }

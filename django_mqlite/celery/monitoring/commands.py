@@ -17,10 +17,10 @@ from kombu.matcher import match
 from kombu.utils.json import dumps
 
 from ... import timing
+from ...message.opaque import is_opaque
 from ...models import Message
 from ...types import State, WorkerRecord
 from ...utils.foreign_code import get_logger
-from .. import envelope
 from ..exceptions import NotSupported
 from ..project import celery_app, import_tasks, stored_name
 from ..results.storage import is_storable
@@ -48,8 +48,10 @@ STATES = {"locked": "active", "active": "reserved", "scheduled": "scheduled"}
 
 def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
     """Run a command that Celery has broadcast; return the replies. Raises NotSupported."""
-    kind = envelope.json_type_of(published)
-    command = serialization.loads(published["body"], kind, published["content_encoding"])
+    kind, encoding = published["content_type"], published["content_encoding"]
+    if "json" not in kind:
+        raise NotSupported(f"mqlite:// cannot run a command that is already encoded as {kind}.")
+    command = serialization.loads(published["body"], kind, encoding, accept=[kind])
     method, arguments = command["method"], command["arguments"]
     if method in INSPECTIONS:
         return _replies(command, lambda node: getattr(node, method)(**arguments))
@@ -185,6 +187,7 @@ class Inspection:
 
     def _info(self, message: Message, *, safe: bool = False) -> dict[str, Any]:
         stored = _stored(message)
+        safe = safe or is_opaque(stored)
         call = {
             part: stored.get("headers", {}).get(f"{part}repr") if safe else stored.get(part)
             for part in ("args", "kwargs")

@@ -25,6 +25,8 @@ from ..project import stored_name
 from ..running.context import context_of, inherited_properties
 from ..runs import TaskRun, current_run, read, records, write, write_records
 from ..sending.writes import CountMember
+from ..serializers.policy import is_json
+from ..serializers.values import as_text, decode_call, from_text, serialize
 from ..store import ChordPart
 
 logger = get_logger("django_mqlite.worker")
@@ -48,7 +50,7 @@ def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: A
     # The shape is the member ids in nested lists, such as ["a", ["b", "c"]], so that the body gets
     # its results in the same lists. A generator (_regen) is consumed only as its tasks are sent.
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
-        shape, size = envelope.as_text(backend, _shape_of(results)), _member_count(results)
+        shape, size = as_text(backend, _shape_of(results)), _member_count(results)
     write_records(
         lambda rows: rows.open_chord(str(group_id), shape, UNSENT_CHORD_MS, size), backend.app
     )
@@ -81,15 +83,29 @@ def on_chord_part_return(
     """
     if not (request.group and request.id) or getattr(request, "subtask_type", None) in CANVASES:
         return
+    serializer = _opaque_serializer(run := current_run.get(), backend.app)
+    # The serializer of results may not take the arguments of the errbacks.
+    errbacks = serialize(errbacks, serializer) if errbacks and serializer else list(errbacks)
     part = ChordPart(
         chord_id=str(request.group),
         task_id=str(request.id),
         position=LAST_POSITION if request.group_index is None else request.group_index,
         state=state,
-        encoded_outcome=envelope.as_text(backend, [backend.encode_result(result, state), errbacks]),
-        join=_join_message(request, current_run.get(), backend.app),
+        encoded_outcome=as_text(backend, [backend.encode_result(result, state), errbacks]),
+        join=_join_message(request, run, serializer, backend.app),
     )
     write(CountMember(part))
+
+
+def _opaque_serializer(run: TaskRun | None, app: Any) -> str | None:
+    if run is not None:
+        return envelope.opaque_serializer(bytes(run.message.body))
+    return None if is_json(app.conf.task_serializer) else str(app.conf.task_serializer)
+
+
+def _errbacks_in(outcome: str, backend: BaseBackend) -> Any:
+    _, errbacks = from_text(backend, outcome)
+    return decode_call(errbacks, backend.app) if isinstance(errbacks, dict) else errbacks
 
 
 def fail_unsent(
@@ -119,9 +135,11 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
         yield from _tasks_in(item["options"].get("chain"))
 
 
-def _join_message(request: Any, run: TaskRun | None, app: Any) -> NewMessage:
+def _join_message(
+    request: Any, run: TaskRun | None, serializer: str | None, app: Any
+) -> NewMessage:
     headers = envelope.custom_headers(bytes(run.message.body)) if run else request.headers
-    body = envelope.of_join(request, headers or {}, app)
+    body = envelope.of_join(request, headers or {}, serializer, app)
     properties = inherited_properties(run.message) if run else None
     queue = (request.delivery_info or {}).get("routing_key")
     queue = stored_name(queue or (run.message.queue if run else app.conf.task_default_queue))
@@ -174,7 +192,7 @@ def _send_body(
         logger.warning("chord %r has failed with %s", run.request["group"], cause)
         run.writes.clear()
         errbacks = maybe_list(body.options.get("link_error")) or []
-        have_run = [errback for *_, outcome in parts for errback in backend.decode(outcome)[1]]
+        have_run = [errback for *_, outcome in parts for errback in _errbacks_in(outcome, backend)]
         fail_unsent(backend, [body], error, states.FAILURE, errbacks)
         body.options["link_error"] = [errback for errback in errbacks if errback not in have_run]
         backend.chord_error_from_stack(body, error)
@@ -184,7 +202,7 @@ def _header_results(parts: list[tuple[Any, ...]], shape: str | None, backend: Ba
     """Return the members' results in the header's shape. Raises ChordError if one has failed."""
     results = {}
     for task_id, state, outcome in parts:
-        results[task_id], _ = backend.decode(outcome)
+        results[task_id], _ = from_text(backend, outcome)
         if state in states.PROPAGATE_STATES:
             error = backend.exception_to_python(results[task_id])
             raise ChordError(f"Dependency {task_id} raised {error!r}") from error
@@ -192,4 +210,4 @@ def _header_results(parts: list[tuple[Any, ...]], shape: str | None, backend: Ba
     def in_shape(ids: Any) -> Any:
         return results[ids] if isinstance(ids, str) else list(map(in_shape, ids))
 
-    return in_shape(backend.decode(shape) if shape else results)
+    return in_shape(from_text(backend, shape) if shape else results)

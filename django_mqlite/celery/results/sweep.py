@@ -14,7 +14,9 @@ from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, signature, states
 from celery.app import trace
 from celery.app.task import Context
+from celery.backends.base import DisabledBackend
 from django.db import Error, connections
+from kombu.exceptions import ContentDisallowed
 
 from ... import timing
 from ...exceptions import MqliteError
@@ -27,11 +29,14 @@ from ...transactions.notifier import notify_results_after_commit
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from .. import envelope
+from ..backend import ResultBackend
 from ..project import app_of_task, celery_app, is_broker_of, stored_name
 from ..running.context import context_of, inherited_properties
 from ..running.tracer import commit_with_errbacks
 from ..runs import TaskRun, running, write, write_records
 from ..sending.writes import Write, make_writes
+from ..serializers.outlines import EMPTY_EMBED, outline_of
+from ..serializers.policy import is_json
 from ..store import Records
 from . import chords
 from .other_backends import is_external, record
@@ -44,6 +49,7 @@ Facts = Mapping[str, str]
 REVOCATIONS = {"Discarded": "revoked", "Deleted": "revoked", "TTLExpired": "expired"}
 
 ERRORS = {
+    "ContentDisallowed": ContentDisallowed,
     "NotATask": exceptions.InvalidTaskError,
     "Rejected": exceptions.Reject,
     "RetryNotSent": exceptions.Reject,
@@ -163,18 +169,32 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
     run.message.body, run.request = body, {**fields, "id": None}
     if not request.id:
         return
-    backend = _backend_of(request, app)
-    if not is_external(backend):
+    is_left = _is_left_to_report(run, _backend_of(request, app))
+    if not is_left:
         _store_end(app, request, facts)
     write_records(lambda records: records.delete("revoked", request.id))  # so a redrive can run
     if facts["role"] == envelope.JOIN:
         keep_ms = 0 if facts["reason"] == "Deleted" else BROKEN_CHORD_MS
         write_records(lambda records: records.expire("chord", request.group, keep_ms))
         write_records(lambda records: records.delete("result", request.id))
-    if not _revocation(facts) or is_external(backend) or signals.task_revoked.receivers:
+    if not _revocation(facts) or is_left or signals.task_revoked.receivers:
         properties = inherited_properties(run.message, **facts)
         new = chords.internal_message(facts["queue"], body, envelope.REPORT, properties)
         write(partial(without_middleware(Message.objects).enqueue, new.queue, new))
+
+
+def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
+    """Return whether the sweep must not call the backend.
+
+    To end a chord, django-celery-results decodes its results and needs its errbacks.
+    """
+    if isinstance(backend, ResultBackend | DisabledBackend):
+        return False
+    has_canvas = bool(run.request.get("chain") or run.request.get("chord"))
+    is_plain = is_json(backend.serializer) and not envelope.opaque_serializer(
+        bytes(run.message.body)
+    )
+    return is_external(backend) or (has_canvas and not is_plain)
 
 
 def _backend_of(request: Any, app: Any) -> Any:
@@ -217,6 +237,12 @@ def _error(facts: Facts) -> Exception:
 def report(run: TaskRun, app: Any) -> None:
     """Pass on the part of a task's end that the sweep has left to a worker."""
     task_id = run.request["id"]
+    try:
+        run.request |= envelope.accepted_call(bytes(run.message.body), app)
+    except Exception:  # noqa: BLE001 - the hooks still learn of the failure, but no errback is known
+        run.request |= {**EMPTY_EMBED, **outline_of(run.request, None), "args": [], "kwargs": {}}
+        if run.message.properties["role"] == envelope.JOIN:
+            return
     with context_of(run, app, id=f"{task_id}:report", parent_id=task_id):
         _report(run, app)
 
@@ -225,7 +251,7 @@ def _report(run: TaskRun, app: Any) -> None:
     request, facts = Context(run.request), run.message.properties
     task, backend = app.tasks.get(request.get("task")), _backend_of(request, app)
     # A redrive may have overtaken this report. If the backend is down, the report is retried.
-    if is_external(backend) and backend.get_state(request.id) != states.SUCCESS:
+    if _is_left_to_report(run, backend) and backend.get_state(request.id) != states.SUCCESS:
         with running(None):
             _store_end(app, request, facts)
     if revocation := _revocation(facts):

@@ -9,6 +9,7 @@ from celery import states
 from celery.exceptions import NotRegistered, Reject
 from celery.utils.nodenames import gethostname
 from django.db import Error
+from kombu.exceptions import ContentDisallowed
 
 from ...exceptions import MqliteError, TransactionLeftOpen
 from ...exceptions import Reject as DeadLetter
@@ -58,10 +59,12 @@ def handle(app: Any, message: Message) -> HandlerResult:
     try:
         with running(run):
             if message.reply_to == envelope.JOIN:
+                _decode(run, app)
                 chords.join(run, app)
             elif message.reply_to == envelope.REPORT:
                 report(run, app)
             elif _may_start(run, app):
+                _decode(run, app)
                 return _run_task(run)
             return run.result()
     except CommitFailed as failure:
@@ -79,6 +82,20 @@ def _request(message: Message) -> dict[str, Any]:
     worker = celery_worker()
     request["hostname"] = worker.hostname if worker else message.locked_by or gethostname()
     return request
+
+
+def _decode(run: TaskRun, app: Any) -> None:
+    try:
+        run.request |= envelope.accepted_call(bytes(run.message.body), app)
+    except ContentDisallowed as error:
+        raise DeadLetter("ContentDisallowed", str(error)) from None
+    except Exception as error:  # noqa: BLE001 - its text may quote the body
+        cause = error.__context__ or error  # Kombu wraps the decoder's error
+        raise DeadLetter(
+            "NotATask",
+            f"its serializer cannot decode it: {type(cause).__name__}. The signing key or the "
+            "class of an argument may have changed since it was sent.",
+        ) from None
 
 
 def _may_start(run: TaskRun, app: Any) -> bool:

@@ -58,7 +58,7 @@ def _matches(binding: Any, routing_key: str) -> bool:
 
 def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     """Store a task. One that continues the current task is stored with its completion."""
-    contents = {**envelope.from_published(published), "app": app.main}
+    contents = envelope.from_published(published, app)
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
     options, headers = envelope.options_of(contents, app), contents["headers"]
@@ -90,13 +90,13 @@ def _rollback_option(contents: dict[str, Any], app: Any) -> Any:
 
 
 def _is_in_group(contents: dict[str, Any]) -> bool:
-    links = contents["embed"].get("chain") or ()
+    links = envelope.embed_of(contents).get("chain") or ()
     ids = (link.get("options", {}).get("group_id") for link in links)
     return bool(contents["headers"].get("group") or any(ids))
 
 
 def _is_in_chord(contents: dict[str, Any]) -> bool:
-    embed = contents["embed"]
+    embed = envelope.embed_of(contents)
     return any(
         part.get("chord") for part in [embed, *(s["options"] for s in embed.get("chain") or ())]
     )

@@ -1,0 +1,68 @@
+"""The *outline* of an opaque call: the ids of the tasks that follow it, as JSON.
+
+It has the form of Celery's signatures, so that the sweep can fail a chain or count a chord's member
+without decoding anything. It has no arguments, callbacks or errbacks, and is never sent.
+"""
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from ...message.opaque import OPAQUE
+from .values import serialize
+
+EMPTY_EMBED = dict.fromkeys(("callbacks", "errbacks", "chain", "chord"))
+
+IDS = ("task_id", "group_id", "parent_id", "root_id")
+
+
+class Stored(dict[str, Any]):
+    """A part of a stored outline. A sender can put a key into a signature, but not this class."""
+
+
+def outline_of(embed: Mapping[str, Any], serializer: str | None) -> dict[str, Any]:
+    """Return the outline of the chain and the chord in a call's embed or a signature's options.
+
+    With a serializer, the body of a chord includes the opaque call of its join, because the sweep
+    may count the last member.
+    """
+    outline: dict[str, Any] = {}
+    if links := embed.get("chain"):
+        outline["chain"] = [_signature(link, serializer) for link in links]
+    if body := embed.get("chord"):
+        outline["chord"] = body_outline(body, serializer)
+    return outline
+
+
+def body_outline(body: Any, serializer: str | None) -> dict[str, Any]:
+    """Return the outline of a chord's body."""
+    if isinstance(body, Stored) and serializer:
+        return body
+    outline = _signature(body, serializer)
+    if serializer:
+        outline[OPAQUE] = serialize(((), {}, {**EMPTY_EMBED, "chain": [body]}), serializer)
+    return outline
+
+
+def _signature(signature: Any, serializer: str | None) -> dict[str, Any]:
+    options, kind = signature.get("options") or {}, signature.get("subtask_type")
+    kept: dict[str, Any] = {name: str(options[name]) for name in IDS if options.get(name)}
+    kept |= {"group_index": options.get("group_index"), **outline_of(options, serializer)}
+    kwargs: dict[str, Any] = {}
+    if kind in ("chain", "group"):
+        kwargs["tasks"] = _members(signature["kwargs"]["tasks"], serializer)
+    elif kind == "chord":
+        header, body = signature["kwargs"]["header"], signature["kwargs"]["body"]
+        # The members of a chord that has not been sent are never counted.
+        kwargs = {"header": _members(header, None), "body": body and _signature(body, serializer)}
+    parts = {"args": [], "kwargs": kwargs, "options": kept}
+    return {"task": signature["task"], "subtask_type": kind, **parts}
+
+
+def _members(tasks: Any, serializer: str | None) -> list[dict[str, Any]]:
+    return [_signature(t, serializer) for t in ([tasks] if isinstance(tasks, dict) else tasks)]
+
+
+def as_embed(outline: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a stored outline as the embed of a request."""
+    return {**EMPTY_EMBED, **json.loads(json.dumps(outline), object_hook=Stored)}
