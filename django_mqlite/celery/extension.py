@@ -54,7 +54,8 @@ class CeleryExtension(Extension):
         if message.reply_to in CELERY_OWN:
             return None
         app = app_of_task(message.subject, sender_in(body := bytes(message.body)))
-        return request_of(body, message.queue) | accepted_call(body, app)
+        call = request_of(body, message.queue) | accepted_call(body, app)
+        return {**call, "args": list(call["args"])}
 
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""

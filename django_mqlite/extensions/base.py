@@ -95,7 +95,10 @@ class Extension:
         raise NotImplementedError(f"{type(self).__name__} has a content_type, but no handler_of()")
 
     def call_of(self, message: "Message") -> Mapping[str, Any] | None:
-        """Return the decoded `args` and `kwargs`, or None if the message calls no task."""
+        """Return the decoded `args` and `kwargs`, or None if the message calls no task.
+
+        This is only for the test helpers, because decoding can run code from the body.
+        """
         return None
 
     def report_failure(self, failed: FailedTask) -> bool:
