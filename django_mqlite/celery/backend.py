@@ -32,7 +32,8 @@ from .results import chords
 from .results.storage import forget, put, stored_group, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
-from .serializers.policy import is_json
+from .serializers.outlines import CANVASES
+from .serializers.policy import writes_json
 from .serializers.values import as_text, from_text, state_in
 from .sizes import check_result
 
@@ -77,7 +78,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 
     def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
         has_value = state not in states.EXCEPTION_STATES
-        check_result(result if has_value and is_json(self.serializer) else None)
+        check_result(result if has_value and writes_json(self.serializer) else None)
         meta = self._get_result_meta(result, state, traceback, request)
         value = self._meta_as_text({**meta, "task_id": task_id}, request)
         limit = get_settings().max_body_bytes
@@ -158,7 +159,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     ) -> None:
         """Store a failure, also for the nested canvases that were to follow the task."""
         links = getattr(request, "chain", None) or ()
-        canvases = [link for link in links if link.get("subtask_type") in chords.CANVASES]
+        canvases = [link for link in links if link.get("subtask_type") in CANVASES]
         chords.fail_unsent(self, canvases, exc, kw.get("state", states.FAILURE))
         super().mark_as_failure(task_id, exc, traceback, request, *args, **kw)
 

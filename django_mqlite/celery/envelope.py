@@ -27,7 +27,7 @@ from .priorities import priority_sign
 from .project import stored_name
 from .serializers import outlines, policy, values
 
-JSON = "application/json"
+JSON = policy.JSON
 
 NEXT, JOIN, REPORT = "celery:next", "celery:join", "celery:report"
 """Values of `reply_to`, like CELERY_RETRY: a task that follows another, the end of a chord, and the
@@ -55,11 +55,12 @@ UNENCODED = "mqlite_unencoded"
 FOR_OLDER_WORKERS = {
     "args": None,
     "kwargs": None,
-    "embed": {"task": "(needs django-mqlite 0.6)", "errbacks": [{}]},
+    "embed": {"task": "(needs django-mqlite 0.6)", "id": {"invalid": True}, "errbacks": [{}]},
     "content_type": JSON,
 }
-"""The parts of an opaque envelope that only 0.5.0 and earlier read. They postpone an unknown task,
-and retry a report with an invalid errback or a join without a body, until a new worker takes it."""
+"""The parts of an opaque envelope that only 0.5.0 and earlier read, so that they leave its work to
+a newer worker. They postpone an unknown task, and they retry an end record with an invalid id, a
+report with an invalid errback, and a join without a body."""
 
 
 def from_published(published: dict[str, Any], app: Any) -> dict[str, Any]:
@@ -236,10 +237,10 @@ def _decode(body: bytes) -> Any:
     envelope = json.loads(body)
     if is_opaque(envelope):
         return {**loads(body), "embed": outlines.as_embed(envelope["outline"])}
-    if not policy.is_json(policy.serializer_of(kind := envelope["content_type"])):
-        raise ValueError("Only an opaque envelope can have a format other than JSON.")
-    if kind == JSON:
+    if (kind := envelope["content_type"]) == JSON:
         return serialization.loads(body, JSON, "utf-8")
+    if not policy.is_json(policy.serializer_of(kind)):
+        raise ValueError("Only an opaque envelope can have a format other than JSON.")
     parts = ("args", "kwargs", "embed")
     call = json.dumps([envelope.pop(name) for name in parts])
     decoded = serialization.loads(call, kind, "utf-8", accept=[kind])

@@ -4,7 +4,10 @@ Each *member* of the header stores its outcome, a *part*, in the transaction tha
 last member also enqueues the *join*, a message that sends the body or calls its errbacks.
 """
 
+import pickle
 from collections.abc import Iterator
+from contextlib import suppress
+from io import BytesIO
 from typing import Any
 
 from celery import signature, states
@@ -25,8 +28,9 @@ from ..project import stored_name
 from ..running.context import context_of, inherited_properties
 from ..runs import TaskRun, current_run, read, records, write, write_records
 from ..sending.writes import CountMember
+from ..serializers.outlines import CANVASES
 from ..serializers.policy import is_json
-from ..serializers.values import as_text, decode_call, from_text, serialize
+from ..serializers.values import as_text, decode_call, from_text, rejecting_undecodable, serialize
 from ..store import ChordPart
 
 logger = get_logger("django_mqlite.worker")
@@ -39,8 +43,6 @@ LAST_POSITION = 2**62
 
 INTERNAL_PRIORITY = 1_000
 """Higher than any task's priority, so that a join or a report does not wait behind a backlog."""
-
-CANVASES = ("chain", "group", "chord")
 
 
 def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: Any) -> None:
@@ -103,9 +105,30 @@ def _opaque_serializer(run: TaskRun | None, app: Any) -> str | None:
     return None if is_json(app.conf.task_serializer) else str(app.conf.task_serializer)
 
 
-def _errbacks_in(outcome: str, backend: BaseBackend) -> Any:
-    _, errbacks = from_text(backend, outcome)
-    return decode_call(errbacks, backend.app) if isinstance(errbacks, dict) else errbacks
+def _decoded_part(
+    task_id: str, state: str, outcome: str, *, backend: BaseBackend
+) -> tuple[Any, ...]:
+    result, errbacks = from_text(backend, outcome)
+    if isinstance(errbacks, dict):
+        errbacks = decode_call(errbacks, backend.app)
+    return task_id, state, result, errbacks
+
+
+def _is_among(errback: Any, others: list[Any]) -> bool:
+    """Also compare pickles, because two copies of an argument without __eq__() are unequal."""
+    with suppress(Exception):
+        if errback in others:
+            return True
+    with suppress(Exception):
+        return _pickled(errback) in map(_pickled, others)
+    return False
+
+
+def _pickled(value: Any) -> bytes:
+    pickler = pickle.Pickler(file := BytesIO())
+    pickler.fast = True  # or the bytes would depend on which equal strings are the same object
+    pickler.dump(value)
+    return file.getvalue()
 
 
 def fail_unsent(
@@ -171,7 +194,9 @@ def join(run: TaskRun, app: Any) -> None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True
     with context_of(run, app, id=request["id"], parent_id=request["parent_id"]):
-        _send_body(body, *chord, backend, run)
+        with rejecting_undecodable("the result of a member"):
+            parts = [_decoded_part(*part, backend=backend) for part in chord[0]]
+        _send_body(body, parts, chord[1], backend, run)
     write_records(lambda rows: rows.delete("chord", chord_id))
 
 
@@ -192,17 +217,17 @@ def _send_body(
         logger.warning("chord %r has failed with %s", run.request["group"], cause)
         run.writes.clear()
         errbacks = maybe_list(body.options.get("link_error")) or []
-        have_run = [errback for *_, outcome in parts for errback in _errbacks_in(outcome, backend)]
+        have_run = [errback for *_, of_member in parts for errback in of_member]
         fail_unsent(backend, [body], error, states.FAILURE, errbacks)
-        body.options["link_error"] = [errback for errback in errbacks if errback not in have_run]
+        body.options["link_error"] = [e for e in errbacks if not _is_among(e, have_run)]
         backend.chord_error_from_stack(body, error)
 
 
 def _header_results(parts: list[tuple[Any, ...]], shape: str | None, backend: BaseBackend) -> Any:
     """Return the members' results in the header's shape. Raises ChordError if one has failed."""
     results = {}
-    for task_id, state, outcome in parts:
-        results[task_id], _ = from_text(backend, outcome)
+    for task_id, state, result, _ in parts:
+        results[task_id] = result
         if state in states.PROPAGATE_STATES:
             error = backend.exception_to_python(results[task_id])
             raise ChordError(f"Dependency {task_id} raised {error!r}") from error

@@ -35,8 +35,8 @@ from ..running.context import context_of, inherited_properties
 from ..running.tracer import commit_with_errbacks
 from ..runs import TaskRun, running, write, write_records
 from ..sending.writes import Write, make_writes
-from ..serializers.outlines import EMPTY_EMBED, outline_of
-from ..serializers.policy import is_json
+from ..serializers.outlines import stand_in_for
+from ..serializers.policy import writes_json
 from ..store import Records
 from . import chords
 from .other_backends import is_external, record
@@ -191,7 +191,7 @@ def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
     if isinstance(backend, ResultBackend | DisabledBackend):
         return False
     has_canvas = bool(run.request.get("chain") or run.request.get("chord"))
-    is_plain = is_json(backend.serializer) and not envelope.opaque_serializer(
+    is_plain = writes_json(backend.serializer) and not envelope.opaque_serializer(
         bytes(run.message.body)
     )
     return is_external(backend) or (has_canvas and not is_plain)
@@ -239,8 +239,8 @@ def report(run: TaskRun, app: Any) -> None:
     task_id = run.request["id"]
     try:
         run.request |= envelope.accepted_call(bytes(run.message.body), app)
-    except Exception:  # noqa: BLE001 - the hooks still learn of the failure, but no errback is known
-        run.request |= {**EMPTY_EMBED, **outline_of(run.request, None), "args": [], "kwargs": {}}
+    except Exception:  # noqa: BLE001 - the hooks still learn of the failure
+        run.request |= stand_in_for(run.request, app)
         if run.message.properties["role"] == envelope.JOIN:
             return
     with context_of(run, app, id=f"{task_id}:report", parent_id=task_id):

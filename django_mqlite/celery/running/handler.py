@@ -9,7 +9,6 @@ from celery import states
 from celery.exceptions import NotRegistered, Reject
 from celery.utils.nodenames import gethostname
 from django.db import Error
-from kombu.exceptions import ContentDisallowed
 
 from ...exceptions import MqliteError, TransactionLeftOpen
 from ...exceptions import Reject as DeadLetter
@@ -26,6 +25,7 @@ from ..project import app_of_task, celery_app, import_tasks, other_apps
 from ..results import chords
 from ..results.sweep import report
 from ..runs import CommitFailed, TaskRun, read, records, running
+from ..serializers.values import rejecting_undecodable
 from .rate_limits import is_postponed
 from .time_limits import hard_limit_ms, prepare_limits
 from .tracer import is_repeatable, trace_run
@@ -85,17 +85,8 @@ def _request(message: Message) -> dict[str, Any]:
 
 
 def _decode(run: TaskRun, app: Any) -> None:
-    try:
+    with rejecting_undecodable("the call"):
         run.request |= envelope.accepted_call(bytes(run.message.body), app)
-    except ContentDisallowed as error:
-        raise DeadLetter("ContentDisallowed", str(error)) from None
-    except Exception as error:  # noqa: BLE001 - its text may quote the body
-        cause = error.__context__ or error  # Kombu wraps the decoder's error
-        raise DeadLetter(
-            "NotATask",
-            f"its serializer cannot decode it: {type(cause).__name__}. The signing key or the "
-            "class of an argument may have changed since it was sent.",
-        ) from None
 
 
 def _may_start(run: TaskRun, app: Any) -> bool:

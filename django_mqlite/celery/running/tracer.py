@@ -32,7 +32,7 @@ from ..exceptions import NotSupported
 from ..monitoring.nodes import celery_worker
 from ..results.other_backends import is_external, record
 from ..runs import CommitFailed, TaskRun, current_run, write_records
-from ..serializers.policy import is_json
+from ..serializers.policy import writes_json
 from ..sizes import check_result
 from .time_limits import call_within_limits
 from .worker_signals import Worker
@@ -232,7 +232,7 @@ def mark_as_done(backend: Any, task_id: str, *args: Any, **kwargs: Any) -> None:
     result, request, is_stored = args
     if request.chord or (is_stored and not isinstance(backend, DisabledBackend)):
         is_checked = is_stored and isinstance(backend, ResultBackend)
-        if not is_checked and is_json(backend.serializer):
+        if not is_checked and writes_json(backend.serializer):
             check_result(result, MAX_STORABLE)
         record(backend, call)
     if _is_observed(run.task):

@@ -16,6 +16,7 @@ from .policy import (
     is_listed,
     missing_consent,
     serializer_of,
+    writes_json,
 )
 
 
@@ -44,7 +45,7 @@ def check_serializers(app: Any) -> Iterator[CheckMessage]:
 
 def _stores_opaque_results(app: Any) -> bool:
     is_own = str(app.conf.result_backend).startswith(SCHEME)
-    return is_own and not is_json(app.conf.result_serializer)
+    return is_own and not writes_json(app.conf.result_serializer)
 
 
 def _steps_for_tasks(serializer: str, app: Any) -> str:

@@ -5,13 +5,16 @@ without decoding anything. It has no arguments, callbacks or errbacks, and is ne
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from ...message.opaque import OPAQUE
-from .values import serialize
+from .values import decode_call, serialize
 
 EMPTY_EMBED = dict.fromkeys(("callbacks", "errbacks", "chain", "chord"))
+
+CANVASES = ("chain", "group", "chord")
 
 IDS = ("task_id", "group_id", "parent_id", "root_id")
 
@@ -50,19 +53,39 @@ def _signature(signature: Any, serializer: str | None) -> dict[str, Any]:
     kept |= {"group_index": options.get("group_index"), **outline_of(options, serializer)}
     kwargs: dict[str, Any] = {}
     if kind in ("chain", "group"):
-        kwargs["tasks"] = _members(signature["kwargs"]["tasks"], serializer)
+        kwargs["tasks"] = [
+            _signature(task, serializer) for task in _listed(signature["kwargs"]["tasks"])
+        ]
     elif kind == "chord":
         header, body = signature["kwargs"]["header"], signature["kwargs"]["body"]
-        # The members of a chord that has not been sent are never counted.
-        kwargs = {"header": _members(header, None), "body": body and _signature(body, serializer)}
+        kwargs = {"header": list(_only_ids(header)), "body": body and _signature(body, serializer)}
     parts = {"args": [], "kwargs": kwargs, "options": kept}
     return {"task": signature["task"], "subtask_type": kind, **parts}
 
 
-def _members(tasks: Any, serializer: str | None) -> list[dict[str, Any]]:
-    return [_signature(t, serializer) for t in ([tasks] if isinstance(tasks, dict) else tasks)]
+def _only_ids(tasks: Any) -> Iterator[dict[str, Any]]:
+    """Yield the tasks of an unsent header, which are never counted. Each may repeat the body."""
+    for task in _listed(tasks):
+        if task.get("subtask_type") in CANVASES:
+            for part in ("tasks", "header", "body"):
+                yield from _only_ids(task["kwargs"].get(part))
+        elif id := task["options"].get("task_id"):
+            yield {"task": task["task"], "options": {"task_id": str(id)}}
+
+
+def _listed(tasks: Any) -> Any:
+    return [tasks] if isinstance(tasks, dict) else tasks or ()
 
 
 def as_embed(outline: Mapping[str, Any]) -> dict[str, Any]:
     """Return a stored outline as the embed of a request."""
     return {**EMPTY_EMBED, **json.loads(json.dumps(outline), object_hook=Stored)}
+
+
+def stand_in_for(request: Mapping[str, Any], app: Any) -> dict[str, Any]:
+    """Return the parts of a call that cannot be decoded or trusted, to report its failure with."""
+    call = {**EMPTY_EMBED, **outline_of(request, None), "args": [], "kwargs": {}}
+    if isinstance(body := request.get("chord"), Stored):
+        with suppress(Exception):  # other result backends take the chord's errbacks from here
+            (call["chord"],) = decode_call(body[OPAQUE], app)[2]["chain"]
+    return call

@@ -11,6 +11,8 @@ from kombu.exceptions import KombuError
 from ...conf import get_settings
 from ..settings import name_of
 
+JSON = "application/json"
+
 OPT_IN = "set MQLITE['FOLLOW_ACCEPT_CONTENT'] to True"
 
 
@@ -24,20 +26,24 @@ def serializer_of(content_type: str) -> str:
 
 
 def is_json(serializer: str) -> bool:
-    """Return whether the serializer writes plain JSON. Its name or content type is no proof."""
+    """Return whether the serializer writes a call as a JSON array. Its content type is no proof."""
+    return writes_json(serializer) and isinstance(_empty_call(serializer), list)
+
+
+def writes_json(serializer: str) -> bool:
+    """Return whether the serializer writes JSON of any structure, which is enough for results."""
     kind = serialization.registry.name_to_type.get(serializer, "")
-    return "json" in kind and _keeps_structure(serializer)
+    return "json" in kind and _empty_call(serializer) is not None
 
 
 @cache
-def _keeps_structure(serializer: str) -> bool:
+def _empty_call(serializer: str) -> object:
     try:
-        call = json.loads(serialization.dumps(((), {}, {}), serializer)[2])
+        return json.loads(serialization.dumps(((), {}, {}), serializer)[2])
     except KombuError:  # it only decodes, or it is only for results
-        return True
+        return []
     except (TypeError, ValueError):  # it compresses, encrypts or signs
-        return False
-    return isinstance(call, list) and len(call) == 3
+        return None
 
 
 def follows_accept_content(app: Any) -> bool:
@@ -50,8 +56,14 @@ def follows_accept_content(app: Any) -> bool:
 
 
 def is_listed(content_type: str, accepted: Iterable[str] | None) -> bool:
-    """Return whether a setting such as `accept_content` names the format."""
-    return content_type in map(content_type_of, accepted or ())
+    """Return whether a setting such as `accept_content` names the format.
+
+    Any JSON serializer stands for plain JSON too, in which the joins of its chords are written.
+    """
+    kinds = set(map(content_type_of, accepted or ()))
+    if content_type in kinds:
+        return True
+    return content_type == JSON and any(is_json(serializer_of(kind)) for kind in kinds)
 
 
 def missing_consent(content_type: str, app: Any) -> str:

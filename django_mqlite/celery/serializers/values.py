@@ -3,6 +3,8 @@
 import json
 import re
 from base64 import b64decode, b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from celery.backends.base import BaseBackend
@@ -10,8 +12,9 @@ from kombu import serialization
 from kombu.exceptions import ContentDisallowed
 from kombu.utils.json import loads
 
+from ...exceptions import Reject
 from ...message.opaque import OPAQUE
-from .policy import OPT_IN, follows_accept_content, is_json, is_listed, missing_consent
+from .policy import JSON, OPT_IN, follows_accept_content, is_listed, missing_consent, writes_json
 
 Opaque = dict[str, Any]
 
@@ -51,10 +54,26 @@ def _decode(opaque: Opaque) -> Any:
     return serialization.loads(b64decode(opaque["data"]), kind, encoding, accept=[kind])
 
 
+@contextmanager
+def rejecting_undecodable(subject: str) -> Iterator[None]:
+    """Fail the current task if a value cannot be decoded. It is kept, and can be retried."""
+    try:
+        yield
+    except ContentDisallowed as error:
+        raise Reject("ContentDisallowed", str(error)) from None
+    except Exception as error:  # noqa: BLE001 - its text may quote the value
+        cause = error.__context__ or error  # Kombu wraps the decoder's error
+        raise Reject(
+            "NotATask",
+            f"{subject} cannot be decoded: {type(cause).__name__}. The signing key or the class of "
+            "a value may have changed since it was stored.",
+        ) from None
+
+
 def as_text(backend: BaseBackend, value: Any, state: str | None = None) -> str:
     """Return a result as JSON. Raises EncodeError, which fails the task that returned it."""
     encoded = backend.encode(value)
-    if not is_json(backend.serializer):
+    if not writes_json(backend.serializer):
         opaque = wrap(backend.content_type, backend.content_encoding, encoded)
         return json.dumps({OPAQUE: {**opaque, "state": state}})
     return ESCAPES.sub(_unescaped, encoded.decode() if isinstance(encoded, bytes) else encoded)
@@ -68,16 +87,17 @@ def _unescaped(match: re.Match[str]) -> str:
 
 def from_text(backend: BaseBackend, text: str) -> Any:
     """Return the value of as_text(), also after a change of serializer. Raises Kombu's errors."""
-    if not text.startswith(RESULT_PREFIX):
-        return backend.decode(text) if is_json(backend.serializer) else loads(text)
-    kind = (opaque := json.loads(text)[OPAQUE])["content_type"]
-    is_wanted = kind == backend.content_type or follows_accept_content(backend.app)
+    opaque = json.loads(text)[OPAQUE] if text.startswith(RESULT_PREFIX) else None
+    if opaque is None and writes_json(backend.serializer):
+        return backend.decode(text)
+    kind = JSON if opaque is None else opaque["content_type"]
+    is_wanted = kind in (JSON, backend.content_type) or follows_accept_content(backend.app)
     if not (is_wanted and is_listed(kind, backend.accept)):
         raise ContentDisallowed(
             f"This project does not accept results in the format {kind!r}. To read them, list it "
-            f"in Celery's result_accept_content, and {OPT_IN}."
+            f"in Celery's result_accept_content{'' if is_wanted else f', and {OPT_IN}'}."
         )
-    return _decode(opaque)
+    return loads(text) if opaque is None else _decode(opaque)
 
 
 def state_in(backend: BaseBackend, text: str) -> str:

@@ -53,7 +53,7 @@ def test_sweep_ends_a_chord_without_decoding(member, add, echo, errback, calls, 
     assert (sweep("default", limit=10), decoded) == (1, [])
     drain("celery", "side")
     assert sorted(calls, key=str) == [(WorkerLostError, SCAN), (ChordError, SCAN)]
-    assert (type(result.result), leftovers()) == (ChordError, [])
+    assert (type(result.result), leftovers()) == (ChordError, [("queue", "side")])
 
 
 def test_sweep_does_not_decode_the_earlier_state_of_a_link(app, add, echo, decoded):
@@ -82,9 +82,12 @@ def test_join_of_the_sweep_has_the_arguments_of_the_body(add, echo):
 @pytest.mark.parametrize(
     "app_settings", [{"task_serializer": "pickle", "accept_content": ["json", "pickle"]}]
 )
-def test_backend_in_the_database_gets_the_errbacks_of_a_chord(app, echo, errback, calls):
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_backend_in_the_database_gets_the_errbacks_of_a_chord(
+    is_readable, app, echo, errback, calls
+):
     use(app, InDatabase)
-    chord([echo.s(1), echo.s(2)], echo.s().on_error(errback))()
+    chord([echo.s(1), echo.s(2 if is_readable else Removed())], echo.s().on_error(errback))()
     deliver_members(1)
 
     Message.objects.discard(message_of("echo").pk)
@@ -104,6 +107,14 @@ def test_member_that_cannot_be_decoded_fails_its_chord(echo, errback, calls):
     drain()
 
     assert (result.state, calls) == ("FAILURE", [(ChordError, SCAN)])
+
+
+def test_result_that_cannot_be_decoded_fails_its_chord_at_once(task, echo, errback, calls):
+    chord([echo.s(1), task(lambda _: Removed()).s(2)], echo.s().on_error(errback))()
+
+    drain()
+
+    assert (DeadLetter.objects.get().delivery_count, calls) == (1, [(ChordError, SCAN)])
 
 
 def test_task_with_another_key_fails_until_the_key_is_back(task, echo, calls, monkeypatch, caplog):

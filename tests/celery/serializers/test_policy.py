@@ -4,13 +4,15 @@ import json
 
 import pytest
 from celery import Celery, chord
+from kombu import serialization
 from kombu.exceptions import ContentDisallowed
 
+from django_mqlite.celery.models import Record
 from django_mqlite.celery.serializers.values import serialize
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from tests.celery.test_checks import messages
-from tests.celery.test_ends import set_body
+from tests.celery.test_ends import deliver_members, set_body
 
 from . import signed
 from .signed import Scan
@@ -130,6 +132,43 @@ def test_unsigned_parts_of_an_envelope_add_no_call(task):
     drain()
 
     assert calls == [("signed",)]
+
+
+@configured({**ONLY_SIGNED, "result_serializer": "signed"})
+def test_unsigned_result_does_not_reach_the_body_of_a_chord(echo):
+    result = chord([echo.s(1), echo.s(2)], echo.s())()
+    deliver_members(1)
+
+    assert Record.objects.filter(kind="part").update(value='["forged", []]') == 1
+    drain()
+
+    assert result.state == "FAILURE"
+
+
+def register(request, name, dumps, loads):
+    serialization.register(name, dumps, loads, f"application/{name}+json")
+    request.addfinalizer(lambda: serialization.unregister(name))
+
+
+def test_chord_runs_where_only_a_custom_json_is_listed(app, task, settings, request):
+    register(request, "own", json.dumps, json.loads)
+    app.conf.update(accept_content=["own"], result_accept_content=["json"])
+    opt_in(settings)
+    echo = task(lambda value: value, serializer="own")
+
+    result = chord([echo.s(1), echo.s(2)], echo.s())()
+    drain()
+
+    assert result.get() == [1, 2]
+
+
+def test_result_in_json_of_another_structure_is_stored_as_it_is(app, request):
+    register(request, "box", lambda v: json.dumps({"box": v}), lambda t: json.loads(t)["box"])
+    backend = type(app.backend)(app, serializer="box", accept=["box"])
+
+    backend.store_result("id", 7, "SUCCESS")
+
+    assert json.loads(Record.objects.get().value)["box"]["result"] == backend.get_result("id") == 7
 
 
 def test_json_task_cannot_pass_an_opaque_value_to_a_join(echo, settings, decoded):

@@ -3,6 +3,7 @@
 import json
 import zlib
 from base64 import b64decode
+from io import BytesIO
 
 import pytest
 from celery import chain, chord, group
@@ -119,6 +120,18 @@ def test_errback_of_nested_chords_gets_its_object_once(task, echo, fail):
     drain()
 
     assert (type(result.result), calls) == (ChordError, [SCAN])
+
+
+def test_errback_of_nested_chords_runs_once_with_an_object_without_equality(task, echo, fail):
+    calls = []
+    errback = task(lambda request, error, traceback, file: calls.append(file.read()))
+    outer = chord([chord([fail.s(), echo.s(1)], echo.s()), echo.s(2)], echo.s())
+
+    outer.body.link_error(errback.s(BytesIO(b"upload")))
+    outer.delay()
+    drain()
+
+    assert calls == [b"upload"]
 
 
 def test_completed_links_do_not_keep_a_long_chain(echo):

@@ -6,6 +6,7 @@ from fractions import Fraction
 import pytest
 from celery import chord
 
+from django_mqlite.celery.models import Record
 from django_mqlite.celery.results.sweep import sweep
 from django_mqlite.models import Message
 from tests.releases.releases import VERSION_0_5, check_out
@@ -19,7 +20,7 @@ PICKLE = {"task_serializer": "pickle", "result_serializer": "pickle", "accept_co
 
 
 @pytest.mark.exhaustive
-def test_older_worker_leaves_tasks_joins_and_reports(
+def test_older_worker_leaves_tasks_joins_reports_and_ends(
     app, database, configure, monkeypatch, tmp_path
 ):
     database.queue("celery", backoff_base=1)
@@ -29,17 +30,22 @@ def test_older_worker_leaves_tasks_joins_and_reports(
     chord([add.s(1, 2).on_error(errback.s())], total.s().on_error(errback.s()))()
     Message.objects.claim("celery")[0].reject("WorkerLost")
     sweep(ALIAS, limit=10)
+    chord([add.s(3, 4)], total.s().on_error(errback.s()))()
+    Message.objects.discard(Message.objects.latest("pk").pk)
     (add.s(Fraction(1, 3), 1) | add.s(2)).delay()
     waiting = Message.objects.exclude(state="dead_lettered")
 
     code = check_out(VERSION_0_5, tmp_path)
     old = database.start(cwd=code, PYTHONPATH=os.pathsep.join([str(code), str(ROOT)]))
     wait_until(lambda: waiting.filter(errors__isnull=False).count() == 3, "three attempts")
-    old.stop()
+    wait_until(lambda: "passed on to Celery later" in old.output, "the sweep")
+    old.popen.terminate()
+    assert old.exit_code() == 0
     assert (notes(), "needs django-mqlite 0.6" in old.output) == ([], True)
 
+    Record.objects.filter(kind="ended").update(expires_at=0)
     configure(**PICKLE)
     database.start()
-    wait_until(lambda: len(notes()) == 4, "the new worker")
-    errbacks = ["errback ChordError", "errback WorkerLostError"]
+    wait_until(lambda: len(notes()) == 5, "the new worker")
+    errbacks = ["errback ChordError", "errback ChordError", "errback WorkerLostError"]
     assert sorted(notes()) == ["add 1/3 1", "add 4/3 2", *errbacks]
