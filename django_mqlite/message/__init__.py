@@ -11,6 +11,7 @@ from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text
 from .body_encoding import CELERY, JSON, TASK, TEXT, decode, encode, encode_again, is_json, is_text
+from .opaque import TrustedBody, refuse_opaque
 from .size_limits import MAX_PROPERTIES, check_body_size, check_properties_size
 from .strict_json import Encoder, encode_json
 from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, timeout_ms_of
@@ -100,6 +101,8 @@ def new_message(
     content_type = fields.pop("content_type", None)
     body, default_type = encode(data, content_type, encoder, limit=max_body_bytes)
     check_body_size(body, max_body_bytes)
+    if content_type == CELERY and not isinstance(data, TrustedBody):
+        refuse_opaque(body, content_type)
     return NewMessage(checked_text(queue, "queue"), body, content_type or default_type, **fields)
 
 

@@ -15,6 +15,7 @@ from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
 from ..extensions import extensions
 from ..limits import read_rate
 from ..message import check_body_size, encode_again
+from ..message.opaque import refuse_opaque
 from ..queue.support.base import MessageT, Operations, from_rows, get_model, require_queue
 from ..queue.support.batches import (
     Change,
@@ -202,6 +203,7 @@ class DeadLetterOperations(Operations[MessageT]):
             data, types.first(), settings.encoder, limit=settings.max_body_bytes
         )
         check_body_size(body, settings.max_body_bytes)
+        refuse_opaque(body, content_type)
         return None if number is None else self._redrive_with(number, body, content_type)
 
     aredrive_with = async_twin(redrive_with)

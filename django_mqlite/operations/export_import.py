@@ -13,6 +13,7 @@ from ..conf import get_settings
 from ..exceptions import PriorityRefused
 from ..message import check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
+from ..message.opaque import refuse_opaque
 from ..queue.support.base import get_model
 from ..queue.support.batches import BATCH, Progress
 from ..queue.support.decorator import operation
@@ -102,12 +103,21 @@ class Import:
 
     Dead letters get new ids. One that its queue already has, as the original or from an earlier
     import, is skipped, so an interrupted import can be repeated. `into` replaces their queues, and
-    `reset_age` makes them count as dead since now.
+    `reset_age` makes them count as dead since now. Celery tasks in a format such as pickle are
+    refused without `allow_opaque`.
     """
 
-    def __init__(self, using: str, *, into: str | None = None, reset_age: bool = False) -> None:
+    def __init__(
+        self,
+        using: str,
+        *,
+        into: str | None = None,
+        reset_age: bool = False,
+        allow_opaque: bool = False,
+    ) -> None:
         self.database = using
         self._into = into
+        self._allow_opaque = allow_opaque
         self._finished_at = timing.now_ms() if reset_age else None
         self._destinations: dict[str, _Destination] = {}
         self._pending: set[bytes] = set()
@@ -145,6 +155,9 @@ class Import:
 
     def _read(self, document: Any) -> tuple[Columns, str, bytes]:
         columns = columns_of(document)
+        if not self._allow_opaque:
+            advice = "if you trust the file, pass --allow-opaque"
+            refuse_opaque(columns["body"], columns["content_type"], advice)
         origin = f"{columns.pop('id')}-{columns['enqueued_at']}"
         columns["queue"] = self._into or columns["queue"]
         columns["finished_at"] = self._finished_at or columns["finished_at"]

@@ -12,6 +12,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ...conf import get_settings
 from ...handlers.vocabulary import worded_lazy
+from ...message import CELERY
 from ...message.mail import MAIL
 from ...models import Message, Queue
 from ...monitoring.inspection.find import PARTS, LastErrorText
@@ -21,7 +22,7 @@ from ...monitoring.inspection.shown_mail import load_envelopes
 from ...types import State
 from ..formatting import age, joined, linked, shortened
 from ..marks import state_mark
-from .content import content_of
+from .content import content_of, has_masks
 from .page import MessagePage
 from .summary import call_of, phrase_of
 
@@ -54,9 +55,12 @@ class MessageColumns(MessagePage):
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         rows: QuerySet[Message] = self.get_queryset(request)
         rows = rows.defer("body", "errors", "result", "lock_token")
-        if get_settings().admin_masked_keys:
+        if has_masks():
             # The body has the values to mask in an error or a progress, but a mail may be huge.
-            has_text = Q(state=self.fixed_state or State.LOCKED) & ~Q(content_type=MAIL)
+            # ADMIN_BODY alone needs it only to recognize an opaque call.
+            has_keys = get_settings().admin_masked_keys
+            kinds = ~Q(content_type=MAIL) if has_keys else Q(content_type=CELERY)
+            has_text = Q(state=self.fixed_state or State.LOCKED) & kinds
             rows = rows.annotate(listed_body=Case(When(has_text, then="body")))
         if self.fixed_state:
             return rows.annotate(last_error_text=LastErrorText())

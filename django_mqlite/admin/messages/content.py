@@ -10,6 +10,9 @@ The ADMIN_BODY function receives indented JSON or text, and its result is escape
 list calls it for each row, where reading `message.body` costs a query. A body that is not UTF-8 is
 replaced by a notice, so the function has to decode `message.body` itself. The call of a task is
 built from the masked body, and has no arguments if that is no longer JSON.
+
+The arguments of an opaque call are unknown, so no mask can find them in a text. Either setting
+therefore hides all that can quote them: Celery's reprs, errors, progress and a JSON result.
 """
 
 import json
@@ -25,6 +28,7 @@ from django.utils.translation import gettext
 from ...conf import get_settings
 from ...message import CELERY, decode
 from ...message.mail import MAIL, masked_mail, recipients_of
+from ...message.opaque import describe_result, shown_envelope
 from ...message.task_properties import CELERY_OWN
 from ...message.typed_json import plain_value
 from ...models import Message
@@ -32,7 +36,7 @@ from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import format_progress
 from ..formatting import readable_body, readable_json
-from .masking import MASK, KeyMask
+from .masking import CELERY_REPRS, MASK, KeyMask
 
 logger = get_logger("django_mqlite.admin")
 
@@ -64,7 +68,7 @@ class ContentView:
 
     def body(self) -> str | None:
         """Return the body as indented JSON, as text or, if nothing is masked, as a hex dump."""
-        if self.is_unmasked and self._message.content_type != MAIL:
+        if self.is_unmasked and self._message.content_type != MAIL and not self._opaque_call:
             return readable_body(bytes(self._message.body), self._message.content_type)
         return self._shown(self._masked_body, "body")
 
@@ -73,8 +77,10 @@ class ContentView:
         return recipients_of(self.body())
 
     def result(self) -> str | None:
+        if description := describe_result(self._message):
+            return description if self._permitted else None
         result = plain_value(shown_result(self._message))
-        return self._shown(lambda: readable_json(self._masked(result)), "result")
+        return self._shown_if_maskable(lambda: readable_json(self._masked(result)), "result")
 
     def value(self, name: str, value: Any) -> str | None:
         """Return the value of a workflow's step like a result; its name counts as a key."""
@@ -83,6 +89,16 @@ class ContentView:
 
     def error(self, text: str) -> str | None:
         """Return the text or the traceback of an error, or the description of a dead letter."""
+        letter = self._message
+        is_advice = (  # written before anything was decoded
+            letter.dead_letter_reason == "ContentDisallowed"
+            and text.removeprefix("ContentDisallowed: ") == letter.dead_letter_description
+        )
+        show = self._shown if is_advice else self._shown_if_maskable
+        return show(lambda: self._masked(text), "error")
+
+    def stack(self, text: str) -> str | None:
+        """Return the stack of the running handler, which quotes code but no values."""
         return self._shown(lambda: self._masked(text), "error")
 
     def progress(self) -> str | None:
@@ -90,7 +106,9 @@ class ContentView:
         stored = self._message.progress
         progress = stored if isinstance(stored, dict) else {"text": stored}
         text = progress.get("text")
-        shown = self._shown(lambda: self._masked(str(text)), "progress") if text else None
+        shown = (
+            self._shown_if_maskable(lambda: self._masked(str(text)), "progress") if text else None
+        )
         return format_progress({**progress, "text": shown})
 
     def properties(self) -> str:
@@ -98,6 +116,11 @@ class ContentView:
         if self._message.reply_to in CELERY_OWN and not self.is_unmasked:
             return gettext("hidden")  # those of a report quote an error
         return _unless_too_deep(lambda: readable_json(self._masked(self._message.properties)))
+
+    def _shown_if_maskable(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
+        if self._permitted and has_masks() and self._opaque_call:
+            return gettext("Not shown: arguments that are not JSON cannot be masked.")
+        return self._shown(masked_by_key, part)
 
     def _shown(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
         if not self._permitted:
@@ -129,8 +152,17 @@ class ContentView:
         return KeyMask(self._keys, self._data, task=task, is_celery=is_celery)
 
     @cached_property
+    def _opaque_call(self) -> dict[str, Any] | None:
+        envelope = shown_envelope(self._message)
+        if envelope and has_masks():
+            return {name: _without_reprs(part) for name, part in envelope.items()}
+        return envelope
+
+    @cached_property
     def _data(self) -> Any:
         """The body as JSON or text if it is either, whatever its content type; else its bytes."""
+        if self._opaque_call:
+            return self._opaque_call
         body = bytes(self._message.body)
         if self._message.content_type == MAIL:
             return masked_mail(body)
@@ -144,6 +176,13 @@ class ContentView:
                 text = body.decode("utf-8-sig")
                 return body if CONTROL.search(text) else _json_or_text(text)
         return _json_or_text(data) if self._keys and isinstance(data, str) else data
+
+
+def _without_reprs(part: Any) -> Any:
+    """Remove the reprs from the headers, or from the properties, which repeat a caller's own."""
+    if not isinstance(part, dict):
+        return part
+    return {name: value for name, value in part.items() if name not in CELERY_REPRS}
 
 
 def _json_or_text(text: str) -> Any:

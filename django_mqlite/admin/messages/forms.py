@@ -16,6 +16,7 @@ from django.utils.translation import gettext_lazy as _
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
 from ...message import CELERY, TASK, is_json, is_text
+from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...models import DeadLetter, Message, Subscription
 from ...transactions import write_transaction
@@ -95,6 +96,8 @@ def initial_body(message: Message) -> dict[str, str] | None:
         if is_json(message.content_type):
             data = message.data
             if message.content_type == CELERY:
+                if is_opaque(data):
+                    return None
                 data = {"args": data["args"], "kwargs": data["kwargs"]}
             text = json.dumps(data, ensure_ascii=False, indent=2)
             return {"format": "json", "body": text}

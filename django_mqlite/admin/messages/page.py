@@ -252,7 +252,7 @@ def _stack_of(message: Message) -> dict[str, str]:
     stack = stack_of(Message.objects.database, message.locked_by, message.lease_fingerprint)
     if stack is None:
         return {"text": gettext("Workers record the stack every 15 s. Reload the page.")}
-    if (text := content_of(message).error(stack.text)) is None:
+    if (text := content_of(message).stack(stack.text)) is None:
         return {"text": gettext("Hidden: you do not have the permission “view_body”.")}
     return {"text": emphasized(text), "time": time_with_age(moment(stack.sampled_at))}
 

@@ -78,6 +78,7 @@ def reason_of(letter: Message) -> str:
         "NotRetried": gettext("with an error that is not retried"),
         "TaskFailed": gettext("with no retries left"),
         "StepFailed": gettext("because a step failed"),
+        "ContentDisallowed": gettext("because its format is not accepted"),
         "TTLExpired": gettext("because it expired"),
         "Discarded": gettext("because it was discarded"),
     }.get(reason) or gettext("with the reason %(reason)s") % {"reason": printable(reason or "?")}

@@ -11,6 +11,7 @@ from django.db.models.signals import post_migrate
 
 from ...conf import get_settings
 from ...message import CELERY_RETRY, MessageOptions, new_message
+from ...message.opaque import TrustedBody
 from ...models import Message
 from ...queue.sending.enqueue import new_messages_of
 from ...queue.support.base import require_queue
@@ -62,7 +63,8 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
     options, headers = envelope.options_of(contents, app), contents["headers"]
-    body, create = envelope.encode(contents), partial(_create_queue, queue, headers["task"], app)
+    body = TrustedBody(envelope.encode(contents))
+    create = partial(_create_queue, queue, headers["task"], app)
     if (call := current_call.get()) is not None and call.awaits(headers["task"]):
         create()
         call.store(queue, body, options)

@@ -41,12 +41,19 @@ def _add_import_arguments(parser: ArgumentParser) -> None:
     add("file", metavar="FILE", help="output of `mqlite export`; - reads stdin")
     add("--into", metavar="QUEUE", help="import into this queue (default: the queue of each line)")
     add("--reset-age", action="store_true", help="restart their age, for dlq_max_age")
+    text = "accept Celery tasks in formats such as pickle, which can run code when retried"
+    add("--allow-opaque", action="store_true", help=text)
     add_encoding(parser)
 
 
 def _import(options: Options, output: Output) -> None:
     using = DeadLetter.objects.db_manager(options["database"]).database
-    importing = Import(using, into=options["into"], reset_age=options["reset_age"])
+    importing = Import(
+        using,
+        into=options["into"],
+        reset_age=options["reset_age"],
+        allow_opaque=options["allow_opaque"],
+    )
     with open_text(options["file"], options["encoding"]) as text:
         for number, line in filled_lines(read_lines(text)):
             with naming_line(number, "Nothing was imported."):

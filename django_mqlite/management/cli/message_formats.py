@@ -9,9 +9,15 @@ from typing import Any
 from django_mqlite.conf import get_settings
 from django_mqlite.message import encode_json
 from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
+from django_mqlite.message.opaque import shown_envelope
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.shown_calls import format_call, has_small_body, is_call
+from django_mqlite.monitoring.inspection.shown_calls import (
+    format_call,
+    has_small_body,
+    is_call,
+    opaque_arguments,
+)
 from django_mqlite.monitoring.inspection.shown_mail import format_recipients
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
@@ -124,9 +130,11 @@ def _call_or_subject(message: Message) -> str | None:
 
 
 def body_preview(message: Message) -> str | None:
-    """Return the beginning of the body; a mail is masked."""
+    """Return the beginning of the body, or of an opaque call's arguments; a mail is masked."""
     if message.content_type == MAIL:
         return shortened(json.dumps(masked_mail(bytes(message.body))))
+    if envelope := shown_envelope(message):
+        return shortened(opaque_arguments(envelope))
     return beginning(message.body)
 
 

@@ -14,6 +14,7 @@ from django_mqlite.exceptions import MqliteError
 from django_mqlite.extensions import workflow_extensions
 from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
+from django_mqlite.message.opaque import describe_result, shown_envelope
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health.rules import FATAL, Problem, examine
@@ -159,7 +160,7 @@ def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
         yield from _block("properties", _pretty(message.properties))
     yield from _body_text(message)
     if message.result is not None:
-        yield from _block("result", _pretty(shown_result(message)))
+        yield from _block("result", describe_result(message) or _pretty(shown_result(message)))
     for error in stored_failures(message.errors):
         yield from _failure(error)
 
@@ -190,7 +191,7 @@ def _body_text(message: Message) -> Iterator[str]:
     body = bytes(message.body)
     try:
         data = masked_mail(body) if message.content_type == MAIL else message.data
-        text = data if isinstance(data, str) else _pretty(data)
+        text = data if isinstance(data, str) else _pretty(shown_envelope(message) or data)
     except (TypeError, ValueError, RecursionError):
         text = body[: MAX_BODY // 3].hex(" ")
     cut = f", truncated to {MAX_BODY:,} characters" if len(text) > MAX_BODY else ""

@@ -16,6 +16,7 @@ from ...extensions.tasks import extension_for
 from ...handlers.discovery import task_modules
 from ...message import CELERY, TASK
 from ...message.former_names import current_path
+from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
 from ...utils.foreign_code import signature_of
@@ -52,13 +53,33 @@ def format_call(message: "Message", shown_body: str | bytes | None) -> str:
     task = message.subject or ""
     try:
         call = plain_value(json.loads(shown_body or ""))
-        count = len(call["args"])
-        names = _prefixes(parameters_of(task, message.content_type, count)[0], count)
-        arguments = [f"{name}{value!r}" for name, value in zip(names, call["args"], strict=True)]
-        arguments += [f"{name}={value!r}" for name, value in call["kwargs"].items()]
+        if message.content_type == CELERY and is_opaque(call):
+            arguments = opaque_arguments(call)
+        else:
+            arguments = _json_arguments(call, task, message.content_type)
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
-        arguments = ["…"]
-    return f"{task.rpartition('.')[2]}({', '.join(arguments)})"
+        arguments = "…"
+    return f"{task.rpartition('.')[2]}({arguments})"
+
+
+def opaque_arguments(envelope: dict[str, Any]) -> str:
+    """Return the arguments from Celery's `argsrepr` and `kwargsrepr`, which can be any text."""
+    match envelope.get("headers"):
+        case {"argsrepr": str(args), "kwargsrepr": str(kwargs)}:
+            if args[:1] + args[-1:] in ("()", "[]"):
+                args = args[1:-1].removesuffix(",")
+            if kwargs.startswith("{"):
+                kwargs = "" if kwargs == "{}" else f"**{kwargs}"
+            return ", ".join(filter(None, (args, kwargs)))
+    return "…"
+
+
+def _json_arguments(call: Any, task: str, content_type: str | None) -> str:
+    count = len(call["args"])
+    names = _prefixes(parameters_of(task, content_type, count)[0], count)
+    arguments = [f"{name}{value!r}" for name, value in zip(names, call["args"], strict=True)]
+    arguments += [f"{name}={value!r}" for name, value in call["kwargs"].items()]
+    return ", ".join(arguments)
 
 
 def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
