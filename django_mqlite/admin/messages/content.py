@@ -68,7 +68,7 @@ class ContentView:
 
     def body(self) -> str | None:
         """Return the body as indented JSON, as text or, if nothing is masked, as a hex dump."""
-        if self.is_unmasked and self._message.content_type != MAIL and not self._opaque_call:
+        if self.is_unmasked and self._message.content_type != MAIL and not self.opaque_call:
             return readable_body(bytes(self._message.body), self._message.content_type)
         return self._shown(self._masked_body, "body")
 
@@ -118,7 +118,7 @@ class ContentView:
         return _unless_too_deep(lambda: readable_json(self._masked(self._message.properties)))
 
     def _shown_if_maskable(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
-        if self._permitted and has_masks() and self._opaque_call:
+        if self._permitted and has_masks() and self.opaque_call:
             return gettext("Not shown: arguments that are not JSON cannot be masked.")
         return self._shown(masked_by_key, part)
 
@@ -152,7 +152,8 @@ class ContentView:
         return KeyMask(self._keys, self._data, task=task, is_celery=is_celery)
 
     @cached_property
-    def _opaque_call(self) -> dict[str, Any] | None:
+    def opaque_call(self) -> dict[str, Any] | None:
+        """The readable parts of an opaque call, before masking; None for any other message."""
         envelope = shown_envelope(self._message)
         if envelope and has_masks():
             return {name: _without_reprs(part) for name, part in envelope.items()}
@@ -161,8 +162,8 @@ class ContentView:
     @cached_property
     def _data(self) -> Any:
         """The body as JSON or text if it is either, whatever its content type; else its bytes."""
-        if self._opaque_call:
-            return self._opaque_call
+        if self.opaque_call:
+            return self.opaque_call
         body = bytes(self._message.body)
         if self._message.content_type == MAIL:
             return masked_mail(body)

@@ -26,7 +26,8 @@ def call_of(message: Message) -> str:
     if message.content_type == MAIL:
         name = format_recipients(content.recipients(), shortened) or name
     elif is_call(message):
-        call = printable(format_call(message, content.body() if has_small_body(message) else None))
+        is_short = has_small_body(message) or ("body" in vars(message) and content.opaque_call)
+        call = printable(format_call(message, content.body() if is_short else None))
         name, _bracket, arguments = call.removesuffix(")").partition("(")
         arguments = f"({Truncator(arguments).chars(MAX_ARGUMENTS)})"
     html = '<span class="mqlite-call" title="{}"><b>{}</b><span>{}</span></span>'

@@ -66,12 +66,18 @@ def test_call_is_shown_by_its_reprs(login, admin_client, options, call):
         assert call in text
 
 
+def test_page_of_a_large_call_has_its_repr_as_title(login, admin_client):
+    login.apply_async([bytes(100_000)], argsrepr="(upload,)")
+
+    assert "login(upload)" in page(admin_client, f"message/{Message.objects.get().pk}/change/")
+
+
 def test_repr_is_escaped_and_shortened(login, admin_client):
-    login.apply_async(argsrepr="\x1b[2J\u202e\ud800" + "x" * 500)
+    login.apply_async(argsrepr="\0\u202e\ud800" + "x" * 500)
 
     for text in (mqlite("list"), mqlite("peek", "celery"), page(admin_client, "message/")):
         assert "xxx" in text
-        assert not re.search("[\x1b\u202e\ud800]|x{200}", text)
+        assert not re.search("[\0\u202e\ud800]|x{200}", text)
 
 
 def test_only_programs_get_the_stored_body(echo, admin_client):
