@@ -125,10 +125,9 @@ def test_errback_of_nested_chords_gets_its_object_once(task, echo, fail):
 def test_errback_of_nested_chords_runs_once_with_an_object_without_equality(task, echo, fail):
     calls = []
     errback = task(lambda request, error, traceback, file: calls.append(file.read()))
-    outer = chord([chord([fail.s(), echo.s(1)], echo.s()), echo.s(2)], echo.s())
+    inner, outer = (echo.s().on_error(errback.s(BytesIO(b"upload"))) for _ in range(2))
 
-    outer.body.link_error(errback.s(BytesIO(b"upload")))
-    outer.delay()
+    chord([chord([fail.s(), echo.s(1)], inner), echo.s(2)], outer)()
     drain()
 
     assert calls == [b"upload"]
