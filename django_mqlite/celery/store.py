@@ -5,7 +5,9 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
+from ..exceptions import PriorityRefused
 from ..message import CELERY, CELERY_RETRY
+from ..store import for_connection
 from ..store.base.statement import Connection, Statement
 from ..types import NewMessage
 
@@ -205,7 +207,16 @@ def add_parts(connection: Connection, parts: list[ChordPart], now: int) -> Itera
             for member, _, state, value in rows:
                 REPLACE_PART.run(connection, name=name, member=member, state=state, value=value)
         if count and Records(connection, now).count_members(name, count):
-            yield members[-1].join
+            yield with_allowed_priority(connection, members[-1].join)
+
+
+def with_allowed_priority(connection: Connection, internal: NewMessage) -> NewMessage:
+    """Return a join or a report, without its priority if its queue is strict_fifo."""
+    try:
+        for_connection(connection).enqueue.check_rules(internal.queue, [internal])
+    except PriorityRefused:
+        return internal._replace(priority=0)
+    return internal
 
 
 class Records(NamedTuple):

@@ -26,6 +26,7 @@ from ...models import Message, Queue
 from ...queue.support.decorator import operation
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.notifier import notify_results_after_commit
+from ...types import NewMessage
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
 from .. import envelope
@@ -37,7 +38,7 @@ from ..runs import TaskRun, running, write, write_records
 from ..sending.writes import Write, make_writes
 from ..serializers.outlines import stand_in_for
 from ..serializers.policy import writes_json
-from ..store import Records
+from ..store import Records, with_allowed_priority
 from . import chords
 from .other_backends import is_external, record
 
@@ -180,7 +181,12 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
     if not _revocation(facts) or is_left or signals.task_revoked.receivers:
         properties = inherited_properties(run.message, **facts)
         new = chords.internal_message(facts["queue"], body, envelope.REPORT, properties)
-        write(partial(without_middleware(Message.objects).enqueue, new.queue, new))
+        write(partial(_enqueue_report, new))
+
+
+def _enqueue_report(report: NewMessage) -> None:
+    messages = without_middleware(Message.objects)
+    messages.enqueue(report.queue, with_allowed_priority(messages.connection, report))
 
 
 def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
