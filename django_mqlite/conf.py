@@ -84,6 +84,8 @@ class Settings:
 
     queues: Mapping[str, QueueConfig] = field(default_factory=dict)
     max_body_bytes: int = DEFAULT_MAX_BODY_BYTES
+    max_celery_bytes: int = 128 * 1024 * 1024
+    """MAX_BODY_BYTES if it is set. Applications that were written for Redis pass whole files."""
     dlq_max_age_ms: int = -1
     dlq_max_count: int = -1
     dlq_max_bytes: int = -1
@@ -136,6 +138,8 @@ def get_settings() -> Settings:
     values["queues"], values["health_queue_ages"] = values.get("queues", ({}, {}))
     if "health_max_age_ms" in values:
         values["health_slow_age_ms"] = values["health_max_age_ms"]
+    if "max_body_bytes" in values:
+        values["max_celery_bytes"] = values["max_body_bytes"]
     return Settings(**values)
 
 

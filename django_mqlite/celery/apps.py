@@ -26,20 +26,23 @@ class CeleryConfig(AppConfig):
 
     def ready(self) -> None:
         # These modules need models.
-        from . import beat, callers, checks, extension, loaddata, transport  # noqa: PLC0415
+        from ..transactions.lock_waits import track_connection  # noqa: PLC0415
+        from . import beat, checks, extension, loaddata, transport  # noqa: PLC0415
         from .sending import groups  # noqa: PLC0415
+        from .sending.checks import check_sending  # noqa: PLC0415
 
         groups.send_groups_together()
         transport.skip_declarations()
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
+        register(check_sending, "mqlite")
         register(checks.check_deployment, "mqlite", deploy=True)
         pre_save.connect(loaddata.load_message, sender="django_mqlite.Message")
         pre_save.connect(loaddata.reserve_ended_id, sender="mqlite_celery.Record")
         post_migrate.connect(loaddata.finish_flush, sender=self)
         beat_init.connect(beat.prepare_beat)
         worker_init.connect(_adapt_worker)
-        connection_created.connect(callers.track_connection)
+        connection_created.connect(track_connection)
 
 
 def _adapt_worker(sender: Any, **_: Any) -> None:

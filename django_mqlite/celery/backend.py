@@ -4,7 +4,6 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from operator import methodcaller
 from threading import Event
 from typing import Any
 
@@ -27,15 +26,14 @@ from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
 from .callers import as_broker
-from .envelope import PASSED_RESULTS_FACTOR
 from .results import chords
-from .results.storage import forget, put, stored_group, stored_results
+from .results.storage import forget, put, put_row, stored_group, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
 from .serializers.outlines import CANVASES
 from .serializers.policy import writes_json
 from .serializers.values import as_text, from_text, state_in
-from .sizes import check_result
+from .sizes import check_result, size_limit
 
 logger = get_logger("django_mqlite")
 
@@ -81,13 +79,12 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         check_result(result if has_value and writes_json(self.serializer) else None)
         meta = self._get_result_meta(result, state, traceback, request)
         value = self._meta_as_text({**meta, "task_id": task_id}, request)
-        limit = get_settings().max_body_bytes
-        # The limit is for the return value, not for an exception, the arguments or the children.
-        is_large = len(value.encode()) > limit
-        run = current_run.get()
+        run, limit, total = current_run.get(), size_limit(), len(value.encode())
+        is_large = total > get_settings().max_body_bytes
         if is_large and run is not None and len(run.message.body) > limit:
-            limit *= PASSED_RESULTS_FACTOR  # the body of a chord may return what it has received
-        if is_large and has_value and (size := len(as_text(self, result).encode())) > limit:
+            limit = size_limit(passes_results=True)  # a chord's body may return what it received
+        # The limit is for the return value, not for an exception, the arguments or the children.
+        if total > limit and has_value and (size := len(as_text(self, result).encode())) > limit:
             raise EncodeError(str(MessageTooLarge(size, limit)))
         if run is not None and task_id == run.request["id"]:
             fits_message = not (is_large or "NaN" in value or "Infinity" in value)
@@ -97,7 +94,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                     write_records(lambda rows: rows.delete("result", task_id))
                 return
             run.has_state = True
-        action = methodcaller("put", "result", task_id, value, self._keep_ms, state)
+        action = partial(put_row, "result", task_id, value, self._keep_ms, state)
         if run is not None and _is_report(run, state) and run.write_live(task_id, action):
             return
         if run is not None and task_id == run.request["id"]:

@@ -22,6 +22,7 @@ from ..message import CELERY, MessageOptions
 from ..message.opaque import OPAQUE, is_opaque
 from ..timing import MAX_DURATION_MS
 from ..utils.foreign_code import safe_repr
+from ..utils.validation import MAX_INTEGER
 from .exceptions import NotSupported
 from .priorities import priority_sign
 from .project import stored_name
@@ -37,9 +38,6 @@ TIME_LIMITS = ("time_limit", "soft_time_limit")
 
 TASK_LIMITS = "mqlite.task_limits"
 """The property that names the time limits which the worker reads from its own code."""
-
-PASSED_RESULTS_FACTOR = 64
-"""The size limit for passing on results, such as those of a chord, in units of MAX_BODY_BYTES."""
 
 CANVAS_KEYS = ("chain", "callbacks", "chord")
 
@@ -115,7 +113,7 @@ def opaque_serializer(body: bytes) -> str | None:
 def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     """Return the options of the envelope's message."""
     headers = envelope["headers"]
-    priority = int(envelope["properties"]["priority"] or 0)
+    priority = priority_of(envelope["properties"]["priority"])
     options: MessageOptions = {
         "content_type": CELERY,
         "subject": headers["task"],
@@ -127,10 +125,17 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
         delay = max(0.0, min(delay, expires))
         options["ttl"] = min(max(0.001, expires - delay), MAX_DURATION_MS / 1000)
     if delay:
-        options["delay"] = timedelta(milliseconds=math.ceil(delay * 1000))
+        options["delay"] = timedelta(milliseconds=min(math.ceil(delay * 1000), MAX_DURATION_MS))
     if properties := _limit_properties(headers, app):
         options["properties"] = properties
     return options
+
+
+def priority_of(value: Any) -> int:
+    """Return a priority that can be stored. As on Redis, a value that int() refuses counts as 0."""
+    with suppress(OverflowError, TypeError, ValueError):
+        return max(-MAX_INTEGER, min(int(value or 0), MAX_INTEGER))
+    return 0
 
 
 def limit_ms(seconds: Any, name: str) -> int | None:

@@ -30,11 +30,12 @@ from ..transactions import (
     would_hold_rows,
     write_transaction,
 )
+from ..transactions.lock_waits import write_when_unlocked
 from ..transactions.outages import limited_waits
 from ..transactions.own_connections import past_wrappers
 from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
-from .callers import as_broker, reconnecting
+from .callers import as_broker, reconnecting, replace_dropped_connection
 from .envelope import without_canvas
 from .project import celery_app, sends_on_rollback
 from .results.live_states import LiveStates
@@ -249,10 +250,11 @@ def write_records(action: Callable[[Records], object], app: Any = None) -> None:
     """Change the app's table in one transaction, at the time that write() chooses."""
 
     def change() -> None:
+        replace_dropped_connection(connections[Message.objects.database])
         with transaction() as records:
             action(records)
 
-    write(change, app)
+    write(partial(write_when_unlocked, Message.objects.database, change, "Celery"), app)
 
 
 def records() -> Records:

@@ -1,15 +1,30 @@
-"""Refuse arguments and results that expand, before Kombu's serializer receives them."""
+"""The size limits of calls and results. A value that expands never reaches Kombu's serializer."""
 
 from functools import partial
 from typing import Any
 
+from django.db import connections
 from kombu.exceptions import EncodeError
 
 from ..conf import get_settings
 from ..message.size_limits import body_too_large
+from ..models import Message
+from ..utils.engines import engine_of
 from ..utils.expansion import ValueTooLarge, check_size, json_parts
-from .envelope import PASSED_RESULTS_FACTOR
 from .runs import current_run
+
+PASSED_RESULTS_FACTOR = 64
+"""The size limit for passing on results, such as those of a chord, in units of MAX_BODY_BYTES."""
+
+
+def size_limit(*, passes_results: bool = False) -> int:
+    """Return the maximum bytes of a call or a result, or of one that passes on earlier results."""
+    settings = get_settings()
+    has_small_rows = engine_of(connections[Message.objects.database]).max_message_bytes
+    limit = settings.max_body_bytes if has_small_rows else settings.max_celery_bytes
+    if passes_results:
+        return max(2 * limit, settings.max_body_bytes * PASSED_RESULTS_FACTOR)
+    return limit
 
 
 def check_call(call: object) -> None:
@@ -30,7 +45,7 @@ def check_result(result: object, limit: int | None = None) -> None:
 
 def _limit() -> int:
     """Return the highest limit that may apply: a task can pass on the results of a chord."""
-    return get_settings().max_body_bytes * (PASSED_RESULTS_FACTOR if current_run.get() else 1)
+    return size_limit(passes_results=current_run.get() is not None)
 
 
 def _converted(value: object) -> Any:

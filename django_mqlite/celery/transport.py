@@ -20,6 +20,7 @@ from .envelope import UNENCODED
 from .exceptions import NotSupported
 from .project import celery_app, is_broker_of
 from .sending.publishing import bound_queue, publish
+from .sending.refusals import logging_refusal
 from .serializers.policy import is_json
 from .sizes import check_call
 
@@ -114,10 +115,18 @@ def skip_declarations() -> None:
 
     @wraps(producer_publish)
     def publish_once(producer: Any, body: Any, *args: Any, **options: Any) -> Any:
-        if isinstance(getattr(producer.connection, "transport", None), Transport):
+        if not isinstance(getattr(producer.connection, "transport", None), Transport):
+            return producer_publish(producer, body, *args, **options)
+        headers, exchange = options.get("headers") or {}, options.get("exchange")
+        subject = f"task {headers.get('task')} (id={headers.get('id')})"
+        with logging_refusal(subject) if "task" in headers else nullcontext():
+            if "task" in headers and exchange and (declared := options.get("declare")):
+                key = options.get("routing_key") or ""
+                queue = bound_queue(exchange, key, _sending_app(), declared)
+                options.update(exchange="", routing_key=queue)
             options.update(_serializer_options(producer, body, options), declare=None, retry=False)
             check_call([None if options[UNENCODED] else body, options.get("headers")])
-        return producer_publish(producer, body, *args, **options)
+            return producer_publish(producer, body, *args, **options)
 
     Producer.publish = publish_once  # type: ignore[method-assign, assignment]
 

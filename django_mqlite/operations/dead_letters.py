@@ -14,7 +14,7 @@ from ..conf import get_settings
 from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
 from ..extensions import extensions
 from ..limits import read_rate
-from ..message import check_body_size, encode_again
+from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
 from ..queue.support.base import MessageT, Operations, from_rows, get_model, require_queue
 from ..queue.support.batches import (
@@ -199,10 +199,10 @@ class DeadLetterOperations(Operations[MessageT]):
         number = sequence_number(self.connection, id, DEAD)
         settings, letters = get_settings(), self.using(self.database)
         types = letters.filter(pk=number).values_list("content_type", flat=True)
-        body, content_type = encode_again(
-            data, types.first(), settings.encoder, limit=settings.max_body_bytes
-        )
-        check_body_size(body, settings.max_body_bytes)
+        kind = types.first()
+        limit = settings.max_celery_bytes if kind == CELERY else settings.max_body_bytes
+        body, content_type = encode_again(data, kind, settings.encoder, limit=limit)
+        check_body_size(body, limit)
         refuse_opaque(body, content_type)
         return None if number is None else self._redrive_with(number, body, content_type)
 

@@ -11,7 +11,7 @@ from django.db.models import QuerySet
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import PriorityRefused
-from ..message import check_body_size, encode_json
+from ..message import CELERY, check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..message.opaque import refuse_opaque
 from ..queue.support.base import get_model
@@ -138,7 +138,8 @@ class Import:
         if fingerprint in destination.fingerprints:
             self.skipped += 1
             return
-        limit = MAX_MAIL_BYTES if columns["content_type"] == MAIL else get_settings().max_body_bytes
+        limits = {MAIL: MAX_MAIL_BYTES, CELERY: get_settings().max_celery_bytes}
+        limit = limits.get(columns["content_type"], get_settings().max_body_bytes)
         check_body_size(columns["body"], limit)
         destination.check_order(columns)
         destination.add(columns["body"], origin)

@@ -197,7 +197,12 @@ def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]
         without_tracing(connection),
         engine_module(connection).service_connection(connection, lock_timeout),
     ):
-        yield
+        state = state_of(connection)
+        before, state.serves_loop = state.serves_loop, True
+        try:
+            yield
+        finally:
+            state.serves_loop = before
 
 
 def would_hold_rows(using: str) -> bool:

@@ -26,6 +26,8 @@ SQLITE_BUSY_SNAPSHOT = 517
 
 SQLITE_OUTAGES = ("database is locked", "disk is full", "disk I/O error")
 
+QUERY_CANCELED = "57014"
+
 POSTGRESQL_OUTAGES = ("08", "25P03", "53", "57")
 """The SQLSTATEs of a lost connection, an idle transaction, a lack of resources and a shutdown."""
 
@@ -38,7 +40,7 @@ def is_outage(using: str, error: BaseException) -> bool:
     if isinstance(error, RequestFailed):
         return not isinstance(error, TransactionTooLarge)
     if connections[using].vendor == "sqlite":
-        if "database is locked" in str(error) and _is_on_old_snapshot(connections[using], error):
+        if is_on_old_snapshot(connections[using], error):
             return False
         is_known = any(text in str(error) for text in SQLITE_OUTAGES)
         return is_known and isinstance(error, OperationalError)
@@ -51,11 +53,27 @@ def is_outage(using: str, error: BaseException) -> bool:
     return sqlstate.startswith(POSTGRESQL_OUTAGES)
 
 
-def _is_on_old_snapshot(connection: Any, error: BaseException) -> bool:
+def is_locked(connection: BaseDatabaseWrapper, error: BaseException) -> bool:
+    """Return whether another transaction has made this one fail, which certainly wrote nothing.
+
+    Call it outside of a transaction.
+    """
+    if connection.vendor == "sqlite":
+        return "database is locked" in str(error) and not isinstance(error, RequestFailed)
+    if getattr(error.__cause__, "sqlstate", None) != QUERY_CANCELED:
+        return is_lock_conflict(error)
+    with connection.cursor() as cursor:  # without that timeout, somebody wants the wait to end
+        cursor.execute("SHOW statement_timeout")
+        return bool(cursor.fetchone()[0] != "0")
+
+
+def is_on_old_snapshot(connection: Any, error: BaseException) -> bool:
     """Return whether a half-read cursor keeps the connection from ever writing.
 
     pysqlite3 has no error code for that, but SQLite refuses a checkpoint beside such a cursor.
     """
+    if "database is locked" not in str(error):
+        return False
     driver = connection.Database
     if hasattr(driver, "SQLITE_BUSY_SNAPSHOT") or not hasattr(error.__cause__, "sqlite_errorcode"):
         return getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT

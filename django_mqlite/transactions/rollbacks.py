@@ -26,6 +26,7 @@ from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
 from .django_internals import commit_hooks, is_in_test_case, on_commit_first, own_savepoints
+from .lock_waits import write_when_unlocked
 from .outages import may_have_committed
 from .own_connections import past_wrappers, second_connection, short_lock_waits
 
@@ -197,7 +198,8 @@ class PendingWrites:
                     self._write_receipt()
 
         self._unwritten.discard(key)
+        using, subject = self._connection.alias, "a task that was rolled back"
         try:
-            past_wrappers(connections[self._connection.alias], write)
+            past_wrappers(connections[using], partial(write_when_unlocked, using, write, subject))
         except Exception:  # the error that has caused the rollback must reach the caller
             logger.exception("a task or its state was rolled back and could not be stored again")

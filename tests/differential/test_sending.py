@@ -113,8 +113,20 @@ def test_cyrillic_text_fits_in_a_message_and_a_result(shared):
     assert (state, len(text), set(text)) == ("SUCCESS", 200_000, {"я"})
 
 
-@pytest.mark.parametrize("options", ["['x' * 2**21]", "['x'], serializer='pickle'"])
-def test_huge_or_pickled_message_is_refused(shared, options):
+@pytest.mark.parametrize("options", ["['x' * 2**23]", "priority='high'", "countdown=1e10"])
+def test_large_or_odd_call_is_accepted(shared, options):
+    assert not shared.evaluate(f"is_refused(tasks.fail.apply_async, {options}, queue='unserved')")
+
+
+def test_very_long_task_id_is_refused(shared):
+    options = "task_id='x' * 2000"
+    refused = shared.evaluate(f"is_refused(tasks.fail.apply_async, {options}, queue='unserved')")
+
+    assert refused == shared.differs("Sending", redis=False, mqlite=True)
+
+
+def test_pickled_message_is_refused(shared):
+    options = "['x'], serializer='pickle'"
     refused = shared.evaluate(f"is_refused(tasks.fail.apply_async, {options}, queue='unserved')")
 
     assert refused == shared.differs("Serializers", redis=False, mqlite=True)

@@ -1,8 +1,10 @@
 """The private parts of asyncio, asgiref, Django and multiprocessing that the Celery app uses."""
 
 import asyncio
+import sys
 import threading
 from multiprocessing import forkserver
+from traceback import walk_stack
 
 from asgiref.sync import AsyncToSync, async_to_sync
 from django.db import connection, connections
@@ -31,6 +33,13 @@ def test_executor_of_async_to_sync_names_the_outer_thread():
         return AsyncToSync.executors.current._work_thread
 
     assert async_to_sync(find)() is threading.current_thread()
+
+
+def test_stack_of_another_thread_shows_async_to_sync():
+    async def find(thread):
+        return [frame.f_code for frame, _ in walk_stack(sys._current_frames()[thread])]
+
+    assert AsyncToSync.__call__.__code__ in async_to_sync(find)(threading.get_ident())
 
 
 def test_savepoint_ends_with_its_number(db):

@@ -9,17 +9,20 @@ from functools import partial
 from typing import Any
 
 from celery.utils.functional import maybe_list
+from django.db import connections
 
 from ...models import Message
 from ...operations.discard import discard_rows
 from ...queue.support.decorator import operation
 from ...transactions import after_commit, write_transaction
+from ...transactions.lock_waits import write_when_unlocked
 from ...types import UNFINISHED, State
 from ...utils.validation import checked_text
 from .. import store
-from ..callers import as_broker
+from ..callers import as_broker, replace_dropped_connection
 from ..results.sweep import sweep
 from ..runs import write
+from ..sending.refusals import logging_refusal
 
 REVOCATION_MS = 30 * 86_400_000
 """The time for which a mark applies to a retry, or to a task that follows another."""
@@ -28,7 +31,14 @@ REVOCATION_MS = 30 * 86_400_000
 def request_revocation(arguments: dict[str, Any]) -> list[str]:
     """Run Celery's command `revoke`; return the ids of its tasks."""
     ids = [checked_text(str(id), "task_id") for id in maybe_list(arguments["task_id"]) or ()]
-    write(partial(revoke, Message.objects.database, ids, terminate=arguments.get("terminate")))
+    using, subject = Message.objects.database, "a revocation"
+
+    def discard() -> None:
+        replace_dropped_connection(connections[using])
+        revoke(using, ids, terminate=arguments.get("terminate"))
+
+    with logging_refusal(subject):
+        write(partial(write_when_unlocked, using, discard, subject))
     return ids
 
 

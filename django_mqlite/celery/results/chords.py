@@ -27,6 +27,7 @@ from .. import envelope
 from ..project import stored_name
 from ..running.context import context_of, inherited_properties
 from ..runs import TaskRun, current_run, read, records, write, write_records
+from ..sending.refusals import logging_refusal
 from ..sending.writes import CountMember
 from ..serializers.outlines import CANVASES
 from ..serializers.policy import is_json
@@ -45,6 +46,7 @@ INTERNAL_PRIORITY = 1_000
 """Higher than any task's priority, so that a join or a report does not wait behind a backlog."""
 
 
+@logging_refusal("a chord")
 def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: Any) -> None:
     """Create a chord, or reset it: a frozen chord has the same id each time it is applied."""
     group_id, results = header_result_args[:2]

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 
 from django.db import connections
@@ -9,9 +10,11 @@ from kombu.utils.functional import LRUCache
 
 from ...models import Message
 from ...transactions.django_internals import is_test_run
+from ...transactions.outages import allow_time_for
 from ...utils.validation import checked_text
 from ..callers import from_anywhere
 from ..runs import read, records, write_records
+from ..store import Records
 
 _in_memory: Any = LRUCache(limit=10_000)
 
@@ -55,7 +58,13 @@ def put(kind: str, id: str, value: str, keep_ms: int, state: str | None = None) 
     if _is_database_forbidden():
         _in_memory[kind, id] = value
     else:
-        write_records(lambda rows: rows.put(kind, id, value, keep_ms, state))
+        write_records(partial(put_row, kind, id, value, keep_ms, state))
+
+
+def put_row(kind: str, id: str, value: str, keep_ms: int, state: str | None, rows: Records) -> None:
+    """Store a value in the open transaction, whose timeouts grow with its size."""
+    allow_time_for(connections[Message.objects.database], len(value))
+    rows.put(kind, id, value, keep_ms, state)
 
 
 def forget(kind: str, id: str) -> None:

@@ -17,9 +17,11 @@ from django.db import connections
 from ...models import Message
 from ...queue.support.decorator import operation
 from ...transactions import write_transaction
+from ...transactions.lock_waits import write_when_unlocked
 from ...transactions.rollbacks import write_despite_rollback
 from ..callers import as_broker, from_anywhere, replace_dropped_connection
 from ..project import is_broker_of
+from .refusals import logging_refusal
 from .writes import Send, make_writes
 
 MAX_TASKS, MAX_BYTES = 10_000, 32 * 1024 * 1024
@@ -54,7 +56,7 @@ class Members:
         try:
             if ordinary := [send for send, lasts in sends if not (lasts and in_block)]:
                 replace_dropped_connection(connection)
-                _store(using, ordinary)
+                write_when_unlocked(using, partial(_store, using, ordinary), "a group of tasks")
         finally:
             if lasting := [send for send, lasts in sends if lasts and in_block]:
                 write_despite_rollback(using, partial(_store, using, lasting))
@@ -107,7 +109,7 @@ def send_groups_together() -> None:
         is_lazy = isinstance(self.tasks, _regen)  # a generator may block, even on its own tasks
         if is_lazy or _current.get() is not None or not is_broker_of(self.app):
             return results
-        with _collecting():
+        with logging_refusal("a group of tasks"), _collecting():
             return list(results)
 
     group._apply_tasks = apply_together  # noqa: SLF001

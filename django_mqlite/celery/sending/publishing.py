@@ -2,14 +2,15 @@
 
 import re
 import sys
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from django.db import connections
 from django.db.models.signals import post_migrate
+from kombu.entity import Queue
 
-from ...conf import get_settings
 from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...message.opaque import TrustedBody
 from ...models import Message
@@ -23,6 +24,7 @@ from ..exceptions import NotSupported
 from ..models import Record
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
+from ..sizes import size_limit
 from .by_name import current_call
 from .queues import ensure_queue
 from .writes import Send, Write
@@ -30,13 +32,17 @@ from .writes import Send, Write
 WILDCARDS = {"*": r"\.[^.]+", "#": r"(?:\..*)?"}
 
 
-def bound_queue(exchange: str, routing_key: str, app: Any) -> str:
-    """Return the one queue to which the exchange routes this key. Raises NotSupported."""
-    if not exchange:
+def bound_queue(exchange: Any, routing_key: str, app: Any, declared: Iterable[Any] = ()) -> str:
+    """Return the one queue to which the exchange routes this key. Raises NotSupported.
+
+    `declared` is what the call declares, such as a queue that the app's settings lack.
+    """
+    if not (exchange := getattr(exchange, "name", exchange)):
         return routing_key
     names = {
         queue.name
-        for queue in list(app.amqp.queues.values())
+        for queue in [*app.amqp.queues.values(), *declared]
+        if isinstance(queue, Queue)
         for binding in (queue, *queue.bindings)
         if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
     }
@@ -144,9 +150,9 @@ def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
 
 def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Write) -> Send:
     """Validate the message and run the middleware now; return the function that stores it."""
-    run, limit = current_run.get(), get_settings().max_body_bytes
-    if run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock"):
-        limit *= envelope.PASSED_RESULTS_FACTOR
+    run = current_run.get()
+    follows = run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock")
+    limit = size_limit(passes_results=bool(follows))
     checked = new_message(queue, body, max_body_bytes=limit, **options)
     (new,) = new_messages_of(queue, [checked], {}, middleware=True)
     if new.reply_to and run and queue != run.message.queue:

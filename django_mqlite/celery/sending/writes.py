@@ -12,7 +12,8 @@ from ...handlers.middleware import without_middleware
 from ...models import Message
 from ...store.settle.continuations import BatchedWrite, Continuation
 from ...transactions import write_transaction
-from ...transactions.outages import LARGE_WRITE
+from ...transactions.lock_waits import write_when_unlocked
+from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import Completion, NewMessage
 from ..callers import replace_dropped_connection
 from ..store import ChordPart, add_parts
@@ -37,7 +38,8 @@ class Send:
         return len(self.new.body)
 
     def __call__(self) -> None:
-        _store([self])
+        subject = f"task {self.new.subject!r}"
+        write_when_unlocked(Message.objects.database, lambda: _store([self]), subject)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,7 @@ class CountMember:
 
     def __call__(self) -> None:
         with write_transaction(Message.objects.database) as (connection, now):
+            allow_time_for(connection, self.size)
             for join in add_parts(connection, [self.part], now):
                 without_middleware(Message.objects).enqueue(join.queue, join)
 

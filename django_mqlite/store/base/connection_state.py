@@ -52,6 +52,9 @@ class ConnectionState:
     usual_lock_timeout: float | None = None
     """The `lock_timeout` to restore after the short waits."""
 
+    serves_loop: bool = False
+    """True inside service_connection(), on every database."""
+
     is_borrowed: bool = False
     """True while a project's connection has a service's timeouts for the package's queries."""
 

@@ -19,6 +19,7 @@ from django.db import OperationalError
 from ...sqlite3.connection import Connection, is_busy, locked_error
 from ...sqlite3.paths import STALLED
 from ...sqlite3.statements import WRITE
+from ...transactions.lock_waits import STALLED_TASK
 from ...transactions.notifier.sqlite import notifier_path
 from .cancellation import current_activity
 from .sqlite_calls import calls_of
@@ -30,7 +31,7 @@ STALLED_AFTER = 20.0
 """Seconds without a query after which a handler that holds the write lock is stalled."""
 
 STALLED_WRITER = (
-    f"a task has held the write lock for {STALLED_AFTER:g} s without a query, and may be waiting "
+    f"{STALLED_TASK} for {STALLED_AFTER:g} s without a query, and may be waiting "
     "for a lock that this one holds. Acquire locks and do slow work outside of atomic()."
 )
 
