@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from ..exceptions import PriorityRefused
 from ..message import CELERY, CELERY_RETRY
 from ..store import for_connection
+from ..store.base.rules import IS_LARGE
 from ..store.base.statement import Connection, Statement
 from ..types import NewMessage
 
@@ -165,10 +166,13 @@ FORGET_POSTPONEMENTS = Statement("""
      WHERE id = %(id)s AND uncounted_retries > %(keep)s
 """)
 
-DUE = Statement("""
-    SELECT kind, name, CASE kind WHEN 'ended' THEN value END, body FROM mqlite_celery
+DUE = Statement(f"""
+    SELECT kind, name, CASE kind WHEN 'ended' THEN value END, CASE WHEN NOT {IS_LARGE} THEN body END
+      FROM mqlite_celery
      WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT %(limit)s
 """)
+
+BODY = Statement(f"SELECT body FROM mqlite_celery WHERE {ROW} AND member = ''")
 
 ANY_DUE = "SELECT 1 FROM mqlite_celery WHERE expires_at <= %(now)s ORDER BY expires_at LIMIT 1"
 
@@ -306,8 +310,16 @@ class Records(NamedTuple):
         FORGET_POSTPONEMENTS.run(self.connection, id=id, keep=keep)
 
     def due(self, limit: int) -> list[tuple[Any, ...]]:
-        """Return the kind and name of expired rows, with the value and body of each end record."""
-        return DUE.all(self.connection, now=self.now, limit=limit)
+        """Return the kind and name of expired rows, with the value and body of each end record.
+
+        Like a claim, the batch ends with its first large body.
+        """
+        rows = DUE.all(self.connection, now=self.now, limit=limit)
+        for index, (kind, name, value, body) in enumerate(rows):
+            if kind == "ended" and body is None:
+                bodies = BODY.all(self.connection, kind=kind, name=name)  # it may be gone by now
+                return [*rows[:index], *((kind, name, value, large) for (large,) in bodies)]
+        return rows
 
     def take(self, kind: str, name: str) -> bool:
         """Delete an expired row; return False if it is gone, renewed or in use."""

@@ -39,6 +39,8 @@ STALLED_TASK = "a task has held the write lock"
 
 blocks_event_loop = ContextVar("mqlite_blocks_event_loop", default=False)
 
+_is_logging = ContextVar("mqlite_is_logging_write", default=False)
+
 _tracked: WeakValueDictionary[int, Any] = WeakValueDictionary()
 
 
@@ -54,6 +56,16 @@ def tracked_connections() -> list[Any]:
     return [connection for ref in _tracked.valuerefs() if (connection := ref())]
 
 
+def log_without_recursion(log: Callable[..., object], *args: object) -> None:
+    """Log a line about a write. If a log handler sends a task, that neither logs nor waits."""
+    if not _is_logging.get():
+        token = _is_logging.set(True)
+        try:
+            log(*args)
+        finally:
+            _is_logging.reset(token)
+
+
 def write_when_unlocked(using: str, write: Callable[[], object], subject: str) -> None:
     """Call `write` until no lock prevents it. It must be safe to repeat if a transaction fails.
 
@@ -67,7 +79,7 @@ def write_when_unlocked(using: str, write: Callable[[], object], subject: str) -
             write()
         except OperationalError as error:
             may_wait = not (_has_transaction(connection) or state_of(connection).serves_loop)
-            if not (may_wait and is_locked(connection, error)):
+            if _is_logging.get() or not (may_wait and is_locked(connection, error)):
                 raise
             if is_on_old_snapshot(connection, error):
                 break
@@ -80,7 +92,7 @@ def write_when_unlocked(using: str, write: Callable[[], object], subject: str) -
             if now >= warns_at:
                 warns_at = now + WARNING_INTERVAL
                 text = "%s is waiting for a lock in database %r, for up to %.0f s more"
-                logger.warning(text, subject, using, min(ends) - now)
+                log_without_recursion(logger.warning, text, subject, using, min(ends) - now)
         else:
             return
         time.sleep(PAUSE)

@@ -227,6 +227,16 @@ def test_sweep_keeps_an_end_after_a_database_error(app, one, monkeypatch):
     assert (sweep("default", limit=10), result.state) == (1, "REVOKED")
 
 
+def test_sweep_reads_one_large_body_at_a_time(one):
+    results = [one.delay("x" * size) for size in (1, 2**20, 2**20, 2**20)]
+    Message.objects.empty_queue("celery")
+
+    assert sweep("default", limit=10) <= 2
+    drain()
+
+    assert {result.state for result in results} == {"REVOKED"}
+
+
 def deliver_members(count):
     for _ in range(count):
         deliver(*Message.objects.claim("celery"), {}, "default")

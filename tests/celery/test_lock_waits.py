@@ -253,3 +253,22 @@ def test_half_read_cursor_does_not_prevent_a_send(add, other):
         assert len(cursor.fetchall()) == 2
 
     assert Message.objects.count() == 1
+
+
+def test_log_handler_that_sends_a_task_does_not_recurse(add, other, steps, monkeypatch):
+    levels = []
+
+    class Sending(logging.Handler):
+        def emit(self, record):
+            levels.append(record.levelname)
+            with suppress(OperationalError):
+                add.delay(0, 0)
+
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [Sending()])
+    lock(other)
+    steps.append(lambda: monkeypatch.setattr(lock_waits, "MAX_WAIT", 0))
+
+    with pytest.raises(OperationalError):
+        add.delay(1, 2)
+
+    assert levels == ["WARNING", "ERROR"]

@@ -52,6 +52,7 @@ EXPECTED = {
     },
     "mqlite_celery_sent[0]": {BY_MEMBER},
     "mqlite_celery_sent[1]": {BY_MEMBER, "INTEGER PRIMARY KEY (rowid=?)"},
+    "BODY": {BY_MEMBER},
     "DELETE": {BY_NAME},
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
     "FORGET": {BY_TASK},

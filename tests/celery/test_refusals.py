@@ -85,6 +85,25 @@ def test_queue_that_only_the_call_declares_is_bound(add):
     assert [message.queue for message in drain()] == ["video"]
 
 
+def test_binding_of_the_app_precedes_that_of_a_call(add):
+    queue = CeleryQueue("other", Exchange("celery"), "celery")
+
+    add.apply_async((1, 2), queue=queue, exchange="celery", routing_key="celery")
+
+    assert Message.objects.get().queue == "celery"
+
+
+def test_error_of_a_router_is_not_quoted(app, add, caplog):
+    app.conf.task_routes = [lambda name, args, *_, **__: {"priority": int(args[0])}]
+    app.amqp.flush_routes()
+    app.amqp.router = app.amqp.Router()
+
+    with pytest.raises(ValueError, match="secret"):
+        group([add.s(1, 2), add.s("secret", "")])()
+
+    assert "secret" not in caplog.text
+
+
 def test_chord_runs_in_an_ordered_queue(add, total):
     Queue.objects.create_queue("celery", ordering_mode="strict_fifo")
     result = chord([add.s(1, 2), add.s(3, 4)])(total.s())
@@ -115,7 +134,7 @@ def test_revocation_is_reported_in_an_ordered_queue(add, request):
     ("options", "cause"),
     [
         ({"headers": {"note": "x" * 5_000}}, "MessageTooLarge"),
-        ({"task_id": "\n" * 2_000}, "1024 characters"),
+        ({"task_id": "\n" * 2_000}, "ValueError"),
         ({"exchange": "nowhere", "routing_key": "key"}, "exactly one queue"),
     ],
 )
@@ -136,7 +155,7 @@ def test_refused_call_is_logged_without_its_arguments(add, settings, caplog, opt
 @pytest.mark.parametrize(
     ("subject", "table", "send"),
     [
-        ("a group of tasks", "mqlite_messages", lambda add: group([add.s(1, 2), add.s(3, 4)])()),
+        ("a group of 2 tasks", "mqlite_messages", lambda add: group([add.s(1, 2), add.s(3, 4)])()),
         ("a chord", "mqlite_celery", lambda add: chord([add.s(1, 2), add.s(3, 4)])(add.s([]))),
         ("a revocation", "mqlite_celery", lambda add: add.AsyncResult("id").revoke()),
     ],

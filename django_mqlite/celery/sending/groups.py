@@ -55,8 +55,9 @@ class Members:
         in_block = connection.in_atomic_block
         try:
             if ordinary := [send for send, lasts in sends if not (lasts and in_block)]:
-                replace_dropped_connection(connection)
-                write_when_unlocked(using, partial(_store, using, ordinary), "a group of tasks")
+                with logging_refusal(subject := f"a group of {len(ordinary)} tasks"):
+                    replace_dropped_connection(connection)
+                    write_when_unlocked(using, partial(_store, using, ordinary), subject)
         finally:
             if lasting := [send for send, lasts in sends if lasts and in_block]:
                 write_despite_rollback(using, partial(_store, using, lasting))
@@ -109,7 +110,7 @@ def send_groups_together() -> None:
         is_lazy = isinstance(self.tasks, _regen)  # a generator may block, even on its own tasks
         if is_lazy or _current.get() is not None or not is_broker_of(self.app):
             return results
-        with logging_refusal("a group of tasks"), _collecting():
+        with _collecting():
             return list(results)
 
     group._apply_tasks = apply_together  # noqa: SLF001

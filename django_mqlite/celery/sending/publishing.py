@@ -39,19 +39,24 @@ def bound_queue(exchange: Any, routing_key: str, app: Any, declared: Iterable[An
     """
     if not (exchange := getattr(exchange, "name", exchange)):
         return routing_key
-    names = {
-        queue.name
-        for queue in [*app.amqp.queues.values(), *declared]
-        if isinstance(queue, Queue)
-        for binding in (queue, *queue.bindings)
-        if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
-    }
+    bound = partial(_bound_names, exchange, routing_key)
+    names = bound(list(app.amqp.queues.values())) or bound(declared)
     if len(names) != 1:
         raise NotSupported(
             f"A task must be routed to exactly one queue, but exchange {exchange!r} routes the key "
             f"{routing_key!r} to {len(names)}. Name a queue instead; broadcasts are not supported."
         )
     return str(names.pop())
+
+
+def _bound_names(exchange: str, routing_key: str, queues: Iterable[Any]) -> set[str]:
+    return {
+        queue.name
+        for queue in queues
+        if isinstance(queue, Queue)
+        for binding in (queue, *queue.bindings)
+        if binding.exchange and binding.exchange.name == exchange and _matches(binding, routing_key)
+    }
 
 
 def _matches(binding: Any, routing_key: str) -> bool:

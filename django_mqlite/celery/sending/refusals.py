@@ -7,14 +7,15 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error
 
 from ...exceptions import MqliteError
+from ...transactions.lock_waits import log_without_recursion
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
 from .by_name import current_call
 
 logger = get_logger("django_mqlite")
 
-QUOTED_ERRORS = (MqliteError, Error, ImproperlyConfigured, ValueError)
-"""The errors whose first line is logged. That of a serializer's error may contain an argument."""
+QUOTED_ERRORS = (MqliteError, Error, ImproperlyConfigured)
+"""The errors whose first line is logged. Others, such as a serializer's, may quote an argument."""
 
 MAX_SUBJECT = 300
 
@@ -30,5 +31,5 @@ def logging_refusal(subject: str) -> Iterator[None]:
             if isinstance(error, QUOTED_ERRORS):
                 cause += ": " + str(error).partition("\n")[0]
             subject, cause = printable(subject[:MAX_SUBJECT]), printable(cause)
-            logger.error("%s was not sent: %s", subject, cause)
+            log_without_recursion(logger.error, "%s was not sent: %s", subject, cause)
         raise
