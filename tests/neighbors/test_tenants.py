@@ -37,4 +37,4 @@ def test_task_runs_in_the_schema_of_its_request(project, limit_set_calls):
 
     log = project.visit("tenants", "--threads=2")
 
-    assert "has failed: UnknownTenant gone" in log
+    assert "has failed: UnknownTenant: gone" in log

@@ -111,18 +111,19 @@ def _log_abandoned(**facts: Any) -> None:
 def _log_dead_lettered(**facts: Any) -> None:
     if is_logged := facts.get("is_logged"):
         facts["logged_traceback"] = None
-    text = "message #%s of %s is a dead letter: %s %s"
+    text = "message #%s of %s is a dead letter: %s%s"
     if facts.get("result_id") is not None:
-        text = "task #%s of %s has failed: %s %s"
+        text = "task #%s of %s has failed: %s%s"
     elif is_mail_queue(facts["queue"]):
-        text = "mail #%s of %s has failed: %s %s"
+        text = "mail #%s of %s has failed: %s%s"
+    cause = _cause(facts["description"], facts)
     logger.log(
         logging.WARNING if is_logged or facts.get("is_expected") else logging.ERROR,
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
         printable(facts["reason"]),
-        _cause(facts["description"], facts),
+        f": {cause}" if cause else "",
         extra={**_log_extra(facts), "reason": printable(facts["reason"])},
     )
 

@@ -74,6 +74,16 @@ def test_failure_is_logged_in_the_words_of_its_kind(fail, kind, outcome, error, 
     assert not record.exc_text or isinstance(error, KeyError)
 
 
+@pytest.mark.parametrize(("name", "kind"), [("jobs", None), ("jobs", TASK), (MAIL_QUEUE, None)])
+@pytest.mark.parametrize(("description", "end"), [("", ": Lost"), ("no end", ": Lost: no end")])
+def test_reason_is_separated_from_its_description(fail, name, kind, description, end):
+    message = enqueue(name, NewMessage(name, b"{}", kind))
+
+    record = fail(message, Rejection(reason="Lost", description=description), None)
+
+    assert record.message.endswith(end)
+
+
 @pytest.mark.parametrize(
     "attempts",
     [
