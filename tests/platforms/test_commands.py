@@ -141,8 +141,8 @@ def test_task_of_a_killed_worker_runs_again_before_its_lease_expires(project):
 def test_supervisor_replaces_its_children(project):
     project.shell("[version.enqueue() for _ in range(8)]")
     console = project.manage("runworker", "--pool=processes", "--processes=2", "--max-messages=1")
-    for started in range(1, 11):
-        console.wait_for(" serves ", started)
+    for finished in range(1, 9):
+        project.wait_for("first", finished)
 
     console.press("Ctrl-C")
 

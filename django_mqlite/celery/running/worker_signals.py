@@ -72,7 +72,8 @@ def _in_runworker(app: Any, name: str, shutdown: ShutdownEvents) -> Iterator[Non
     import_tasks(app)
     _log_by_default()
     if runs_own_beat(app):
-        logger.info("workers do not send Celery's periodic tasks: keep running `celery beat`")
+        level = vars(multiprocessing.current_process()).get("start_log_level", logging.INFO)
+        logger.log(level, "workers do not send Celery's periodic tasks: keep running `celery beat`")
     worker = Worker(app, name)
     signals.celeryd_init.send(name, instance=worker, conf=app.conf, options={})
     _send_worker_init(worker)

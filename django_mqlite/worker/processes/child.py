@@ -1,5 +1,6 @@
 """A child as the main process sees it: its process, its channel, and the messages in its slots."""
 
+import logging
 import math
 import multiprocessing
 import secrets
@@ -32,10 +33,12 @@ class Child:
 
     Its `index` is its number in the pool, which its replacement takes over. An *extra* child has an
     index beyond the pool's size. It runs one message that has crashed its process twice, so that a
-    third crash hits no other handler.
+    third crash hits no other handler. Its start `is_routine` if it replaces a spent child.
     """
 
-    def __init__(self, options: WorkerOptions, index: int, forks: ForkServer | None) -> None:
+    def __init__(
+        self, options: WorkerOptions, index: int, forks: ForkServer | None, *, is_routine: bool
+    ) -> None:
         self.index, self.is_extra = index, index >= options.children
         self.messages: dict[protocol.Token, Message] = {}
         self.unstarted: dict[protocol.Token, float] = {}
@@ -67,7 +70,8 @@ class Child:
             self._sockets = ours.pop_all()
         self._fork_pids.setblocking(False)
         self.channel = Channel(end, blocking=False)
-        self.channel.send(protocol.Setup(options, index, self._mark))
+        level = logging.DEBUG if is_routine else logging.INFO
+        self.channel.send(protocol.Setup(options, index, self._mark, level))
 
     @property
     def free(self) -> int:
@@ -80,6 +84,11 @@ class Child:
     def is_accepting(self) -> bool:
         """True if ordinary messages may use its free slots."""
         return self.is_ready and not (self.is_retiring or self.is_extra)
+
+    @property
+    def is_spent(self) -> bool:
+        """True if it has started its last message, as under --max-messages."""
+        return not (self.messages_left or self.unstarted)
 
     @property
     def load(self) -> list[Message]:

@@ -70,8 +70,9 @@ class ChildRunner:
         self._orders: deque[Any] = deque()
         while not self._orders:
             self._receive()
-        self._options, index, self._mark = self._orders.popleft()
-        vars(multiprocessing.current_process())["index"] = index
+        self._options, index, self._mark, self._start_log_level = self._orders.popleft()
+        process = multiprocessing.current_process()
+        vars(process).update(index=index, start_log_level=self._start_log_level)
         self._memory = Memory(self._options.max_memory_mb)
         self._unanswered: dict[Token, Settlement] = {}
         self._deadlines: dict[Token, int | None] = {}
@@ -115,7 +116,8 @@ class ChildRunner:
         options = self._options
         report_ready()
         queues = ", ".join(queue_labels(options.queues, options.queue_threads))
-        logger.info("worker %s serves %s in process %d", options.name, queues, os.getpid())
+        text = "worker %s serves %s in process %d"
+        logger.log(self._start_log_level, text, options.name, queues, os.getpid())
         if self._shutdown.requested:
             self._retire()
         self._channel.send(protocol.Ready())

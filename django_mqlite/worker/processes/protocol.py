@@ -28,6 +28,7 @@ class Setup(NamedTuple):
     options: WorkerOptions
     child_index: int
     mark: str
+    start_log_level: int
 
 
 class Start(NamedTuple):

@@ -102,6 +102,8 @@ class Supervisor:
         self._options, self._shutdown = options, shutdown
         self._deliveries, self._forks = deliveries, forks
         self._indexes = set(range(options.children))
+        self._spent_indexes: set[int] = set()
+        """The indexes whose next child is a routine replacement, which may follow every task."""
         self._failures, self._start_at, self._check_at = 0, 0.0, 0.0
         self._checked_at = time.monotonic()
         self._is_closing = self._has_stopped = False
@@ -220,7 +222,9 @@ class Supervisor:
 
     def _record_start(self, child: Child, token: protocol.Token) -> None:
         del child.unstarted[token]
-        if not (child.messages_left or child.unstarted):
+        if child.is_spent:
+            if not child.is_extra:
+                self._spent_indexes.add(child.index)
             self.retire(child)
 
     def _disconnect(self, child: Child) -> None:
@@ -301,6 +305,8 @@ class Supervisor:
         is_expected = child.is_leaving or is_dismissed or self._shutdown.requested
         has_failed = not is_dismissed and (code != 0 or not is_expected)
         log = logger.error if has_failed and not self._shutdown.requested else logger.info
+        if child.is_spent and not (has_failed or child.is_extra):
+            log = logger.debug
         end = "exited" if code == UNKNOWN_CODE else f"exited with code {code}"
         log("worker process %s %s", child.process.pid, end)
         if has_failed:
@@ -397,8 +403,10 @@ class Supervisor:
                 self._shutdown.request(failed=True)
         if self._shutdown.requested:
             return
+        is_routine = index in self._spent_indexes
+        self._spent_indexes.discard(index)
         try:
-            child = Child(self._options, index, self._forks)
+            child = Child(self._options, index, self._forks, is_routine=is_routine)
         except OSError as error:
             logger.error("a worker process could not be started: %s", error)
             with self.guard:

@@ -222,6 +222,10 @@ def test_child_is_recycled_after_max_messages(database, start, count):
     assert max(names.count(name) for name in names) <= 2
     assert len(set(names)) >= count / 2
     worker.stop()
+    assert worker.output.count(" serves ") == 2
+    spent = {row[0] for row in names if names.count(row) == 2}
+    assert spent
+    assert not [pid for pid in spent if f"process {pid} exited" in worker.output]
 
 
 @pytest.mark.usefixtures("quick_watchdogs")
