@@ -26,7 +26,7 @@ from .project import (
 )
 from .running.hooks import uncalled_hooks
 from .serializers.checks import check_decoded_formats, check_serializers
-from .settings import ineffective_settings, name_of
+from .settings import Cause, ineffective_settings, is_set_by_code, is_set_by_environment, name_of
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
 
@@ -48,7 +48,7 @@ def check_celery(**_: Any) -> list[CheckMessage]:
     if not is_broker_of(app):
         return list(_check_unused(app))
     checks = (_check_version, _check_formats, _check_backend, _check_routes, _check_modules)
-    more = (_check_limits, _check_locks, _check_beat, _check_ignored)
+    more = (_check_limits, _check_locks, _check_beat, _check_settings, _check_hooks)
     problems = (found for app in celery_apps() for check in checks + more for found in check(app))
     return list({problem.msg: problem for problem in problems}.values())
 
@@ -69,7 +69,7 @@ def _deployment_infos(app: Any) -> Iterator[CheckMessage]:
             "that app and that setting.",
             id="mqlite.I002",
         )
-    if names := ineffective_settings(app, harmless=True):
+    if names := ineffective_settings(app, "unneeded"):
         yield Info(
             f"These Celery settings are not needed with mqlite://: {', '.join(names)}.",
             hint="They do no harm. Keep them if you may return to your old broker.",
@@ -94,20 +94,36 @@ def _check_unused(app: Any) -> Iterator[CheckMessage]:
     if str(app.conf.result_backend).startswith(SCHEME):
         yield Error(
             "Celery's result backend is mqlite://, but its broker is not.",
-            hint=f"Set {name_of(app, 'broker_url')} = 'mqlite://' and remove any environment "
-            "variable CELERY_BROKER_URL, or use another result backend.",
+            hint=f"{_how_to_switch(app, 'broker_url')} Alternatively, use another result backend.",
             id="mqlite.E022",
         )
     else:
         yield Warning(
             "django_mqlite.celery is installed, but the broker of the current Celery app is not "
             "mqlite://, so workers do not serve Celery's queues.",
-            hint="Set CELERY_BROKER_URL = 'mqlite://', or BROKER_URL for an app without a "
+            hint=_how_to_override(app, "broker_url")
+            or "Set CELERY_BROKER_URL = 'mqlite://', or BROKER_URL for an app without a "
             "namespace. If you have, import your Celery app in the project's __init__.py, and "
-            "check that it reads Django's settings and that no environment variable "
-            "overrides them.",
+            "check that it reads Django's settings.",
             id="mqlite.W040",
         )
+
+
+def _how_to_switch(app: Any, setting: str) -> str:
+    return _how_to_override(app, setting) or f"Set {name_of(app, setting)} = 'mqlite://'."
+
+
+def _how_to_override(app: Any, setting: str) -> str:
+    """Return a hint if the URL comes from a place that can take precedence over the settings."""
+    variable = f"the environment variable CELERY_{setting.upper()}"
+    if is_set_by_environment(setting):
+        return f"Change {variable} to mqlite://, because it overrides the settings."
+    if is_set_by_code(app, setting):
+        return (
+            f"An argument of Celery() or an assignment to app.conf sets {setting}. Change it to "
+            f"'mqlite://', or override it with {variable}=mqlite:// in every process."
+        )
+    return ""
 
 
 def _check_version(_app: Any) -> Iterator[CheckMessage]:
@@ -166,7 +182,7 @@ def _check_backend(app: Any) -> Iterator[CheckMessage]:
     if problem:
         yield Error(
             f"Celery's result backend cannot be used here, because it {problem}.",
-            hint=f"Set {name_of(app, 'result_backend')} = 'mqlite://'.",
+            hint=_how_to_switch(app, "result_backend"),
             id="mqlite.E022",
         )
 
@@ -211,21 +227,39 @@ def _check_beat(app: Any) -> Iterator[CheckMessage]:
         )
 
 
-def _check_ignored(app: Any) -> Iterator[CheckMessage]:
-    names = ineffective_settings(app)
-    names += [
+def _check_settings(app: Any) -> Iterator[CheckMessage]:
+    silence = "add 'mqlite.W039' to SILENCED_SYSTEM_CHECKS."
+    hints: dict[Cause, str] = {
+        "spelling": "Check their spelling, because Celery has no such settings. If your own code "
+        f"reads them, {silence}",
+        "namespace": "Check your Celery app's namespace, because Celery does not read these names "
+        f"with any broker. If your own code reads them, {silence}",
+        "unsupported": f"Check that your tasks do not rely on them. Then remove them, or {silence}",
+        "overridden": _how_to_switch(app, "result_backend"),
+    }
+    for cause, hint in hints.items():
+        names = ineffective_settings(app, cause)
+        if cause == "unsupported":
+            names += _unsupported_options(app)
+        if names:
+            yield Warning(
+                f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
+                hint=hint,
+                id="mqlite.W039",
+            )
+
+
+def _unsupported_options(app: Any) -> list[str]:
+    """Return the options that single tasks turn off. Workers behave as if they were on."""
+    return [
         f"{option} of task {name!r}"
         for name, task in sorted(app.tasks.items())
         for option in ("acks_on_failure_or_timeout", "reject_on_worker_lost")
-        if getattr(task, option) not in (None, app.conf[f"task_{option}"])
+        if getattr(task, option) not in (None, True, app.conf[f"task_{option}"])
     ]
-    if names:
-        yield Warning(
-            f"These Celery settings have no effect with mqlite://: {', '.join(names)}.",
-            hint="Check their spelling, and your Celery app's namespace. If both are right, or "
-            "your own code reads them, add 'mqlite.W039' to SILENCED_SYSTEM_CHECKS.",
-            id="mqlite.W039",
-        )
+
+
+def _check_hooks(app: Any) -> Iterator[CheckMessage]:
     unused = [
         f"the {option} of task {name!r}"
         for name, task in sorted(app.tasks.items())

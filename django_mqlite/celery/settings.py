@@ -2,7 +2,7 @@
 
 import os
 from difflib import get_close_matches
-from typing import Any
+from typing import Any, Literal
 
 from celery.app.defaults import _TO_OLD_KEY, DEFAULTS, NAMESPACES
 
@@ -30,7 +30,7 @@ EFFECTIVE = frozenset({
     "worker_task_log_format", "broker_connection_retry", "broker_connection_retry_on_startup",
 })  # fmt: skip
 
-BROKER_TUNING = (
+UNNEEDED = (
     "broker_", "control_", "event_", "redis_", "result_backend_", "result_chord_", "task_publish_",
     "result_compression", "result_exchange", "result_persistent", "task_compression",
     "task_default_delivery_mode", "task_default_queue_type", "task_create_missing_queue_",
@@ -38,16 +38,25 @@ BROKER_TUNING = (
     "worker_disable_prefetch", "worker_enable_prefetch_", "worker_eta_task_limit",
     "worker_lost_wait", "worker_pool_putlocks", "worker_prefetch_multiplier",
     "worker_proc_alive_timeout", "worker_state_db", "worker_timer",
+    "task_send_sent_event", "worker_send_task_events", "worker_agent", "worker_autoscaler",
+    "worker_enable_soft_shutdown_on_idle", "worker_pool_restarts", "worker_pool_start_method",
+    # Workers always behave as if these were on.
+    "task_reject_on_worker_lost", "worker_deduplicate_successful_tasks",
 )  # fmt: skip
-"""The beginnings of the settings that tune a broker or Celery's pool. No task depends on them."""
+"""The beginnings of the settings for a broker, events or Celery's pool. No task depends on them."""
+
+Cause = Literal["unneeded", "unsupported", "overridden", "namespace", "spelling"]
+"""The reason why a setting has no effect. With the last two, Celery itself does not read it."""
 
 NAMES = (*DEFAULTS, "result_backend_thread_safe", "task_send_on_rollback")
 """Celery's settings, one that has no default there, and that of this app."""
 
-GROUPS = tuple(f"{name}_" for name, group in NAMESPACES.items() if isinstance(group, dict))
-"""The prefixes of Celery's settings. Those that CORE lacks belong to result backends."""
+CORE = ("beat", "broker", "control", "event", "result", "security", "task", "worker")
 
-CORE = ("beat_", "broker_", "control_", "event_", "security_", "task_", "worker_")
+OF_BACKENDS = tuple(
+    f"{name}_" for name, group in NAMESPACES.items() if isinstance(group, dict) and name not in CORE
+)
+"""The prefixes of the settings that belong to one result backend, such as "cache_"."""
 
 
 def _given_settings(app: Any) -> dict[str, str]:
@@ -107,29 +116,54 @@ def _keys_of(app: Any, setting: str) -> list[str]:
     return [key for source in app.conf.maps[:-1] for key in spellings if key in source]
 
 
-def ineffective_settings(app: Any, *, harmless: bool = False) -> list[str]:
-    """Return the names of the project's settings that change nothing. They contain no values.
+def is_set_by_environment(setting: str) -> bool:
+    """Return whether an environment variable sets broker_url or result_backend to another URL."""
+    return _is_other_url(os.getenv(f"CELERY_{setting.upper()}"))
 
-    They are either the `harmless` ones of BROKER_TUNING, or the others.
-    """
-    others = ["beat_"]
-    if not str(app.conf.result_backend or SCHEME).startswith(SCHEME):
-        others += [group for group in GROUPS if group not in CORE]
+
+def is_set_by_code(app: Any, setting: str) -> bool:
+    """Return whether the URL in use is an argument of Celery(), or was assigned to `app.conf`."""
+    url = getattr(app.conf, setting)
+    return _is_other_url(url) and url in map(app.conf.changes.get, _keys_of(app, setting))
+
+
+def _is_other_url(url: Any) -> bool:
+    return bool(url) and not str(url).startswith(SCHEME)
+
+
+def ineffective_settings(app: Any, cause: Cause) -> list[str]:
+    """Return the names of the project's settings that change nothing. They contain no values."""
     names = []
     for key, name in _given_settings(app).items():
-        if name.startswith(BROKER_TUNING) != harmless:
+        if _cause_of(app, key, name) != cause:
             continue
         if name == "broker_transport_options":
             options = (app.conf.broker_transport_options or {}).keys() - options_that_set_order(app)
             names += [f"{key}[{option!r}]" for option in options]
-        elif name == "result_backend" and os.getenv("CELERY_RESULT_BACKEND") not in (
-            None,
-            "",
-            app.conf[key],
-        ):
-            names.append(f"{key} (an environment variable overrides it)")
-        elif name and not app.conf.get(key) and not DEFAULTS.get(name):
-            continue  # it is turned off, as by default
-        elif name not in EFFECTIVE and not name.startswith(tuple(others)):
+        else:
             names.append(key)
     return sorted(names)
+
+
+def _cause_of(app: Any, key: str, name: str) -> Cause | None:
+    if not name:
+        return "namespace" if key.removeprefix("CELERY_").lower() in NAMES else "spelling"
+    if name == "result_backend" and _is_backend_overridden(app, key):
+        return "overridden"
+    value, default = app.conf.get(key), DEFAULTS.get(name)
+    if _is_effective(app, name) or not (value or default):
+        return None
+    if name.startswith(UNNEEDED + OF_BACKENDS) or value == default:
+        return "unneeded"
+    return "unsupported"
+
+
+def _is_effective(app: Any, name: str) -> bool:
+    of_backend = ("result_", *OF_BACKENDS) if _is_other_url(app.conf.result_backend) else ()
+    return name in EFFECTIVE or name.startswith(("beat_", *of_backend))
+
+
+def _is_backend_overridden(app: Any, key: str) -> bool:
+    """Return whether the key names mqlite://, although another backend is in use."""
+    urls = (str(source[key]) for source in app.conf.maps[:-1] if key in source)
+    return _is_other_url(app.conf.result_backend) and any(url.startswith(SCHEME) for url in urls)

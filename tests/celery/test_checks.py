@@ -1,5 +1,6 @@
 """The system checks of a Celery project."""
 
+import re
 import sys
 from types import SimpleNamespace
 
@@ -13,7 +14,7 @@ from kombu.common import Broadcast
 
 from django_mqlite import models
 from django_mqlite.celery.checks import unlimited_failures
-from django_mqlite.celery.settings import EFFECTIVE, NAMES, ineffective_settings
+from django_mqlite.celery.settings import EFFECTIVE, NAMES
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.extensions.tasks import queues_of_backends, required_queues
 from django_mqlite.testing import drain
@@ -152,6 +153,51 @@ def test_ineffective_settings_are_listed_without_values(project):
         "task_compression",
     ]
     assert "secret" not in str(messages(deploy=True))
+
+
+SELF_HOSTED = {
+    "TIMEZONE": "UTC", "WORKER_HIJACK_ROOT_LOGGER": False, "WORKER_CONCURRENCY": 1,
+    "WORKER_MAX_TASKS_PER_CHILD": 1, "TASK_TRACK_STARTED": True, "TASK_TIME_LIMIT": 1800,
+    "CACHE_BACKEND": "default",
+}  # fmt: skip
+CORRECT = {
+    "Paperless-ngx": {
+        **SELF_HOSTED, "WORKER_SEND_TASK_EVENTS": True, "TASK_SEND_SENT_EVENT": True,
+        "SEND_TASK_SENT_EVENT": True, "BROKER_CONNECTION_RETRY": True,
+        "BROKER_CONNECTION_RETRY_ON_STARTUP": True, "BEAT_SCHEDULE_FILENAME": "schedule.db",
+        "BROKER_TRANSPORT_OPTIONS": {"global_keyprefix": ""},
+    },
+    "Yamtrack": {
+        **SELF_HOSTED, "BEAT_SYNC_EVERY": 10, "RESULT_EXTENDED": True, "RESULT_EXPIRES": 604_800,
+        "BEAT_SCHEDULER": "django_celery_beat.schedulers:DatabaseScheduler",
+        "BROKER_TRANSPORT_OPTIONS": {"global_keyprefix": "a", "queue_prefix": "a"},
+    },
+    "late acknowledgement": {"TASK_ACKS_LATE": True, "TASK_REJECT_ON_WORKER_LOST": True},
+    "defaults": {"WORKER_ENABLE_REMOTE_CONTROL": True, "TASK_ACKS_ON_FAILURE_OR_TIMEOUT": True},
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("backend", [None, "mqlite://"])
+@pytest.mark.parametrize("case", CORRECT)
+def test_harmless_settings_are_only_noted_for_deployment(project, case, backend):
+    values = {f"CELERY_{name}": value for name, value in CORRECT[case].items()}
+    project(CELERY_RESULT_BACKEND=backend, **values)
+
+    assert messages() == {}
+    assert unneeded()
+
+
+@pytest.mark.parametrize("namespace", ["CELERY", None])
+def test_only_a_misspelled_setting_gets_the_hint_about_spelling(project, namespace):
+    names = {*NAMES} - EFFECTIVE - {"broker_transport_options"}
+    values = {f"CELERY_{name.upper()}": 7 for name in names}
+    project(namespace, BROKER_URL="mqlite://", CELERY_TIMEZOEN="UTC", **values)
+
+    misspelled, *others = messages()["W039"].splitlines()
+
+    assert ": CELERY_TIMEZOEN. Check their spelling" in misspelled
+    assert "CELERY_WORKER_CONSUMER" in str(others)
+    assert "spelling" not in str(others)
 
 
 def test_old_names_are_listed_as_the_project_spells_them(project):
@@ -298,11 +344,42 @@ def test_receiver_that_is_never_called_is_reported(app, signal, scheduler, is_re
 
 def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatch):
     app.conf.result_backend = "mqlite://"
-    assert ineffective_settings(app) == []
+    assert messages() == {}
 
     monkeypatch.setenv("CELERY_RESULT_BACKEND", "cache+memory://")
 
-    assert ineffective_settings(app) == ["result_backend (an environment variable overrides it)"]
+    assert ": result_backend. Change the environment variable" in messages()["W039"]
+
+
+@pytest.mark.parametrize(
+    ("argument", "url", "results", "id"),
+    [
+        ("broker", "memory://:secret@", None, "W040"),
+        ("broker", "memory://:secret@", "mqlite://", "E022"),
+        ("backend", "rpc://:secret@", None, "E022"),
+        ("backend", "cache+memory://:secret@", "mqlite://", "W039"),
+    ],
+)
+def test_hint_for_an_argument_of_celery_works(app, monkeypatch, argument, url, results, id):
+    def check():
+        module = SimpleNamespace(BROKER_URL="mqlite://", CELERY_RESULT_BACKEND=results)
+        Celery(config_source=module, **{argument: url}).set_default()
+        return messages()
+
+    hint = check()[id]
+    assert "argument of Celery()" in hint
+    assert "secret" not in hint
+
+    monkeypatch.setenv(*re.search(r"(CELERY_\w+)=(\S+)", hint).groups())
+
+    assert check() == {}
+
+
+def test_hint_names_the_environment_variable_that_sets_the_broker(project, monkeypatch):
+    monkeypatch.setenv("CELERY_BROKER_URL", "memory://")
+    project()
+
+    assert "Change the environment variable CELERY_BROKER_URL" in messages()["W040"]
 
 
 def test_only_a_bootstep_that_consumes_is_reported(app):
@@ -331,7 +408,7 @@ def test_task_with_a_lock_is_reported_until_it_decides_on_rollbacks(app, task, b
 
 
 def test_ineffective_options_of_a_task_are_listed(task):
-    @task(acks_late=True, acks_on_failure_or_timeout=False)
+    @task(acks_late=True, reject_on_worker_lost=True, acks_on_failure_or_timeout=False)
     def sync():
         pass
 
