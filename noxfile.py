@@ -65,7 +65,7 @@ CELERY_NEIGHBORS = (
 DIFFERENTIAL = (
     *("redis~=8.2", "tenant-schemas-celery~=5.0.0", "django-tenants~=4.0", "sentry-sdk~=3.1"),
     *("django-structlog~=11.0", "celery-once~=3.0.1", "celery-singleton~=0.3.1"),
-    *("django-health-check~=4.8", "django-imagekit~=6.1"),
+    *("django-health-check~=4.8", "django-imagekit~=6.1", "django-celery-results~=2.6.0"),
 )
 
 APPLICATIONS = {

@@ -13,6 +13,9 @@ os.environ.setdefault("DJANGO_SETTINGS_MODULE", "proj.settings")
 if settings.HAS_TENANTS:
     from tenant_schemas_celery.app import CeleryApp as Celery
 
+if settings.ADDED.get("SIGNS"):
+    import_module("proj.archive.signing")
+
 app = Celery("proj")
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.conf.ONCE = {"backend": "celery_once.backends.Redis", "settings": {"url": settings.REDIS_URL}}

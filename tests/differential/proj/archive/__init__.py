@@ -1,0 +1,1 @@
+"""A document archive that passes objects to its tasks, as Paperless-ngx and Yamtrack do."""
