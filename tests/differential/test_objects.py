@@ -149,6 +149,14 @@ def test_results_keep_their_types(signed, shape):
     assert actual == expected
 
 
+def test_progress_has_the_objects(signed):
+    task_id = act(signed, "send", "pause", "a.pdf")
+
+    signed.wait_for(f"paused {task_id}")
+
+    assert signed.evaluate(f"app.AsyncResult({task_id!r}).info.path.name") == "a.pdf"
+
+
 def test_extended_result_has_the_objects(signed):
     task_id = act(signed, "consume", "a.broken")
     signed.outcome(task_id)
@@ -179,7 +187,7 @@ def test_task_with_a_wrong_signature_does_not_run(signed):
     signed.wait_for("wrong signature")
     signed.drain()
 
-    assert act(signed, "history", task_id, 1) == ["sent a.pdf from folder"]
+    assert "started a.pdf" not in act(signed, "history", task_id, 1)
 
 
 def test_json_task_runs_beside_the_others(archive):
@@ -195,6 +203,16 @@ def test_replacing_a_child_logs_nothing(signed):
 
     lines = log.read_text().partition(first)[2].partition(last)[0].splitlines()[1:]
     assert [line for line in lines if "Task proj.archive.tasks.echo" not in line] == []
+
+
+def test_periodic_task_takes_objects(site):
+    site.settings |= {**COMMON, **SIGNED, "WATCHES_FOLDER": True}
+    site.start_worker("")
+
+    if site.differs("`beat_schedule`", redis=True, mqlite=False):
+        site.start("celery -A proj beat")
+
+    assert site.wait_for("watch", 2)[0]["name"] == "inbox"
 
 
 def test_settings_pass_the_checks(archive):

@@ -3,14 +3,18 @@
 import os
 import signal
 from dataclasses import replace
+from pathlib import Path
 from threading import Event
 from traceback import format_tb
 
 from celery import shared_task, signals
+from celery.exceptions import Ignore
+from django.conf import settings
 from django.db import close_old_connections
 
+from ..celery import app
 from ..events import record
-from .models import Document, Step, Unreadable
+from .models import Document, Source, Step, Unreadable
 
 
 @shared_task
@@ -72,6 +76,22 @@ def delegate(self, scan):
 @shared_task(name="Import a list")
 def import_list(file, owner):
     return [file.name, len(file.read()), owner.title]
+
+
+@shared_task(bind=True)
+def pause(self, scan):
+    self.update_state(state="PAUSED", meta=scan)
+    record(f"paused {self.request.id}")
+    raise Ignore
+
+
+@shared_task
+def watch(folder):
+    record("watch", name=folder.name)
+
+
+if getattr(settings, "WATCHES_FOLDER", False):
+    app.add_periodic_task(1, watch.s(Path("inbox")), headers={"source": Source.FOLDER})
 
 
 def add_step(task_id, text):
