@@ -147,7 +147,9 @@ def ineffective_settings(app: Any, cause: Cause) -> list[str]:
 
 def _cause_of(app: Any, key: str, name: str) -> Cause | None:
     if not name:
-        return "namespace" if key.removeprefix("CELERY_").lower() in NAMES else "spelling"
+        if (meant := key.removeprefix("CELERY_").lower()) not in NAMES:
+            return "spelling"
+        return "unneeded" if meant.startswith(UNNEEDED) else "namespace"
     if name == "result_backend" and _is_backend_overridden(app, key):
         return "overridden"
     value, default = app.conf.get(key), DEFAULTS.get(name)

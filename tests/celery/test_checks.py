@@ -363,6 +363,7 @@ def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatc
 def test_hint_for_an_argument_of_celery_works(app, monkeypatch, argument, url, results, id):
     def check():
         module = SimpleNamespace(BROKER_URL="mqlite://", CELERY_RESULT_BACKEND=results)
+        module.CELERY_BROKER_URL = "mqlite://"  # not read without a namespace
         Celery(config_source=module, **{argument: url}).set_default()
         return messages()
 
