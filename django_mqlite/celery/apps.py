@@ -2,10 +2,11 @@
 
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.core.checks import register
 from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_save
+from django.utils.module_loading import import_string
 
 from ..extensions import register_extension
 
@@ -18,6 +19,8 @@ except ImportError as error:
         "django_mqlite.celery needs Celery: install django-mqlite with the extra `celery`."
     ) from error
 
+DJANGO_DB_BACKEND = "django_celery_results.backends.database.DatabaseBackend"
+
 
 class CeleryConfig(AppConfig):
     name = "django_mqlite.celery"
@@ -27,12 +30,13 @@ class CeleryConfig(AppConfig):
     def ready(self) -> None:
         # These modules need models.
         from ..transactions.lock_waits import track_connection  # noqa: PLC0415
-        from . import beat, checks, extension, loaddata, transport  # noqa: PLC0415
+        from . import beat, checks, extension, loaddata  # noqa: PLC0415
         from .sending import groups  # noqa: PLC0415
         from .sending.checks import check_sending  # noqa: PLC0415
 
         groups.send_groups_together()
-        transport.skip_declarations()
+        if apps.is_installed("django_celery_results"):
+            groups.open_chords_when_unlocked(import_string(DJANGO_DB_BACKEND))
         register_extension(extension.CeleryExtension())
         register(checks.check_celery, "mqlite")
         register(check_sending, "mqlite")

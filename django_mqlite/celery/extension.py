@@ -31,7 +31,7 @@ class CeleryExtension(Extension):
     sweep_probe = ANY_DUE
     worker_modules = tuple(
         f"django_mqlite.celery.{name}"
-        for name in ("results.sweep", "running.handler", "running.worker_signals")
+        for name in ("results.sweep", "running.handler", "running.worker_signals", "transport")
     )
 
     queues = staticmethod(routed_queues)

@@ -105,11 +105,11 @@ class Channel(base.StdChannel):
     basic_cancel = exchange_declare = queue_bind = close = _do_nothing
 
 
-def skip_declarations() -> None:
+def _wrap_producer() -> None:
     """Keep Kombu's producer from declaring the queue of each task, and from preparing to retry.
 
     Neither has an effect on mqlite://, and the declaration copies the queue several times.
-    This is also the last chance to measure a call before Kombu serializes it.
+    This is also the last chance to measure and outline a call before Kombu serializes it.
     """
     producer_publish = Producer.publish
 
@@ -175,3 +175,7 @@ class Transport(base.Transport):
 
     def create_channel(self, connection: Any) -> Channel:
         return Channel(self)
+
+
+# Not in the app's ready(): a probe skips that, and an earlier app's ready() may send a task.
+_wrap_producer()

@@ -14,11 +14,13 @@ from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 
 from django_mqlite.celery import runs
+from django_mqlite.celery.sending.groups import open_chords_when_unlocked
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.transactions import lock_waits, service_connection
 from django_mqlite.transactions.own_connections import second_connection
 from django_mqlite.worker.running.write_lock import STALLED_WRITER
+from tests.celery.test_foreign_backends import InDatabase, use
 from tests.support.transactions import another_connection, lock_tables
 
 pytestmark = [
@@ -98,6 +100,22 @@ def test_send_waits_for_the_lock_and_stores_once(add, other, steps, name, caplog
 
     assert "is waiting for a lock in database 'default'" in caplog.text
     assert [message.subject for message in drain()].count("add") == count
+
+
+@one_writer
+def test_chord_of_a_backend_with_models_waits_for_the_lock(app, add, other, steps):
+    class Backend(InDatabase):
+        pass
+
+    open_chords_when_unlocked(Backend)
+    del use(app, Backend).apply_chord  # Celery's base class hides the method
+    lock(other)
+    steps.append(other.rollback)
+
+    result = chord([add.s(1, 2), add.s(3, 4)])(add.s([]))
+    drain()
+
+    assert result.result == [3, 7]
 
 
 def test_revocation_waits_for_the_lock(add, other, steps):

@@ -63,7 +63,7 @@ class Blueprint(WorkController.Blueprint):  # type: ignore[misc]
             logger.warning("--autoscale is not supported; the concurrency is always %s", limits[0])
         if parent.task_events:
             parent.task_events = False
-            logger.warning("-E (worker_send_task_events) has no effect: mqlite:// has no events")
+            logger.info("-E (worker_send_task_events) has no effect: mqlite:// has no events")
         _check_time_limits(parent)
         pool, pool_class = _checked_pool(parent), parent.pool_cls
         parent.pool_cls, parent.consumer_cls = IdlePool, partial(Consumer, pool_name=pool)

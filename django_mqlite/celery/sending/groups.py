@@ -12,7 +12,7 @@ from typing import Any
 
 from celery import VERSION, group
 from celery.utils.functional import _regen
-from django.db import connections
+from django.db import connections, router
 
 from ...models import Message
 from ...queue.support.decorator import operation
@@ -114,3 +114,19 @@ def send_groups_together() -> None:
             return list(results)
 
     group._apply_tasks = apply_together  # noqa: SLF001
+
+
+def open_chords_when_unlocked(backend_class: Any) -> None:
+    """Let a backend with models wait for a lock, because it stores a chord before its header."""
+    apply_chord = backend_class.apply_chord
+
+    @wraps(apply_chord)
+    def apply_when_unlocked(backend: Any, *args: Any, **options: Any) -> None:
+        write = partial(apply_chord, backend, *args, **options)
+        if is_broker_of(backend.app):
+            with logging_refusal("a chord"):
+                write_when_unlocked(router.db_for_write(backend.TaskModel), write, "a chord")
+        else:
+            write()
+
+    backend_class.apply_chord = apply_when_unlocked

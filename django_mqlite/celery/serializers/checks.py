@@ -78,14 +78,14 @@ def check_decoded_formats(app: Any) -> Iterator[CheckMessage]:
         decoded |= listed | _other_formats(app.conf[_list_for_results(app)])
     elif listed:
         yield Info(
-            f"{name_of(app, 'accept_content')} lists {', '.join(sorted(listed))}, but workers run "
+            f"{name_of(app, 'accept_content')} lists {_quoted(listed)}, but workers run "
             "only JSON tasks.",
             hint=f"If a call names another serializer, {OPT_IN}.",
             id="mqlite.I005",
         )
     if decoded:
         yield Warning(
-            f"Celery decodes {', '.join(sorted(decoded))} from the database. With a format such as "
+            f"Celery decodes {_quoted(decoded)} from the database. With a format such as "
             "pickle, whoever can write to the queue's tables can run code in this project, unless "
             "the serializer signs its data.",
             hint="Protect the database and its backups as you protect your code, and accept only "
@@ -97,3 +97,7 @@ def check_decoded_formats(app: Any) -> Iterator[CheckMessage]:
 def _other_formats(accepted: Any) -> set[str]:
     names = {serializer_of(item) for item in accepted or ()}
     return {name for name in names if not (_registration(name) or is_json(name))}
+
+
+def _quoted(names: set[str]) -> str:
+    return ", ".join(map(repr, sorted(names)))

@@ -14,6 +14,7 @@ from kombu.utils.json import loads
 
 from ...exceptions import Reject
 from ...message.opaque import OPAQUE
+from ...utils.error_text import text_of
 from .policy import JSON, OPT_IN, follows_accept_content, is_listed, missing_consent, writes_json
 
 Opaque = dict[str, Any]
@@ -63,10 +64,11 @@ def rejecting_undecodable(subject: str) -> Iterator[None]:
         raise Reject("ContentDisallowed", str(error)) from None
     except Exception as error:  # noqa: BLE001 - its text may quote the value
         cause = error.__context__ or error  # Kombu wraps the decoder's error
+        missing = f" ({text_of(cause)})" if isinstance(cause, AttributeError | ImportError) else ""
         raise Reject(
             "NotATask",
-            f"{subject} cannot be decoded: {type(cause).__name__}. The signing key or the class of "
-            "a value may have changed since it was stored.",
+            f"{subject} cannot be decoded: {type(cause).__name__}{missing}. The signing key, the "
+            "serializer or the class of a value may have changed since it was stored.",
         ) from None
 
 

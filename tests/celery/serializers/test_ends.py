@@ -107,6 +107,7 @@ def test_member_that_cannot_be_decoded_fails_its_chord(echo, errback, calls):
     drain()
 
     assert (result.state, calls) == ("FAILURE", [(ChordError, SCAN)])
+    assert "no attribute 'missing'" in DeadLetter.objects.get().dead_letter_description
 
 
 def test_result_that_cannot_be_decoded_fails_its_chord_at_once(task, echo, errback, calls):

@@ -187,7 +187,7 @@ def test_json_task_cannot_pass_an_opaque_value_to_a_join(echo, settings, decoded
 
 def test_leftover_format_is_only_mentioned_at_deployment(app):
     assert messages() == {}
-    assert "lists signed, but workers run only JSON" in messages(deploy=True)["I005"]
+    assert "lists 'signed', but workers run only JSON" in messages(deploy=True)["I005"]
     assert "W054" not in messages(deploy=True)
 
 

@@ -250,3 +250,13 @@ def test_worker_refuses_a_copy_of_the_database(celery, database):
     assert worker.exit_code() == 1
     assert "mqlite clear-copy" in worker.output
     assert database.scalar("SELECT delivery_count FROM mqlite_messages") == 0
+
+
+@pytest.mark.new_interpreter
+def test_probe_works_with_another_serializer(configure, start, celery):
+    configure(task_serializer="yaml", accept_content=["yaml"])
+    start()
+
+    probe = celery("inspect", "ping")
+
+    assert (probe.exit_code(), "pong" in probe.output) == (0, True), probe.output
