@@ -146,7 +146,7 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         add.apply_async((1, 1), countdown=600)
         store.Records(connections["default"], 0).has_predecessor("id")
         CeleryExtension().count_retries("default", "celery")
-        group(add.s(1, 1)).delay().revoke()
+        group(add.s("large" * 2**18, "")).delay().revoke()
 
     if analyzed == "empty":  # with pages but no rows, the planner expects one row from any index
         for sql in (*FILL, "DELETE FROM mqlite_messages", "DELETE FROM mqlite_celery"):
