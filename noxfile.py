@@ -187,7 +187,14 @@ def celery_neighbors(session: nox.Session) -> None:
     session.install("--compile", *CELERY_NEIGHBORS, f"Django~={OLDEST[1]}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
-        pytest(session, "tests/neighbors", "-k", "test_celery_", "--no-skips", env=environment)
+        pytest(
+            session,
+            "tests/neighbors",
+            "-o",
+            "python_files=test_celery_*.py",
+            "--no-skips",
+            env=environment,
+        )
 
 
 @nox.session(python=ESTABLISHED, tags=["extra"])

@@ -4,13 +4,11 @@ import email
 import email.policy
 from contextlib import contextmanager
 
-import pytest
 from aiosmtpd.controller import Controller
 from django.conf import settings
 from django.core import mail
 from django.db import transaction
 
-from django_mqlite.exceptions import MessageTooLarge
 from django_mqlite.models import Message
 from tests.support.waiting import wait_until
 
@@ -96,8 +94,9 @@ def celery_email():
 
         large = letter("large")
         large.attach("large.bin", bytes(800_000), "application/octet-stream")
-        with pytest.raises(MessageTooLarge, match="MAX_BODY_BYTES"):
-            large.send()
+        large.send()
+        wait_for_worker("celery")
+        assert inbox.take_subjects() == ["large"]
 
 
 def post_office():
