@@ -54,6 +54,7 @@ class Child:
         self.stacks: dict[str, list[str]] = {}
         self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
         self.is_ready = self.is_retiring = self.is_stuck = self.is_leaving = False
+        self.ready_at = math.inf
         self.heard_at = time.monotonic()
         self.kill_at = math.inf
         """The monotonic time by which it must have exited."""

@@ -204,7 +204,7 @@ class Supervisor:
             case protocol.Heartbeat(stacks):
                 child.stacks = stacks
             case protocol.Ready():
-                child.is_ready = True
+                child.is_ready, child.ready_at = True, time.monotonic()
                 self._measure(child)
                 self._count_start()
                 self._deliveries.on_change()
