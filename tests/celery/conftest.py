@@ -51,6 +51,15 @@ def add(task):
 
 
 @pytest.fixture
+def echo(task):
+    @task
+    def echo(value):
+        return value
+
+    return echo
+
+
+@pytest.fixture
 def total(task):
     @task
     def total(numbers):

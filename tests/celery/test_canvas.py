@@ -26,15 +26,6 @@ def _no_chord_is_left(app):
 
 
 @pytest.fixture
-def echo(task):
-    @task
-    def echo(value):
-        return value
-
-    return echo
-
-
-@pytest.fixture
 def calls():
     return []
 

@@ -26,15 +26,6 @@ from tests.support.transactions import another_connection
 ID = UUID(int=7)
 
 
-@pytest.fixture
-def echo(task):
-    @task
-    def echo(value):
-        return value
-
-    return echo
-
-
 def test_shared_task_runs_with_its_arguments(app, request):
     before = set(_on_app_finalizers)
     request.addfinalizer(lambda: _on_app_finalizers.intersection_update(before))

@@ -27,12 +27,3 @@ def app_settings(decoded):
         "result_serializer": "signed",
         "accept_content": [signed.CONTENT_TYPE],
     }
-
-
-@pytest.fixture
-def echo(task):
-    @task
-    def echo(value):
-        return value
-
-    return echo
