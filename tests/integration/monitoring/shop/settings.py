@@ -19,7 +19,8 @@ MQLITE = {
         **dict.fromkeys((*QUEUES, "mqlite-mail"), RETRIES),
         "limited": {"max_in_flight": 1},
         "groups": {"ordering_mode": "group_fifo"},
-        "paced": {"rate": "2/s"},
+        # A half-full bucket means that workers are too slow, so a short stall must not fill it.
+        "paced": {"rate": "6/12s"},
     },
 }
 EMAIL_BACKEND = "django_mqlite.mail.EmailBackend"
