@@ -22,11 +22,11 @@ INSTRUCTIONS = """
   1. In the shop, order a teapot and reload the page: a workflow has charged the card.
      Choose "Pack" to ship the order, or "Cancel" to refund it. Its run shows each step:
      {url}admin/django_mqlite/message/
-  2. Order a unicorn. It is sold out: neither the order nor its message is stored.
-  3. Order a teapot with a declined card. After three deliveries its message is a dead letter:
+  2. Order a unicorn. It is sold out: neither the order nor its task is stored.
+  3. Order a teapot with a declined card. Its task fails after three attempts:
      {url}admin/django_mqlite/deadletter/
   4. Correct the card:      {url}admin/shop/order/
-     and redrive the message: select it among the dead letters, choose "Redrive", confirm.
+     and retry the task: open it among the failed tasks, and choose "Retry".
   5. Overview of all queues: {url}admin/django_mqlite/queue/
 
   Ctrl-C stops the shop and the worker. The database {fate}

@@ -36,26 +36,28 @@ if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing 
     }
 
 TASKS = {
-    "default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend", "QUEUES": ["fulfillment"]}
+    "default": {
+        "BACKEND": "django_mqlite.task_backend.MqliteBackend",
+        "QUEUES": ["order-events", "fulfillment", "reports"],
+    }
 }
 
 MQLITE = {
     "QUEUES": {
         "order-events": {
-            # The events of one customer are handled one at a time, in order.
+            # The tasks of one customer run one at a time, in order.
             "ordering_mode": "group_fifo",
             # The payment provider accepts eight requests at once, and two hundred a second.
             "max_in_flight": 8,
             "rate": "200/s",
-            # Short, so that a message is soon delivered again after its worker is killed.
+            # Short, so that a task soon runs again after its worker is killed.
             "lock_duration": 5,
             "max_attempts": 3,
             "backoff_base": 0.2,
-            # Completed messages stay in the admin for an hour; by default they are deleted.
-            "retain_completed": 3600,
+            # Allows the reference of an order as the id of its task.
+            "dedup_window": "1h",
         },
         "fulfillment": {"lock_duration": 5},
-        "reports": {"retain_completed": 24 * 3600},
     }
 }
 

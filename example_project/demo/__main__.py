@@ -1,4 +1,4 @@
-"""Place orders, kill a worker, redrive the dead letters, and account for every order."""
+"""Place orders, kill a worker, retry the failed tasks, and account for every order."""
 
 import argparse
 import os

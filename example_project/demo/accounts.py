@@ -1,7 +1,7 @@
 """An audit that compares the shop's responses to the customers with the database.
 
 The two sides are independent. Orders are matched by the reference that the customer chose: the id
-of a rolled-back order is reused for the next order, so a message left behind by the rollback would
+of a rolled-back order is reused for the next order, so a task left behind by the rollback would
 seem to belong to that order.
 """
 
@@ -14,8 +14,8 @@ from .customers import ACCEPTED, SOLD_OUT, Answer, Plan
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MessageFact:
-    """A message at the end of the day."""
+class TaskFact:
+    """A task at the end of the day."""
 
     reference: str
     order: int
@@ -46,15 +46,15 @@ class Evidence:
     # From the database.
     order_ids: Mapping[str, int]
     payments: Sequence[str]
-    messages: Sequence[MessageFact]
+    tasks: Sequence[TaskFact]
     handlings: Mapping[str, Sequence[str]]
     fulfillments: Mapping[str, Fulfillment]
     taken_from_stock: int
-    # From the run: the killed worker with its leases, and the dead letters with their errors.
+    # From the run: the killed worker with its tasks, and the failed tasks with their errors.
     victim: str
-    leased_by_victim: set[str]
-    dead_letters: Mapping[str, Sequence[str]]
-    redriven: int
+    run_by_victim: set[str]
+    failed_tasks: Mapping[str, Sequence[str]]
+    retried: int
     # From the warehouse.
     packed: set[str]
     cancelled: set[str]
@@ -68,12 +68,12 @@ class Account:
     rolled_back: int
     handled: int
     handled_twice: int
-    dead_lettered: int
-    redriven: int
+    failed: int
+    retried: int
     shipped: int
     refunded: int
     lost: int
-    messages_without_order: int
+    tasks_without_order: int
     faults: Sequence[str] = field(default_factory=tuple)
 
 
@@ -86,17 +86,17 @@ def audit(evidence: Evidence) -> Account:
         rolled_back=len(sold_out - set(evidence.order_ids)),
         handled=len(evidence.handlings),
         handled_twice=sum(len(workers) > 1 for workers in evidence.handlings.values()),
-        dead_lettered=len(evidence.dead_letters),
-        redriven=evidence.redriven,
+        failed=len(evidence.failed_tasks),
+        retried=evidence.retried,
         shipped=sum(f.status == "shipped" for f in evidence.fulfillments.values()),
         refunded=sum(f.is_refunded for f in evidence.fulfillments.values()),
         lost=len(_lost(evidence, accepted)),
-        messages_without_order=len(_strays(evidence)),
+        tasks_without_order=len(_strays(evidence)),
         faults=[
             *_faults_of_orders(evidence, accepted, sold_out),
             *_faults_of_payments(evidence),
-            *_faults_of_messages(evidence, accepted),
-            *_faults_of_dead_letters(evidence),
+            *_faults_of_tasks(evidence, accepted),
+            *_faults_of_failed_tasks(evidence),
             *_faults_of_recovery(evidence),
             *_faults_of_runs(evidence, accepted),
         ],
@@ -109,14 +109,14 @@ def _references(evidence: Evidence, status: int) -> set[str]:
 
 def _lost(evidence: Evidence, accepted: set[str]) -> set[str]:
     """Return accepted orders that are missing or were not handled completely."""
-    completed = {m.reference for m in evidence.messages if m.state == "completed"}
+    completed = {m.reference for m in evidence.tasks if m.state == "completed"}
     return accepted - (
         set(evidence.order_ids) & set(evidence.payments) & set(evidence.handlings) & completed
     )
 
 
-def _strays(evidence: Evidence) -> list[MessageFact]:
-    return [m for m in evidence.messages if evidence.order_ids.get(m.reference) != m.order]
+def _strays(evidence: Evidence) -> list[TaskFact]:
+    return [m for m in evidence.tasks if evidence.order_ids.get(m.reference) != m.order]
 
 
 def _faults_of_orders(evidence: Evidence, accepted: set[str], sold_out: set[str]) -> Iterator[str]:
@@ -126,7 +126,7 @@ def _faults_of_orders(evidence: Evidence, accepted: set[str], sold_out: set[str]
         yield f"{len(accepted)} orders were accepted instead of {plan.orders}"
     if len(sold_out) != plan.sold_out:
         yield f"{len(sold_out)} orders were sold out instead of {plan.sold_out}"
-    if not all(answer.order and answer.message for answer in evidence.answers):
+    if not all(answer.order and answer.task for answer in evidence.answers):
         yield "an order was refused before anything was written, so its rollback proves nothing"
     if lost := _lost(evidence, accepted):
         yield f"{len(lost)} orders are lost: {_examples(lost)}"
@@ -144,33 +144,33 @@ def _faults_of_payments(evidence: Evidence) -> Iterator[str]:
         yield f"{len(twice)} orders were charged twice: {_examples(twice)}"
 
 
-def _faults_of_messages(evidence: Evidence, accepted: set[str]) -> Iterator[str]:
+def _faults_of_tasks(evidence: Evidence, accepted: set[str]) -> Iterator[str]:
     if strays := _strays(evidence):
-        yield f"{len(strays)} messages have no order: {_examples({m.reference for m in strays})}"
-    count = Counter(m.reference for m in evidence.messages)
+        yield f"{len(strays)} tasks have no order: {_examples({m.reference for m in strays})}"
+    count = Counter(m.reference for m in evidence.tasks)
     if wrong := {reference for reference in accepted if count[reference] != 1}:
-        yield f"{len(wrong)} orders do not have exactly one message: {_examples(wrong)}"
-    if unfinished := {m.reference for m in evidence.messages if m.state != "completed"}:
-        yield f"{len(unfinished)} messages are not completed: {_examples(unfinished)}"
+        yield f"{len(wrong)} orders do not have exactly one task: {_examples(wrong)}"
+    if unfinished := {m.reference for m in evidence.tasks if m.state != "completed"}:
+        yield f"{len(unfinished)} tasks are not completed: {_examples(unfinished)}"
 
 
-def _faults_of_dead_letters(evidence: Evidence) -> Iterator[str]:
+def _faults_of_failed_tasks(evidence: Evidence) -> Iterator[str]:
     poisonous = {
         answer.wish.reference
         for answer in evidence.answers
         if answer.status == ACCEPTED and answer.wish.card == "declined"
     }
-    dead = evidence.dead_letters
+    failed = evidence.failed_tasks
     if len(poisonous) != evidence.plan.poisonous:
         yield f"{len(poisonous)} poisonous orders were placed instead of {evidence.plan.poisonous}"
-    if missing := poisonous - set(dead):
-        yield f"{len(missing)} dead letters are missing: {_examples(missing)}"
-    if wrong := set(dead) - poisonous:
-        yield f"{len(wrong)} dead letters are unexpected: {_examples(wrong)}"
-    if silent := {ref for ref, errors in dead.items() if not _names_the_cause(errors)}:
-        yield f"{len(silent)} dead letters do not name their cause: {_examples(silent)}"
-    if evidence.redriven != len(dead):
-        yield f"{evidence.redriven} of {len(dead)} dead letters were redriven"
+    if missing := poisonous - set(failed):
+        yield f"{len(missing)} failed tasks are missing: {_examples(missing)}"
+    if wrong := set(failed) - poisonous:
+        yield f"{len(wrong)} failed tasks are unexpected: {_examples(wrong)}"
+    if silent := {ref for ref, errors in failed.items() if not _names_the_cause(errors)}:
+        yield f"{len(silent)} failed tasks do not name their cause: {_examples(silent)}"
+    if evidence.retried != len(failed):
+        yield f"{evidence.retried} of {len(failed)} failed tasks were retried"
 
 
 def _names_the_cause(errors: Sequence[str]) -> bool:
@@ -178,14 +178,14 @@ def _names_the_cause(errors: Sequence[str]) -> bool:
 
 
 def _faults_of_recovery(evidence: Evidence) -> Iterator[str]:
-    if not evidence.leased_by_victim:
-        yield "the killed worker held no lease, so the recovery proves nothing"
-    for reference in evidence.leased_by_victim:
+    if not evidence.run_by_victim:
+        yield "the killed worker was running no task, so the recovery proves nothing"
+    for reference in evidence.run_by_victim:
         if set(evidence.handlings.get(reference, ())) <= {evidence.victim}:
             yield f"no worker took over from the killed worker: {reference}"
     workers = {worker for workers in evidence.handlings.values() for worker in workers}
     if len(workers) < 2:
-        yield "only one worker handled messages"
+        yield "only one worker ran tasks"
 
 
 def _faults_of_runs(evidence: Evidence, accepted: set[str]) -> Iterator[str]:

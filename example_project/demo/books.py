@@ -11,7 +11,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.types import State
 from example_project.shop.models import Article, Customer, Handling, Order, Payment
 
-from .accounts import Fulfillment, MessageFact
+from .accounts import Fulfillment, TaskFact
 from .customers import Plan, Wish
 
 QUEUE, RUNS = "order-events", "fulfillment"
@@ -19,8 +19,8 @@ UNFINISHED = [State.ACTIVE, State.LOCKED, State.SCHEDULED, State.DEFERRED]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseFact:
-    """A live lease; `is_handled` is True if the handler of its message has finished."""
+class RunningTask:
+    """A running task; `is_handled` is True if it has committed its work."""
 
     reference: str
     worker: str
@@ -29,6 +29,10 @@ class LeaseFact:
 
 def _order_events() -> QuerySet[Message]:
     return Message.objects.filter(queue=QUEUE)
+
+
+def order_of(call: Message) -> int:
+    return call.data["args"][0]
 
 
 def wishes_for(plan: Plan) -> list[Wish]:
@@ -52,7 +56,7 @@ def handled() -> int:
     return Handling.objects.values("order").distinct().count()
 
 
-def dead() -> int:
+def failed() -> int:
     return DeadLetter.objects.count()
 
 
@@ -61,23 +65,23 @@ def is_drained() -> bool:
 
 
 def at_work() -> int:
-    """Return the number of messages that are locked or ready for a worker."""
+    """Return the number of tasks that are locked or ready for a worker."""
     return _order_events().filter(state__in=[State.ACTIVE, State.LOCKED]).count()
 
 
 def are_finished(references: Sequence[str]) -> bool:
-    """Return True if each of these messages is completed or a dead letter."""
+    """Return True if each of these tasks is completed or has failed."""
     unfinished = Message.objects.filter(state__in=UNFINISHED, message_id__in=references)
     return not unfinished.exists()
 
 
-def leases_of(pid: int) -> list[LeaseFact]:
-    """Return the leases of the worker with this process id; its name is host:pid:random."""
+def running_in(pid: int) -> list[RunningTask]:
+    """Return the running tasks of the worker with this process id; its name is host:pid:random."""
     held = _order_events().filter(state=State.LOCKED, locked_by__contains=f":{pid}:")
     handled = Handling.objects.filter(order__reference__in=[m.message_id for m in held])
     references = {str(ref) for ref in handled.values_list("order__reference", flat=True)}
     return [
-        LeaseFact(
+        RunningTask(
             reference=m.message_id or "?",
             worker=m.locked_by or "?",
             is_handled=m.message_id in references,
@@ -87,7 +91,7 @@ def leases_of(pid: int) -> list[LeaseFact]:
 
 
 def is_settling(pid: int) -> bool:
-    """Return True if a transaction has one of the worker's messages locked on PostgreSQL.
+    """Return True if a transaction has one of the worker's tasks locked on PostgreSQL.
 
     The server finishes a commit even if the worker that sent it has been stopped.
     """
@@ -135,9 +139,9 @@ def correct_cards() -> int:
     return declined.update(card=Order.Card.VALID)
 
 
-def messages() -> list[MessageFact]:
+def tasks() -> list[TaskFact]:
     return [
-        MessageFact(reference=m.message_id or "?", order=m.data["order"], state=m.state)
+        TaskFact(reference=m.message_id or "?", order=order_of(m), state=m.state)
         for m in _order_events()
     ]
 
@@ -149,9 +153,8 @@ def handlings() -> dict[str, list[str]]:
     return dict(workers)
 
 
-def errors_by_reference(letters: Iterable[DeadLetter]) -> dict[str, list[str]]:
-    """Return the classes of the errors of each dead letter."""
+def errors_by_reference(calls: Iterable[DeadLetter]) -> dict[str, list[str]]:
+    """Return the classes of the errors of each failed task."""
     return {
-        letter.message_id or "?": [error["class"] for error in letter.errors or []]
-        for letter in letters
+        call.message_id or "?": [error["class"] for error in call.errors or []] for call in calls
     }

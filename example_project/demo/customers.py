@@ -35,7 +35,7 @@ class Answer:
     wish: Wish
     status: int
     order: int
-    message: int
+    task: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,7 +137,7 @@ class Visit:
         facts: dict[str, Any] = json.loads(body)
         written = facts["undone"] if response.status == SOLD_OUT else facts
         return Answer(
-            wish=wish, status=response.status, order=written["order"], message=written["message"]
+            wish=wish, status=response.status, order=written["order"], task=written["task"]
         )
 
     def close(self) -> None:

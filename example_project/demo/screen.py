@@ -11,8 +11,9 @@ from rich.table import Table
 from django_mqlite.models import DeadLetter
 
 from .accounts import Account
+from .books import order_of
 
-SHOWN_DEAD_LETTERS = 5
+SHOWN_FAILED_TASKS = 5
 
 
 class Screen:
@@ -46,19 +47,18 @@ class Screen:
             self._quarters[label] = quarter
             self.say(f"  {label}: {count} of {total}")
 
-    def list_dead_letters(self, letters: Sequence[DeadLetter]) -> None:
-        table = Table("id", "order", "deliveries", "reason", "last error")
-        for letter in letters[:SHOWN_DEAD_LETTERS]:
+    def list_failed_tasks(self, calls: Sequence[DeadLetter]) -> None:
+        table = Table("id", "task", "attempts", "last error")
+        for call in calls[:SHOWN_FAILED_TASKS]:
             table.add_row(
-                str(letter.pk),
-                str(letter.data["order"]),
-                str(letter.delivery_count),
-                letter.dead_letter_reason,
-                escape(letter.errors[-1]["message"]) if letter.errors else "",
+                str(call.pk),
+                f"accept(order_id={order_of(call)})",
+                str(call.delivery_count),
+                escape(call.errors[-1]["message"]) if call.errors else "",
             )
         self.console.print(table)
-        if len(letters) > SHOWN_DEAD_LETTERS:
-            self.say(f"  … and {len(letters) - SHOWN_DEAD_LETTERS} more")
+        if len(calls) > SHOWN_FAILED_TASKS:
+            self.say(f"  … and {len(calls) - SHOWN_FAILED_TASKS} more")
 
     def show_account(self, account: Account) -> None:
         table = Table("the account", "")
@@ -68,12 +68,12 @@ class Screen:
             ("rolled back", account.rolled_back),
             ("handled", account.handled),
             ("handled twice", account.handled_twice),
-            ("dead-lettered", account.dead_lettered),
-            ("redriven", account.redriven),
+            ("failed", account.failed),
+            ("retried", account.retried),
             ("shipped", account.shipped),
             ("refunded", account.refunded),
             ("lost", account.lost),
-            ("messages without an order", account.messages_without_order),
+            ("tasks without an order", account.tasks_without_order),
         ]:
             table.add_row(name, f"{count:,}")
         self.console.print(table)

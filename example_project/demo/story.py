@@ -1,4 +1,4 @@
-"""A day in the shop: orders, a killed worker, dead letters, parcels and refunds."""
+"""A day in the shop: orders, a killed worker, failed tasks, parcels and refunds."""
 
 import os
 import re
@@ -47,13 +47,13 @@ class Day:
         stock = books.stock()
         self._open()
         workers = [self._start_worker(1), self._start_worker(2)]
-        leases = self._kill(workers.pop(0))
+        running = self._kill(workers.pop(0))
         workers.append(self._start_worker(3))
         self._order(len(self.wishes))
-        self._recover(leases)
-        letters = self._list_dead_letters()
+        self._recover(running)
+        calls = self._list_failed_tasks()
         self._fix_the_cause()
-        redriven = self._redrive()
+        retried = self._retry()
         packed, cancelled = self._pack_and_cancel()
         self._close(workers)
         return audit(
@@ -63,14 +63,14 @@ class Day:
                 unexpected_errors=self.customers.unexpected_errors,
                 order_ids=books.order_ids(),
                 payments=books.payments(),
-                messages=books.messages(),
+                tasks=books.tasks(),
                 handlings=books.handlings(),
                 fulfillments=books.fulfillments(),
                 taken_from_stock=stock - books.stock(),
-                victim=leases[0].worker,
-                leased_by_victim={lease.reference for lease in leases},
-                dead_letters=books.errors_by_reference(letters),
-                redriven=redriven,
+                victim=running[0].worker,
+                run_by_victim={task.reference for task in running},
+                failed_tasks=books.errors_by_reference(calls),
+                retried=retried,
                 packed=packed,
                 cancelled=cancelled,
             )
@@ -96,18 +96,18 @@ class Day:
         self.screen.say(f"Worker {number} starts.")
         return worker
 
-    def _kill(self, victim: Child) -> Sequence[books.LeaseFact]:
-        """Kill the worker while it handles messages; return the leases that it held.
+    def _kill(self, victim: Child) -> Sequence[books.RunningTask]:
+        """Kill the worker while it runs tasks, and return those.
 
         If possible, kill it between the work and the completion, so that an order is handled twice.
-        If the workers are idle, place more orders: an idle worker holds no lease.
+        If the workers are idle, place more orders.
         """
         self._wait(lambda: books.handled() >= self.plan.orders // 4, "a quarter to be handled")
         attempts, process = 0, victim.process
         while True:
             self._wait(
-                lambda: bool(books.leases_of(process.pid)) or self._is_idle(),
-                f"{victim.name} to hold a lease",
+                lambda: bool(books.running_in(process.pid)) or self._is_idle(),
+                f"{victim.name} to run a task",
                 every=0.002,
             )
             if self._is_idle():
@@ -117,47 +117,47 @@ class Day:
             held = _freeze(process)
             attempts += 1
             is_last_chance = attempts >= MAX_ATTEMPTS or not self.wishes
-            if any(lease.is_handled for lease in held) or (held and is_last_chance):
+            if any(task.is_handled for task in held) or (held and is_last_chance):
                 break
             process.resume()
         process.kill()
         victim.popen.wait()
         self.processes.forget(victim)
-        done = sum(lease.is_handled for lease in held)
+        done = sum(task.is_handled for task in held)
         self.screen.say(
-            f"{victim.name.capitalize()} is killed. It held {len(held)} leases and had not "
-            f"completed {done} messages that it had handled."
+            f"{victim.name.capitalize()} is killed. Tasks that it was running: {len(held)}, "
+            f"including {done} that had already saved their work."
         )
         return held
 
-    def _recover(self, leases: Sequence[books.LeaseFact]) -> None:
-        """Let the other workers finish all messages, including those of the killed worker."""
+    def _recover(self, running: Sequence[books.RunningTask]) -> None:
+        """Let the other workers finish all tasks, including those of the killed worker."""
         killed = monotonic()
-        references = [lease.reference for lease in leases]
+        references = [task.reference for task in running]
         self._wait(
-            lambda: books.are_finished(references), "the leases of the killed worker to expire"
+            lambda: books.are_finished(references), "the tasks of the killed worker to run again"
         )
-        self.screen.say(f"Its messages were finished {monotonic() - killed:.1f} s later.")
+        self.screen.say(f"Other workers finished its tasks {monotonic() - killed:.1f} s later.")
         self._wait(
             lambda: self.customers.are_done and books.is_drained(),
             "the workers to handle the rest",
         )
 
-    def _list_dead_letters(self) -> list[DeadLetter]:
-        self.screen.say("All messages are finished. Dead letters:")
-        letters = DeadLetter.objects.peek(QUEUE, limit=self.plan.orders)
-        self.screen.list_dead_letters(letters)
-        return letters
+    def _list_failed_tasks(self) -> list[DeadLetter]:
+        self.screen.say("The queue is empty. These tasks have failed:")
+        calls = DeadLetter.objects.peek(QUEUE, limit=self.plan.orders)
+        self.screen.list_failed_tasks(calls)
+        return calls
 
     def _fix_the_cause(self) -> None:
         corrected = books.correct_cards()
         self.screen.say(f"{corrected} customers correct their declined cards.")
 
-    def _redrive(self) -> int:
-        redriven = DeadLetter.objects.redrive_queue(QUEUE)
-        self.screen.say(f"{redriven} dead letters are redriven.")
-        self._wait(books.is_drained, "the redriven messages to be handled")
-        return redriven
+    def _retry(self) -> int:
+        retried = DeadLetter.objects.redrive_queue(QUEUE)
+        self.screen.say(f"{retried} failed tasks are retried.")
+        self._wait(books.is_drained, "the retried tasks to be handled")
+        return retried
 
     def _pack_and_cancel(self) -> tuple[set[str], set[str]]:
         """Pack one order in 10 and cancel one in 50; return the references of both kinds."""
@@ -189,7 +189,7 @@ class Day:
                 raise DemoError("\n".join([*self.customers.unexpected_errors, self.shop.tail()]))
             self.screen.show_progress("placed", self._accepted, total=self.plan.orders)
             self.screen.show_progress("handled", books.handled(), total=self.plan.orders)
-            self.screen.show_progress("dead letters", books.dead(), total=self.plan.poisonous)
+            self.screen.show_progress("failed tasks", books.failed(), total=self.plan.poisonous)
             return condition()
 
         self.processes.wait_until(check, what=what, every=every)
@@ -209,14 +209,14 @@ def _port(shop: Child) -> int:
     return int(match[1]) if match else 0
 
 
-def _freeze(worker: psutil.Process) -> list[books.LeaseFact]:
-    """Stop the process and return its leases, or none if a commit may be about to end them."""
+def _freeze(worker: psutil.Process) -> list[books.RunningTask]:
+    """Stop the process and return its tasks, or none if a commit may be about to end them."""
     worker.suspend()
     if psutil.POSIX:  # suspend() has only sent the signal
         _, status = os.waitpid(worker.pid, os.WUNTRACED)
         if not os.WIFSTOPPED(status):
             raise DemoError(f"The worker with pid {worker.pid} ended by itself.")
-    return [] if books.is_settling(worker.pid) else books.leases_of(worker.pid)
+    return [] if books.is_settling(worker.pid) else books.running_in(worker.pid)
 
 
 def _code_of(worker: Child) -> int | None:

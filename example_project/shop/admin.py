@@ -7,7 +7,7 @@ class HandlingInline(admin.TabularInline):
     model = Handling
     extra = 0
     can_delete = False
-    readonly_fields = ["worker", "delivery_count", "handled_at"]
+    readonly_fields = ["worker", "attempt", "handled_at"]
 
     def has_add_permission(self, request, obj=None) -> bool:
         return False

@@ -68,11 +68,11 @@ class Payment(models.Model):
 
 
 class Handling(models.Model):
-    """A successful run of the handler: a second row for an order is a second run."""
+    """A successful run of the task `accept`: a second row for an order is a second run."""
 
     order = models.ForeignKey(Order, on_delete=models.CASCADE, related_name="handlings")
     worker = models.CharField(max_length=200)
-    delivery_count = models.PositiveIntegerField()
+    attempt = models.PositiveIntegerField()
     handled_at = models.DateTimeField(auto_now_add=True)
 
     def __str__(self) -> str:

@@ -5,10 +5,10 @@ from datetime import timedelta
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.test import TestCase
 
-from django_mqlite import enqueue
 from django_mqlite.testing import FakeClock, drain
 
 from .models import Article, Order
+from .tasks import accept
 
 
 class FulfillmentTests(TestCase):
@@ -18,7 +18,7 @@ class FulfillmentTests(TestCase):
         self.accept()
 
     def accept(self):
-        enqueue("order-events", {"order": self.order.pk}, group_id="customer-1")
+        accept.using(group_id="customer-1").enqueue(self.order.pk)
         drain(raise_errors=True)
 
     def assert_order(self, status, *, is_refunded):

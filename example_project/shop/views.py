@@ -1,4 +1,4 @@
-"""Place orders: an order, its stock and its message commit together, or none of them does."""
+"""Place orders: an order, its stock and its task commit together, or none of them does."""
 
 import uuid
 
@@ -8,11 +8,11 @@ from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import get_object_or_404, redirect, render
 from django.views.decorators.http import require_POST, require_safe
 
-from django_mqlite import enqueue
 from django_mqlite.workflows import cancel, send
 
 from .forms import OrderForm
 from .models import Article, Customer, Order, SoldOut
+from .tasks import accept
 
 
 @require_POST
@@ -21,18 +21,15 @@ def place_order(request: HttpRequest) -> HttpResponse:
     if not form.is_valid():
         problems = [str(text) for texts in form.errors.values() for text in texts]
         return _answer(request, 400, " ".join(problems), errors=form.errors)
-    written: dict[str, int] = {}
+    written: dict[str, object] = {}
     try:
         with transaction.atomic():
             order = Order.objects.create(**form.cleaned_data)
-            message = enqueue(
-                "order-events",
-                {"order": order.pk},
-                group_id=f"customer-{order.customer_id}",
-                message_id=str(order.reference),
-            )
-            written = {"order": order.pk, "message": message.pk}
-            # Raises SoldOut: the order and its message are rolled back.
+            result = accept.using(
+                group_id=f"customer-{order.customer_id}", message_id=str(order.reference)
+            ).enqueue(order.pk)
+            written = {"order": order.pk, "task": result.id}
+            # Raises SoldOut: the order and its task are rolled back.
             order.article.take_one()
     except SoldOut as error:
         return _answer(request, 409, str(error), undone=written)

@@ -168,7 +168,7 @@ class Site:
 
     def with_only_tasks(self) -> str:
         """Return the URL of another server on this database, whose code has no handler."""
-        return self._served("tasks", "tests.browser.task_settings")
+        return self._served("tasks", "example_project.settings")
 
     def _served(self, name: str, settings: str) -> str:
         if name not in self.servers:
@@ -196,7 +196,7 @@ def running_site(directory: Path) -> Iterator[Site]:
     path = directory / "shop.sqlite3"
     os.environ["SHOP_DATABASE"] = str(path)
     os.environ["DJANGO_SETTINGS_MODULE"], before = (
-        "example_project.settings",
+        "tests.browser.settings",
         os.environ["DJANGO_SETTINGS_MODULE"],
     )
     connections.settings[ALIAS] = {**connections.settings["default"], "NAME": str(path)}

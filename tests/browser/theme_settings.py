@@ -2,7 +2,7 @@
 
 import os
 
-from example_project.settings import *  # noqa: F403
-from example_project.settings import INSTALLED_APPS
+from .settings import *  # noqa: F403
+from .settings import INSTALLED_APPS
 
 INSTALLED_APPS = [os.environ["MQLITE_TEST_THEME"], *INSTALLED_APPS]

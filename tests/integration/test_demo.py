@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from example_project.demo.accounts import Evidence, Fulfillment, MessageFact, audit
+from example_project.demo.accounts import Evidence, Fulfillment, TaskFact, audit
 from example_project.demo.customers import Answer, Plan, Wish
 from tests.support.shop import MANAGE
 from tests.support.source import ROOT
@@ -55,17 +55,17 @@ def test_demo_accounts_for_every_order(subprocesses, kind):
 
     assert code == 0, output
     numbers = numbers_of(output)
-    del numbers["handled twice"]  # delivery is at least once: any number is right
+    del numbers["handled twice"]  # a task runs at least once: any number is right
     assert numbers == {
         "placed": 120,
         "rolled back": 4,
         "handled": 120,
-        "dead-lettered": 2,
-        "redriven": 2,
+        "failed": 2,
+        "retried": 2,
         "shipped": 12,
         "refunded": 2,
         "lost": 0,
-        "messages without an order": 0,
+        "tasks without an order": 0,
     }
 
 
@@ -93,7 +93,7 @@ def test_own_tests_of_the_shop_pass(subprocesses, tmp_path):
 def answer(reference: str, *, order: int, card: str = "valid", status: int = 201) -> Answer:
     article = TEAPOT if status == 201 else UNICORN
     wish = Wish(reference=reference, customer=1, article=article, card=card)
-    return Answer(wish=wish, status=status, order=order, message=order)
+    return Answer(wish=wish, status=status, order=order, task=reference)
 
 
 @pytest.fixture
@@ -110,10 +110,10 @@ def evidence() -> Evidence:
         unexpected_errors=[],
         order_ids={"a": 1, "b": 2, "poison": 3},
         payments=["a", "b", "poison"],
-        messages=[
-            MessageFact(reference="a", order=1, state="completed"),
-            MessageFact(reference="b", order=2, state="completed"),
-            MessageFact(reference="poison", order=3, state="completed"),
+        tasks=[
+            TaskFact(reference="a", order=1, state="completed"),
+            TaskFact(reference="b", order=2, state="completed"),
+            TaskFact(reference="poison", order=3, state="completed"),
         ],
         handlings={"a": ["one", "two"], "b": ["two"], "poison": ["two"]},
         fulfillments={
@@ -123,9 +123,9 @@ def evidence() -> Evidence:
         },
         taken_from_stock=3,
         victim="one",
-        leased_by_victim={"a"},
-        dead_letters={"poison": ["example_project.shop.payment.CardDeclined"]},
-        redriven=1,
+        run_by_victim={"a"},
+        failed_tasks={"poison": ["example_project.shop.payment.CardDeclined"]},
+        retried=1,
         packed={"a"},
         cancelled={"b"},
     )
@@ -137,16 +137,16 @@ def test_audit_of_a_good_run_reports_no_faults(evidence):
 
     assert account.faults == []
     assert account.placed == account.handled == 3
-    assert account.handled_twice == account.rolled_back == account.dead_lettered == 1
-    assert account.lost == account.messages_without_order == 0
+    assert account.handled_twice == account.rolled_back == account.failed == 1
+    assert account.lost == account.tasks_without_order == 0
 
 
 def without(mapping: dict, key: str) -> dict:
     return {k: v for k, v in mapping.items() if k != key}
 
 
-def stray(reference: str, order: int) -> MessageFact:
-    return MessageFact(reference=reference, order=order, state="completed")
+def stray(reference: str, order: int) -> TaskFact:
+    return TaskFact(reference=reference, order=order, state="completed")
 
 
 FALSIFIED = {
@@ -154,31 +154,31 @@ FALSIFIED = {
     "an order was never handled": lambda e: {"handlings": without(e.handlings, "b")},
     "an order was not charged": lambda e: {"payments": ["a", "poison"]},
     "an order was charged twice": lambda e: {"payments": [*e.payments, "a"]},
-    "a message is gone": lambda e: {"messages": e.messages[1:]},
-    "a message is there twice": lambda e: {"messages": [*e.messages, e.messages[0]]},
-    "a message is unfinished": lambda e: {
-        "messages": [*e.messages[:2], replace(e.messages[2], state="scheduled")]
+    "a task is gone": lambda e: {"tasks": e.tasks[1:]},
+    "a task is there twice": lambda e: {"tasks": [*e.tasks, e.tasks[0]]},
+    "a task is unfinished": lambda e: {
+        "tasks": [*e.tasks[:2], replace(e.tasks[2], state="scheduled")]
     },
-    "a rolled-back message is left, with another order's id": lambda e: {
-        "messages": [*e.messages, stray("unicorn", 2)]
+    "a rolled-back task is left, with another order's id": lambda e: {
+        "tasks": [*e.tasks, stray("unicorn", 2)]
     },
     "a rolled-back order is left": lambda e: {"order_ids": {**e.order_ids, "unicorn": 4}},
     "an order is nobody's": lambda e: {"order_ids": {**e.order_ids, "c": 4}},
     "too few were placed": lambda e: {"answers": e.answers[:-1]},
     "nothing was sold out": lambda e: {"answers": [e.answers[0], *e.answers[2:]]},
     "refused before anything was written": lambda e: {
-        "answers": [replace(e.answers[1], message=0), e.answers[0], *e.answers[2:]]
+        "answers": [replace(e.answers[1], task=""), e.answers[0], *e.answers[2:]]
     },
     "an effect happened twice": lambda e: {"taken_from_stock": 4},
     "a customer saw an error": lambda e: {"unexpected_errors": ["500"]},
-    "a dead letter is missing": lambda e: {"dead_letters": {}, "redriven": 0},
-    "a good order is a dead letter": lambda e: {
-        "dead_letters": {**e.dead_letters, "b": ["example_project.shop.payment.CardDeclined"]},
-        "redriven": 2,
+    "a failed task is missing": lambda e: {"failed_tasks": {}, "retried": 0},
+    "a good order is a failed task": lambda e: {
+        "failed_tasks": {**e.failed_tasks, "b": ["example_project.shop.payment.CardDeclined"]},
+        "retried": 2,
     },
-    "a dead letter without its error": lambda e: {"dead_letters": {"poison": []}},
-    "a dead letter was not redriven": lambda e: {"redriven": 0},
-    "the killed worker held nothing": lambda e: {"leased_by_victim": set()},
+    "a failed task without its error": lambda e: {"failed_tasks": {"poison": []}},
+    "a failed task was not retried": lambda e: {"retried": 0},
+    "the killed worker held nothing": lambda e: {"run_by_victim": set()},
     "no worker took over": lambda e: {"handlings": {**e.handlings, "a": ["one"]}},
     "an order has no run": lambda e: {"fulfillments": without(e.fulfillments, "poison")},
     "a packed order was not shipped": lambda e: {"packed": {"a", "poison"}},
