@@ -16,9 +16,11 @@ from django.conf import settings
 from django.utils.log import RequireDebugTrue
 
 from .message import CELERY, TASK
+from .message.mail import is_mail_queue
 from .utils.error_text import ErrorTooLarge, formattable, storable
 from .utils.expansion import ValueTooLarge
 from .utils.formatting import printable
+from .utils.tracebacks import task_traceback
 
 if TYPE_CHECKING:
     from .models import Message
@@ -53,7 +55,8 @@ def task_suffix(task: str | None, result_id: str | None) -> str:
 
 def log_name(message: "Message") -> str:
     """Return "message #7 of orders", or "task #7 of default" with the task and its result id."""
-    noun = "message" if result_id_of(message) is None else "task"
+    other = "mail" if is_mail_queue(message.queue) else "message"
+    noun = other if result_id_of(message) is None else "task"
     return f"{noun} #{message.pk} of {queue_and_task(message)}"
 
 
@@ -90,9 +93,8 @@ def escape_tracebacks() -> None:
     for name in ("", ".admin", ".client", ".health", ".http", ".worker"):
         logging.getLogger(f"django_mqlite{name}").addFilter(_escape_traceback)
     for name in TASK_LOGGERS:
-        logging.getLogger(name).addFilter(_escape_traceback)
-        logging.getLogger(name).addFilter(_escape_arguments)
-        logging.getLogger(name).addFilter(_lower_expected_failure)
+        for log_filter in _TASK_FILTERS:
+            logging.getLogger(name).addFilter(log_filter)
     logging.getLogger("django.dispatch").addFilter(_limit_traceback)
 
 
@@ -107,6 +109,13 @@ def _lower_expected_failure(record: logging.LogRecord) -> bool:
         return True
     record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
     return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
+
+
+def _begin_at_task(record: logging.LogRecord) -> bool:
+    with suppress(Exception):  # as in _escape_traceback()
+        if record.exc_info and (error := record.exc_info[1]) is not None:
+            record.exc_info = type(error), error, task_traceback(error)
+    return True
 
 
 def _escape_arguments(record: logging.LogRecord) -> bool:
@@ -197,7 +206,7 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
     return not has_handlers or _is_logging_patched()
 
 
-_TASK_FILTERS = [_escape_traceback, _escape_arguments, _lower_expected_failure]
+_TASK_FILTERS = [_begin_at_task, _escape_traceback, _escape_arguments, _lower_expected_failure]
 _LOGGING_GLOBALS = vars(logging)
 
 

@@ -30,9 +30,9 @@ from .settings import Cause, ineffective_settings, is_set_by_code, is_set_by_env
 
 VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
 
-KEEPS_FAILED_TASKS = "Failed Celery tasks are kept as dead letters until you delete them."
+KEEPS_FAILED_TASKS = "Failed Celery tasks are kept until you delete them."
 LIMIT_FAILED_TASKS = (
-    "Set MQLITE['DLQ_MAX_AGE'], for example to '30d'. To keep them, add "
+    "Set MQLITE['FAILED_MAX_AGE'], for example to '30d'. To keep them, add "
     "'mqlite.I004' to SILENCED_SYSTEM_CHECKS."
 )
 

@@ -136,7 +136,7 @@ def check_debounce(options: Mapping[str, Any]) -> None:
     if options.get("unique_key") is None:
         raise ValueError("debounce needs a unique_key, which identifies the message to replace.")
     if options.get("delay") is not None or options.get("visible_at") is not None:
-        raise ValueError("debounce sets the delivery time: do not pass delay or visible_at too.")
+        raise ValueError("debounce sets the start time: do not pass delay or visible_at too.")
     if maximum is not None and milliseconds(maximum, "debounce_max") < milliseconds(
         debounce, "debounce"
     ):

@@ -17,6 +17,7 @@ from ..types import State
 from ..utils.error_text import stored_failures
 from ..utils.formatting import escape_bidi
 from ..utils.local_time import aware_time
+from ..utils.task_terms import text_for_task
 from ..utils.validation import checked_text
 from .tokens import ProgressToken
 
@@ -172,7 +173,7 @@ def _error_text(message: Message) -> str:
     """Return the message of the last exception, or another cause of the end; no traceback."""
     failures = stored_failures(message.errors)
     if failures and message.dead_letter_reason == "MaxDeliveryCountExceeded":
-        return failures[-1].get("message") or ""
+        return text_for_task(failures[-1].get("message") or "")
     if message.dead_letter_reason in ("Discarded", "TTLExpired"):  # their texts are for operators
         return message.dead_letter_reason
     return message.dead_letter_description or message.dead_letter_reason or ""

@@ -16,6 +16,7 @@ from ..task_facts import NotATask
 from ..timing import moment, now_ms
 from ..types import State
 from ..utils.foreign_code import get_logger, run_guarded
+from ..utils.task_terms import name_for_task, signalled_text_for_task
 from .compat import UnknownTask, is_observed, logs_finished_tasks, send_signal
 from .from_messages import result_of, shared_backend
 
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
     from ..models import Message
 
 logger = get_logger("django_mqlite.tasks")
+
+
+class TaskFailed(DeadLettered):
+    """The error that the framework logs for a task that has failed without raising one."""
 
 
 def send_succeeded(messages: "Sequence[Message]") -> None:
@@ -38,8 +43,9 @@ def report_failure(failed: FailedTask) -> bool:
         return False
     exception = failed.exception
     if exception is None:  # a log that expects an exception would report "NoneType: None"
-        kind = Discarded if failed.reason == "Discarded" else DeadLettered
-        exception = kind(f"{failed.reason}: {failed.description}")
+        kind = Discarded if failed.reason == "Discarded" else TaskFailed
+        cause = signalled_text_for_task(failed.description, letter.delivery_count)
+        exception = kind(f"{name_for_task(failed.reason or '')}: {cause}")
     send = partial(_send, letter, exception, is_expected=failed.is_expected)
     if (letter.subject or "").rpartition(".")[0] in sys.modules:
         return send() and logs_finished_tasks() and framework_prints_traceback()

@@ -11,6 +11,7 @@ from ..exceptions import Interrupted, Retry
 from .blame import EXPECTED, JudgedError, is_expected
 from .expansion import expands_as_text
 from .foreign_code import call_guarded
+from .tracebacks import task_traceback
 
 MAX_TEXT = 1_000
 MAX_TRACEBACK = 8_000
@@ -217,7 +218,8 @@ def _plain_str(text: str) -> str:
 
 def _parts_of(error: BaseException) -> list[str]:
     """Format the traceback with each message truncated, so that the frames remain."""
-    lines = traceback.format_exception(formattable(error))
+    shown = formattable(error)
+    lines = traceback.format_exception(type(shown), shown, task_traceback(error))
     return [_truncate_line(_plain_str(line)) for line in lines]
 
 

@@ -15,6 +15,9 @@ NAMES = {
 
 TEXTS = {
     "its lease expired": "its worker has died or stopped responding",
+    "the worker neither settled nor renewed in time": "the worker died, froze or was disconnected",
+    "the message was discarded": "the task was discarded",
+    "abandoned # times": "attempted # times",
     "the lease of delivery # expired": "the worker of attempt # died or stopped responding",
     "the lease of delivery # was released manually": "attempt # was released manually",
     "the worker of delivery # died": "the worker of attempt # died",
@@ -44,3 +47,10 @@ def text_for_task(text: str) -> str:
     """Return a stored description or error text as a task shows it. Other texts stay unchanged."""
     shown = TEXTS.get(NUMBER.sub("#", text))
     return shown.replace("#", "{}").format(*NUMBER.findall(text)) if shown else text
+
+
+def signalled_text_for_task(text: str, attempt: int) -> str:
+    """Return the error or description of a signal, which may have prefixes, as a task shows it."""
+    text = text.removeprefix(f"delivery {attempt}: ")
+    cause = text.removeprefix("interrupted: ")
+    return text.removesuffix(cause) + text_for_task(cause)

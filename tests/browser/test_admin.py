@@ -194,7 +194,7 @@ def test_dead_letter_is_read_and_redriven(page, site, boss):
         assert "all 3 attempts" in page.get_by_role("region", name="State").inner_text()
 
         site.correct_cards()
-        page.get_by_role("button", name="Redrive").click()
+        page.get_by_role("button", name="Retry", exact=True).click()
 
         assert f"#{letter.pk} of {QUEUE} was redriven." in messages_of(page)
         wait_until(lambda: site.state(letter) == "completed", "the redriven message to be done")

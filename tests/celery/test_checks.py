@@ -89,7 +89,7 @@ def test_project_that_needs_no_change_gets_notes_only_for_deployment(project):
     assert messages() == {}
     assert "Keep running `celery beat`" in notes["I002"]
     assert "CELERY_WORKER_PREFETCH_MULTIPLIER" in notes["I003"]
-    assert "Set MQLITE['DLQ_MAX_AGE']" in notes["I004"]
+    assert "Set MQLITE['FAILED_MAX_AGE']" in notes["I004"]
 
 
 @pytest.mark.parametrize(

@@ -76,7 +76,7 @@ def test_worker_stopped_beyond_its_lease_cannot_settle(database, busy):
     assert (completed["state"], completed["delivery_count"]) == ("completed", 2)
 
     stopped.signal(signal.SIGCONT)
-    stopped.wait_said(f"the claim on message #{message.pk}")
+    stopped.wait_said(f"message #{message.pk} of {message.queue} was taken from this worker")
 
     after = database.enqueue("jobs")
     wait_until(lambda: database.handled() == [after.pk], "the worker to go on")
@@ -93,7 +93,7 @@ def test_resumed_worker_leaves_a_message_that_another_handles(database, busy):
     lock_token = database.row(message)["lock_token"]
 
     stopped.signal(signal.SIGCONT)
-    stopped.wait_said("is lost")
+    stopped.wait_said("was taken from this worker")
 
     assert database.row(message)["lock_token"] == lock_token
     database.go_on()

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.new_interpreter
 
 HANDLERS = [f"tests.support.worker_app.{name}" for name in ("handlers", "thread_killers")]
 KILLERS = {"MQLITE_TEST_OPTIONS": json.dumps({"HANDLERS": HANDLERS})}
-LOG = "a handler thread was ended by SystemExit outside its handler; this process is exiting"
+LOG = "a worker thread was ended by SystemExit between two attempts; this process is exiting"
 
 
 def enqueue_killer(database, queue):

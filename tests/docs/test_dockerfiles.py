@@ -121,7 +121,7 @@ def test_one_container_replaces_its_worker_and_lets_a_task_finish(container):
     container.wait_for("sending")
 
     container.init.terminate()
-    container.wait_for("no more claims")
+    container.wait_for("starting no new work")
     container.wait_for("stopped: web (exit status 0)")
     (container.directory / "go-on").touch()
 

@@ -92,7 +92,7 @@ def test_repeat_replaces_the_debounced_copy_of_each_subscription(client, own):  
         ({"limit_key": "k", "group_id": "g"}, "either group_id or limit_key"),
         ({"debounce_ms": 5}, "needs a unique_key"),
         ({"debounce_ms": -1, "unique_key": "u"}, "debounce_ms must not be negative"),
-        ({"debounce_ms": 5, "unique_key": "u", "delay_ms": 5}, "debounce sets the delivery time"),
+        ({"debounce_ms": 5, "unique_key": "u", "delay_ms": 5}, "debounce sets the start time"),
         ({"debounce_max_ms": 5, "unique_key": "u"}, "debounce_max needs debounce"),
     ],
 )

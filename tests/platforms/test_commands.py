@@ -39,7 +39,7 @@ def busy(project, *arguments):
 
 
 def finishes_its_task(project, console):
-    console.wait_for("no more claims")
+    console.wait_for("starting no new work")
     project.go_on()
     code = console.exit_code()
     assert (project.effects, project.deliveries()) == (ONCE, [COMPLETED]), console.output
@@ -81,7 +81,7 @@ def test_terminate_lets_the_running_task_finish(project, worker):
 def test_second_ctrl_c_ends_all_processes(project, worker):
     console = busy(project, *WORKERS[worker])
     console.press("Ctrl-C")
-    console.wait_for("no more claims")
+    console.wait_for("starting no new work")
 
     wait_until(lambda: "second signal" in console.output or console.press("Ctrl-C"), "the exit")
 
@@ -163,7 +163,7 @@ def test_reload_finishes_the_task_and_runs_the_new_code(project):
     console = busy(project, *WORKERS["reload"])
 
     edit(project, "first", "second")
-    console.wait_for("no more claims")
+    console.wait_for("starting no new work")
     project.go_on()
     console.wait_for(" serves ", 2)
     processes = len(console.processes())
@@ -263,7 +263,7 @@ def test_celery_worker_applies_limits_and_finishes_its_task(project, pool, key):
     project.wait_for("started")
 
     console.press(key)
-    console.wait_for("no more claims")
+    console.wait_for("starting no new work")
     project.go_on()
 
     assert console.exit_code() == CELERY_EXIT_CODE, console.output
@@ -278,7 +278,7 @@ def test_idle_celery_worker_stops_on_ctrl_c(project):
     console.press("Ctrl-C")
 
     assert console.exit_code() == CELERY_EXIT_CODE, console.output
-    assert "stopped after 0 messages" in console.output
+    assert "stopped after 0 attempts" in console.output
 
 
 @pytest.mark.parametrize("key", KEYS)

@@ -83,7 +83,7 @@ def test_task_behind_a_slow_receiver_is_not_claimed(pool, database):
 
     assert worker.exit_code() == 0
     assert notes()[2:] == ["next", "from the receiver"]
-    assert "stopped after 3 messages" in worker.output
+    assert "stopped after 3 attempts" in worker.output
 
 
 @pools(rarely=["threads", "children"])
@@ -221,7 +221,7 @@ def test_discarded_task_that_holds_the_gil_is_ended(pool, set_constants):
     assert Message.objects.discard(Message.objects.get().pk)
 
     wait_all_gone([child])
-    worker.wait_said("its message was discarded")
+    worker.wait_said("its work was discarded")
 
 
 @pools("processes", rarely=["children", "celery prefork"])

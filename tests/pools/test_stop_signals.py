@@ -122,7 +122,7 @@ def test_other_failures_during_a_shutdown_count(pool, database, set_constants):
     worker, _ = start(pool, 5)
 
     worker.terminate()
-    worker.wait_said("no more claims")
+    worker.wait_said("starting no new work")
     database.go_on()
 
     assert worker.exit_code() == 0

@@ -73,7 +73,7 @@ def _record_externally(run: TaskRun, call: Callable[[], object]) -> None:
     except Exception as error:
         if run.request.get("chord"):  # the delivery fails, because the chord would wait forever
             raise CommitFailed(error) from error
-        logger.exception("the result backend has not stored the end of message #%s", run.message.pk)
+        logger.exception("the result backend has not stored the end of task #%s", run.message.pk)
     finally:
         run.is_collecting = True
 

@@ -121,7 +121,7 @@ def _pass_on(using: str, records: Records, id: str, writes: Sequence[Write]) -> 
         if not can_commit(using):
             raise
         cause = error if isinstance(error, MqliteError) else type(error).__name__  # never a value
-        logger.warning("the end of message #%s will be passed on to Celery later: %s", id, cause)
+        logger.warning("the end of task #%s will be passed on to Celery later: %s", id, cause)
         records.expire("ended", id, RETRY_MS)
     return True
 

@@ -11,22 +11,12 @@ from ...signals import message_abandoned, message_dead_lettered
 from ...utils.error_text import ErrorDetails, is_frame, stored_failures
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
+from ...utils.task_terms import name_for_task, signalled_text_for_task
 
 if TYPE_CHECKING:
     from ...models import Message
 
 logger = get_logger("django_mqlite")
-
-IN_TASK_TERMS = {
-    "its lease expired": "its worker has died or stopped responding",
-    "the handler was still running when the worker stopped": (
-        "it was still running when the worker stopped"
-    ),
-    "the handler lost its lease and was still running when the worker stopped": (
-        "it had lost its claim, and was still running when the worker stopped"
-    ),
-}
-"""The causes that are stored and signalled in the terms of messages, as a task's log shows them."""
 
 
 def traceback_for_log(message: "Message", error: ErrorDetails | None) -> str:
@@ -77,9 +67,8 @@ def _printable(text: str | None) -> str | None:
 
 def _cause(text: str, facts: Mapping[str, Any]) -> str:
     """Return the error of a signal; for a task, in its terms and without the delivery count."""
-    if facts.get("result_id") is not None:
-        text = text.removeprefix(f"delivery {facts['delivery_count']}: ")
-        text = IN_TASK_TERMS.get(text, text)
+    if facts.get("result_id") is not None or is_mail_queue(facts["queue"]):
+        text = signalled_text_for_task(text, facts["delivery_count"])
     return printable(text)
 
 
@@ -111,18 +100,18 @@ def _log_abandoned(**facts: Any) -> None:
 def _log_dead_lettered(**facts: Any) -> None:
     if is_logged := facts.get("is_logged"):
         facts["logged_traceback"] = None
-    text = "message #%s of %s is a dead letter: %s%s"
+    text, reason = "message #%s of %s is a dead letter: %s%s", facts["reason"]
     if facts.get("result_id") is not None:
-        text = "task #%s of %s has failed: %s%s"
+        text, reason = "task #%s of %s has failed: %s%s", name_for_task(reason)
     elif is_mail_queue(facts["queue"]):
-        text = "mail #%s of %s has failed: %s%s"
+        text, reason = "mail #%s of %s has failed: %s%s", name_for_task(reason)
     cause = _cause(facts["description"], facts)
     logger.log(
         logging.WARNING if is_logged or facts.get("is_expected") else logging.ERROR,
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
-        printable(facts["reason"]),
+        printable(reason),
         f": {cause}" if cause else "",
         extra={**_log_extra(facts), "reason": printable(facts["reason"])},
     )

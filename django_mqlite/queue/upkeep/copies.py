@@ -117,7 +117,7 @@ def _take_over(using: str, recorded: Fingerprint, location: Location) -> Fingerp
     if get_settings().refuse_copies:
         logger.warning(
             "database %r has a new location and SECRET_KEY, and was adopted because it has no "
-            "unfinished work; if it is a copy, delete the original's dead letters and access keys: "
+            "unfinished work; if it is a copy, delete the original's failed work and access keys: "
             "stop this process and run `manage.py mqlite clear-copy --force`",
             using,
         )

@@ -112,7 +112,7 @@ def served_queues(
     missing = handled - known - {*included, *excluded}
     for queue in sorted(missing.intersection(selected) - left_out):
         logger.warning(
-            "queue %s has a handler and is not served, because it is not in database %r; create "
+            "queue %s is not served, because it is not in database %r; create "
             "it, for example with MQLITE['QUEUES'] and `manage.py migrate`, and restart the worker",
             queue,
             using,
@@ -168,5 +168,5 @@ def _expand_patterns(handled: AbstractSet[str], given: Sequence[str]) -> Iterato
             continue
         matching = sorted(fnmatch.filter(handled - set(given), pattern))
         if not matching and pattern != "*":
-            raise NotReady(f"No queue with a handler matches {pattern!r}.")
+            raise NotReady(f"No queue with tasks or a handler matches {pattern!r}.")
         yield from matching

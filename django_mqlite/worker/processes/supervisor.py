@@ -375,7 +375,7 @@ class Supervisor:
         before = now - CANCEL_GRACE_MS / 1_000
         discards = [child.discarded.get(m.claimed_token, now) < before for m in unfinished]
         is_discarded = any(discards) and (all(discards) or silence >= LONG_SILENT_AFTER)
-        return "its message was discarded" if is_discarded else ""
+        return "its work was discarded" if is_discarded else ""
 
     def _missing_indexes(self) -> list[int]:
         if self._shutdown.requested or self._is_closing:

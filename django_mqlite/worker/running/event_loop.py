@@ -123,9 +123,7 @@ class EventLoop:
             while is_needed():
                 self._run_until_stopped(self._loop)
         except BaseException:
-            logger.exception(
-                "the event loop of the async handlers failed; the worker is shutting down"
-            )
+            logger.exception("the event loop failed; the worker is shutting down")
             self._on_broken()
 
     def _run_until_stopped(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -138,10 +136,10 @@ class EventLoop:
             loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
             name = type(error).__name__
-            logger.exception("a task or callback of an async handler raised %s", name)
+            logger.exception("an asyncio task or callback raised %s", name)
         else:
             if not self._closing and (self._has_thread or self._tasks):
-                logger.error("an async handler stopped the event loop; the loop was restarted")
+                logger.error("a coroutine stopped the event loop; the loop was restarted")
 
     def _begin(self, message: Message, on_finished: OnFinished) -> None:
         # Not loop.create_task(): a handler may have set a task factory that raises.

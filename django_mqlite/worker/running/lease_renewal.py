@@ -76,7 +76,9 @@ class LeaseRenewer:
                 while not self._shutdown.wait(self.poll()):
                     self._wait_while_idle()
         except BaseException:
-            logger.exception("lease renewal failed; the worker is shutting down")
+            logger.exception(
+                "the heartbeat for running attempts failed; the worker is shutting down"
+            )
             self._on_failed()
         finally:
             connections.close_all()

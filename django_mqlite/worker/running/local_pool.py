@@ -87,7 +87,7 @@ def _exit_after_thread_died(shutdown: Shutdown, error: BaseException) -> None:
     """
     try:
         logger.error(
-            "a handler thread was ended by %s outside its handler; this process is exiting, so "
+            "a worker thread was ended by %s between two attempts; this process is exiting, so "
             "that it can be restarted",
             type(error).__name__,
             exc_info=error,

@@ -81,7 +81,7 @@ class Watcher:
     def end_lease(self, message: Message, *, discarded: bool) -> None:
         """Notify the handler that its lease has ended, unless its own settle was the cause."""
         self.watch(message.delivery).lease_error = (
-            Discarded(f"message #{message.pk} was discarded")
+            Discarded(f"#{message.pk} was discarded")
             if discarded
             else LockLost(message.queue, message.pk, "renew")
         )
@@ -116,9 +116,11 @@ class Watcher:
             if is_settled(message):
                 return
             delivery.claim.lose(is_logged=True)
-            text = "the claim on %s is lost (%s); the outcome of this attempt will be ignored"
+            text = "%s was taken from this worker (%s); the outcome of this attempt will be ignored"
             _log(
-                message, text, "it was discarded" if is_discarded else "it expired or was released"
+                message,
+                text,
+                "it was discarded" if is_discarded else "a heartbeat was late, or it was released",
             )
             if delivery.code.cancel is not None:
                 delivery.code.cancel(error)

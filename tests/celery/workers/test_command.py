@@ -79,7 +79,7 @@ def test_warm_shutdown_waits_after_repeated_signals_to_every_process(database, s
         for process in [*psutil.Process(worker.pid).children(recursive=True), worker]:
             process.terminate()
         wait_until(lambda n=count: worker.output.count("Warm shutdown") == n, "the signal")
-    wait_until(lambda: "no more claims" in worker.output, "the worker to stop claiming")
+    wait_until(lambda: "starting no new work" in worker.output, "the worker to stop claiming")
     database.go_on()
 
     assert worker.ended_well()

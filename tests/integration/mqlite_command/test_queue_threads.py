@@ -299,7 +299,7 @@ def test_each_process_has_the_threads_and_finishes_them_at_shutdown(database):
     database.wait_gone(*[database.enqueue("noop") for _ in range(5)])
     assert states() == ["active", "active", "locked", "locked"]
     worker.terminate()
-    worker.wait_said("no more claims; waiting for 2 running attempts")
+    worker.wait_said("starting no new work; waiting for 2 running attempts")
     database.go_on()
 
     assert worker.ended_well()

@@ -98,7 +98,7 @@ def test_failure_outside_an_attempt_logs_one_error(
     release_all("default", "w1", "its worker process is dead")
 
     assert errors(caplog) == [logger]
-    assert f"task #{message.pk} of default ({path}) has failed: MaxDelivery" in caplog.text
+    assert f"task #{message.pk} of default ({path}) has failed: no attempts left" in caplog.text
 
 
 def test_dead_letter_of_an_unknown_task_has_one_traceback(tasks_queue, run_all, caplog):

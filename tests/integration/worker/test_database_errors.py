@@ -261,7 +261,7 @@ def test_worker_whose_lease_renewal_fails_exits(queue, monkeypatch, caplog):
     monkeypatch.setattr(LeaseRenewer, "poll", raising(ZeroDivisionError))
 
     assert run_handler(print, burst=False).code == 1
-    assert "lease renewal failed" in caplog.text
+    assert "the heartbeat for running attempts failed" in caplog.text
 
 
 def test_advice_ignores_the_statement_that_the_error_quotes():

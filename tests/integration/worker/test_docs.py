@@ -124,7 +124,7 @@ def test_command_serves_and_exits_on_a_signal(command, shop, tmp_path):
         process.send_signal(signal.SIGTERM)
 
         assert process.wait(PATIENCE) == 0, log.read_text()
-    assert "stopped after 0 messages" in log.read_text()
+    assert "stopped after 0 attempts" in log.read_text()
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="NOT TESTED: gunicorn is POSIX")
@@ -147,7 +147,7 @@ def test_order_accepted_by_a_server_is_handled_by_its_worker(procfile, shop, tmp
         wait_until(lambda: states() == [("completed",), ("scheduled",)], "the order to be paid")
         process.send_signal(signal.SIGTERM)
         process.wait(PATIENCE)
-    assert "stopped after 2 messages" in log.read_text()
+    assert "stopped after 2 attempts" in log.read_text()
 
 
 def test_unit_leaves_the_worker_its_shutdown_time():

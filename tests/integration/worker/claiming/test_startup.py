@@ -52,7 +52,7 @@ REFUSED = {
     "unknown queue": (["jbos"], [], r"no queue 'jbos'.*Did you mean 'jobs'"),
     "unknown exclusion": ([], ["jbos"], r"no queue 'jbos'.*Did you mean 'jobs'"),
     "no handler": (["a", "jobs"], [], r"'jobs' has no handler.*@handler\('jobs'\)"),
-    "no match": (["mail-*"], [], r"No queue with a handler matches 'mail-\*'"),
+    "no match": (["mail-*"], [], r"No queue with tasks or a handler matches 'mail-\*'"),
     "all excluded": ([], ["a", "b", "c"], "no queue to serve"),
 }
 
@@ -76,9 +76,7 @@ def test_handler_for_a_missing_queue_is_skipped_with_a_warning(handlers, caplog)
     assert caplog.messages == []
     assert served_queues("default", handlers, [], []) == ("a", "b", "c")
     assert served_queues("default", handlers, ["c", "*"], []) == ("c", "a", "b")
-    assert [text.partition(",")[0] for text in caplog.messages] == [
-        "queue ghost has a handler and is not served"
-    ] * 2
+    assert [text.partition(",")[0] for text in caplog.messages] == ["queue ghost is not served"] * 2
     with pytest.raises(NotReady, match="no queue 'ghost'"):
         served_queues("default", handlers, ["ghost"], [])
 
@@ -302,7 +300,7 @@ def test_reloading_worker_restarts_when_a_broken_module_changes(run_broken, tmp_
 @pytest.mark.parametrize(
     ("modules", "code", "expected"),
     [
-        ('["tests.support.worker_app.handlers"]', 0, "stopped after 1 message\n"),
+        ('["tests.support.worker_app.handlers"]', 0, "stopped after 1 attempt\n"),
         ("[]", 1, "Queue 'jobs' has no handler"),
     ],
 )

@@ -182,7 +182,7 @@ def test_worker_that_wakes_from_a_freeze_does_not_start_finished_work(
     assert database.start("--burst").ended_well()
 
     frozen.signal(signal.SIGCONT)
-    frozen.wait_said(f"the claim on message #{message.pk} ")
+    frozen.wait_said(f"message #{message.pk} of {message.queue} was taken from this worker")
     database.wait_gone(database.enqueue(queue))
     frozen.stop()
 

@@ -183,7 +183,7 @@ def test_ctrl_c_stops_both_after_a_breakpoint_and_the_running_handler(project):
     assert "'DEBUG'" in project.output
 
     os.killpg(project.popen.pid, signal.SIGINT)
-    project.wait_for("no more claims")
+    project.wait_for("starting no new work")
     (project.directory / "go-on").touch()
 
     assert project.exit_code() == 0
@@ -200,7 +200,7 @@ def test_killed_parent_leaves_no_process(project):
     project.popen.kill()
 
     wait_until(lambda: not project.processes(), "all processes to end")
-    assert "stopped after 1 message\n" in project.output
+    assert "stopped after 1 attempt\n" in project.output
 
 
 @pytest.mark.exhaustive
@@ -208,7 +208,7 @@ def test_second_signal_ends_a_busy_worker(project):
     project.start()
     project.wait_for_version("first", "wait")
     project.popen.terminate()
-    project.wait_for("no more claims")
+    project.wait_for("starting no new work")
 
     wait_until(lambda: project.popen.terminate() or project.popen.poll(), "rundev to exit")
 

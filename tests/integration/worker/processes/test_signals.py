@@ -73,7 +73,7 @@ def test_idle_worker_exits_on_a_signal(database, number):
     worker.signal(number)
 
     assert worker.ended_well()
-    assert "stopped after 0 messages" in worker.output
+    assert "stopped after 0 attempts" in worker.output
 
 
 def test_repeated_term_lets_the_running_handler_finish(database, busy):
@@ -146,7 +146,7 @@ def test_busy_worker_finishes_its_handlers_on_a_signal(
     waiting = database.enqueue("jobs")
 
     os.killpg(worker.pid, number)
-    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
+    worker.wait_said(f"starting no new work; waiting for {processes} running attempt")
     assert {database.state(message) for message in held.values()} == {"locked"}
     database.go_on()
 
@@ -199,7 +199,7 @@ def test_second_signal_ends_a_busy_worker_and_keeps_its_leases(
     worker, held = busy_processes(processes, **slow_exit)
     children = worker.children
     worker.terminate()
-    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
+    worker.wait_said(f"starting no new work; waiting for {processes} running attempt")
 
     def insist() -> bool:
         """Signal again: a signal at nearly the same time as the first one only repeats it."""
@@ -235,7 +235,7 @@ def test_busy_worker_finishes_its_handlers_without_its_parent(database, busy_pro
     waiting = database.enqueue("jobs")
 
     worker.kill()
-    worker.wait_said(f"no more claims; waiting for {processes} running attempt")
+    worker.wait_said(f"starting no new work; waiting for {processes} running attempt")
     database.go_on()
 
     wait_all_gone(orphans)
@@ -273,7 +273,7 @@ def test_first_signal_after_the_parent_is_gone_lets_handlers_finish(database, bu
     worker, held = busy_processes(1, launcher="child")
     (orphan,) = [psutil.Process(pid) for pid in held]
     worker.kill()
-    worker.wait_said("no more claims")
+    worker.wait_said("starting no new work")
 
     orphan.terminate()
     wait_until(lambda: not has_pending_signals(orphan.pid), "the signal to arrive")
@@ -332,7 +332,7 @@ def test_busy_worker_finishes_its_handlers_before_a_restart(database, busy, relo
         worker.wait_ready(2)
         assert "interrupted" in worker.output
     else:
-        worker.wait_said("no more claims")
+        worker.wait_said("starting no new work")
         assert worker.output.count(" serves ") == 1
     database.go_on()
     worker.wait_ready(2)
@@ -346,7 +346,7 @@ def test_signal_before_a_restart_ends_the_worker(database, busy, reloading):
     code, environment = reloading
     worker, message = busy("--reload", **environment)
     change(code)
-    worker.wait_said("no more claims")
+    worker.wait_said("starting no new work")
 
     worker.terminate()
     wait_until(lambda: not has_pending_signals(worker.pid), "the signal to arrive")

@@ -422,7 +422,7 @@ def test_handler_that_always_holds_the_interpreter_runs_once(database):
 
     database.wait_gone(message)
     worker.stop()
-    assert "stopped after 1 message\n" in worker.output
+    assert "stopped after 1 attempt\n" in worker.output
 
 
 def test_thread_that_holds_the_interpreter_keeps_its_expired_lease(database, shared_clock):

@@ -85,7 +85,7 @@ def test_handler_whose_lease_is_lost_is_cancelled_and_not_settled(jobs, clock, c
     assert lost == [True]
     row = row_of(message)
     assert (row["state"], row["delivery_count"], len(row["errors"])) == ("locked", 2, 1)
-    assert sum("is lost" in text for text in caplog.messages) == 1
+    assert sum("was taken from this worker" in text for text in caplog.messages) == 1
 
 
 def test_handler_cannot_take_the_threads_of_other_handlers(jobs):

@@ -315,7 +315,9 @@ def test_lease_that_an_operator_ends_is_noticed(
     ((message, found),) = cancelled
     assert message is held
     assert isinstance(found, error)
-    (record,) = [record for record in caplog.records if "is lost" in record.getMessage()]
+    (record,) = [
+        record for record in caplog.records if "was taken from this worker" in record.getMessage()
+    ]
     assert reason in record.getMessage()
 
 
