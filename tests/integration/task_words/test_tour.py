@@ -5,7 +5,6 @@ import os
 import re
 from subprocess import PIPE, STDOUT
 
-import pytest
 
 from tests.integration.test_demo import run_demo
 from tests.support.forks import start_module
@@ -28,7 +27,6 @@ LANDMARKS = {
 """Proof that the tour has reached these places."""
 
 
-@pytest.mark.timeout(300)
 def test_task_user_reads_no_broker_words(subprocesses, tmp_path):
     environment = os.environ | {
         "DJANGO_SETTINGS_MODULE": f"{__package__}.settings",
@@ -40,7 +38,7 @@ def test_task_user_reads_no_broker_words(subprocesses, tmp_path):
     tour = start_module(
         f"{__package__}.tour", str(path), env=environment, stdout=PIPE, stderr=STDOUT, text=True
     )
-    log, _ = tour.communicate()
+    log, _ = tour.communicate(timeout=300)
 
     assert (code, tour.returncode) == (0, 0), demo + log
     texts = {"demo": demo, "log": log, **json.loads(path.read_text())}

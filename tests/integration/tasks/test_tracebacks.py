@@ -34,15 +34,15 @@ def functions(traceback):
     return re.findall(r'File ".*", line \d+, in (\w+)', traceback)
 
 
-@pytest.mark.parametrize("attempts", [1, 2], ids=["failed", "retrying"])
+@pytest.mark.parametrize("attempts", [1, 2], ids=["failed", "retried"])
 @pytest.mark.parametrize("failing", [plain, coroutine, atomic], ids=lambda failing: failing.name)
 def test_traceback_begins_at_the_task(tasks_queue, run_all, caplog, failing, attempts):
-    failing.using(max_attempts=attempts, backoff="1h").enqueue()
+    failing.using(max_attempts=attempts).enqueue()
 
     run_all()
 
     assert functions(Message.objects.get().errors[0]["traceback"]) == [failing.name, "look_up"]
-    assert functions(caplog.text) == [failing.name, "look_up"]
+    assert functions(caplog.text) == [failing.name, "look_up"] * attempts
 
 
 def test_bug_in_the_worker_keeps_its_frames(tasks_queue, run_all, monkeypatch):
