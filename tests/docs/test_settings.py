@@ -160,6 +160,7 @@ def test_quick_start_works_with_one_example(subprocesses, tmp_path, example):
     assert_quick_start_works(tmp_path, [example])
 
 
+REAL_BACKEND = python_block("mail.md", "sender_domain")
 ORDER_TEST = """
     def test_order(self):
         from shop.tasks import place_order
@@ -172,10 +173,10 @@ ORDER_TEST = """
 def test_recipe_for_mail_also_runs_the_tasks_of_the_project(subprocesses, tmp_path):
     (setting,) = [b.text for b in EXAMPLES if "django_mqlite.mail.EmailBackend" in b.text]
     recipe = python_block("mail.md", "class WelcomeTests")
-    if not HAS_MAILERS:  # as the page says below the block
+    if not HAS_MAILERS:  # as the block's comment says
         recipe = re.sub("MAILERS=.*", f"{setting.strip()},", recipe)
 
-    with new_project(tmp_path, setting) as walk:
+    with new_project(tmp_path, setting + REAL_BACKEND) as walk:
         walk.append("shop/tests.py", recipe + ORDER_TEST)
 
         assert "Ran 2 tests" in walk.manage("test")
