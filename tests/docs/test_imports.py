@@ -35,7 +35,7 @@ def shop(monkeypatch, settings, tmp_path, make_queue, clock):
     make_queue("default")
     package = ModuleType("shop")
     monkeypatch.setitem(sys.modules, "shop", package)
-    for name in ("models", "reading", "tasks", "views"):
+    for name in ("models", "tasks", "views"):
         module = ModuleType(f"shop.{name}")
         module.ShopModel = ShopModel
         monkeypatch.setitem(sys.modules, module.__name__, module)
@@ -55,8 +55,8 @@ def shop(monkeypatch, settings, tmp_path, make_queue, clock):
 @pytest.fixture
 def result(shop, rf):
     """The result of the task, after a request has uploaded the names."""
-    content = "\r\n".join(["name", *NAMES]).encode("utf-8-sig")
-    request = rf.post("/", {"file": SimpleUploadedFile("articles.csv", content)})
+    content = "\r\n".join([*NAMES, " "]).encode("utf-8-sig")
+    request = rf.post("/", {"file": SimpleUploadedFile("articles.txt", content)})
     request.session = {}
     shop.views.upload_articles(request)
     request.close()
@@ -75,7 +75,7 @@ def visible_progress() -> str | None:
 
 
 def test_upload_is_imported_and_its_file_deleted(shop, result, tmp_path):
-    (file,) = tmp_path.rglob("*.csv")
+    (file,) = tmp_path.rglob("*.txt")
 
     drain("default", raise_errors=True)
 
@@ -103,43 +103,7 @@ def test_retry_continues_after_the_last_committed_chunk(shop, result, monkeypatc
     assert imported(shop) == NAMES
 
 
-TEA = "Thé, vert"
-VALID = {
-    "commas": f'sku,name\n1,"{TEA}"\n2,Cup'.encode(),
-    "semicolons": f"sku;name\r\n1;{TEA}\r\n2;Cup\r\n".encode(),
-    "tabs in UTF-16": f"sku\tname\r\n1\t{TEA}\r\n2\tCup".encode("utf-16"),
-    "one column": f"name\r{TEA}\rCup".encode(),
-    "capitals and spaces": f'SKU, Name \n1, "{TEA}"\n2,  Cup ,'.encode(),
-    "empty rows": f"\nsku;name\n   \n1;{TEA}\n;\n\u00a0\n2;Cup\n\n".encode(),
-    "title": f"sep=;\nArticles, May\n\nname;sku\n{TEA};1\nCup;2".encode("utf-8-sig"),
-    "two files": f"Name\n{TEA}\nName\nCup".encode(),
-    "two files with BOMs": f'\ufeff"Name"\n{TEA}\n\ufeff"Name"\nCup'.encode(),
-}
-ROWS = b"sku,name\n" + b"1,Cup\n" * 2_000
-INVALID = {
-    "no column": (b"sku\n1", 'one column "name"'),
-    "two columns": (b"name,name\nCup,Mug", 'one column "name"'),
-    "short row": (b"Title\nsku,name\n1", "Line 3 needs a name"),
-    "long row": (ROWS + b"1,Tea, green", "Line 2002 has more columns"),
-    "long name": (ROWS + b"1," + b"x" * 101, "Line 2002 needs a name"),
-    "control character": (ROWS + b"1,C\0up", "Line 2002 needs a name"),
-    "open quote": (ROWS + b'1,"Cup\n2,Mug', "quotation marks"),
-    "Windows-1252": (ROWS + "1,Théière".encode("cp1252"), "CSV UTF-8"),
-    "workbook": (b"PK\3\4\x14\0\6\0\x08\0\xa4\x9b", "CSV UTF-8"),
-}
-
-
-@pytest.mark.parametrize("content", VALID.values(), ids=VALID)
-def test_file_is_read_as_spreadsheets_save_it(shop, result, tmp_path, content):
-    (file,) = tmp_path.rglob("*.csv")
-    file.write_bytes(content)
-
-    drain("default", raise_errors=True)
-
-    assert imported(shop) == [TEA, "Cup"]
-
-
-@pytest.mark.parametrize("data", [{}, {"file": SimpleUploadedFile("empty.csv", b"")}])
+@pytest.mark.parametrize("data", [{}, {"file": SimpleUploadedFile("empty.txt", b"")}])
 def test_missing_or_empty_file_is_an_error_of_the_form(shop, rf, data):
     shop.views.render = lambda request, template, context: context["form"]
 
@@ -149,16 +113,16 @@ def test_missing_or_empty_file_is_an_error_of_the_form(shop, rf, data):
     assert not Message.objects.exists()
 
 
-@pytest.mark.parametrize(("content", "cause"), INVALID.values(), ids=INVALID)
-def test_invalid_file_imports_nothing_and_is_not_retried(shop, result, tmp_path, content, cause):
-    (file,) = tmp_path.rglob("*.csv")
-    file.write_bytes(content)
+@pytest.mark.parametrize("line", [b"x" * 101, b"C\0up", "Théière".encode("cp1252")])
+def test_invalid_file_imports_nothing_and_is_not_retried(shop, result, tmp_path, line):
+    (file,) = tmp_path.rglob("*.txt")
+    file.write_bytes(b"Cup\n" * 2_000 + line)
 
     drain("default")
 
     result.refresh()
     assert (result.status, result.attempts, imported(shop)) == ("FAILED", 1, [])
-    assert cause in Message.objects.get().dead_letter_description
+    assert "Line 2001 " in Message.objects.get().dead_letter_description
 
 
 def test_overtaken_attempt_imports_nothing(shop, result):

@@ -135,8 +135,12 @@ def test_settings_are_in_the_reference():
     assert set(table_of("reference/settings.md", "# Settings")) == known
 
 
-def test_schedule_options_are_on_their_page():
-    assert set(table_of("schedules.md", "## Options")) == set(ScheduleOptions.__annotations__)
+def test_schedule_options_are_on_their_pages():
+    page = (DOCS / "messages.md").read_text(encoding="utf-8")
+    (sentences,) = re.findall(r"To send a message on a .*\n.*", page)
+    documented = {*table_of("schedules.md", "## Options"), *re.findall(r"`(\w+)`", sentences)}
+
+    assert documented == set(ScheduleOptions.__annotations__)
 
 
 def test_queue_options_are_in_the_reference():

@@ -54,7 +54,22 @@ def test_guide_uses_the_words_of_tasks():
 
     names = {page.name for page in guide if words.search(code_or_address.sub("", prose_of(page)))}
 
-    assert names == {"http.md", "messages.md"}
+    assert names == {"README.md", "http.md", "messages.md"}
+
+
+def test_main_pages_have_the_words_of_brokers_in_one_sentence():
+    words = re.compile(
+        r"dead[ -]?letter|dlq|redriv|\blease|deliver|claim|consumer|plain message|messages\.md",
+        re.IGNORECASE,
+    )
+    names = ("tasks", "schedules", "mail", "testing", "production")
+    main = [ROOT / "README.md", *(ROOT / f"docs/{name}.md" for name in names)]
+    lines = [line for page in main for line in page.read_text(encoding="utf-8").splitlines()]
+
+    (sentence,) = filter(words.search, lines)
+
+    assert "transactional outbox" in sentence
+    assert "purge" not in prose_of(ROOT / "README.md").lower()
 
 
 def test_pages_need_no_sphinx():
