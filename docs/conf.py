@@ -27,6 +27,8 @@ linkcheck_ignore = [r"http://(127\.0\.0\.1|localhost)"]
 
 def add_navigation(app: Sphinx, name: str, source: list[str]) -> None:
     """Turn each list of pages in index.md into a section of the sidebar."""
+    if name == "upgrading":  # the index leaves out its subpage
+        source[0] += "\n```{toctree}\n:hidden:\n\nreference/upgrading\n```\n"
     if name != "index":
         return
     introduction, *parts = re.split(r"^(?=## )", source[0], flags=re.MULTILINE)

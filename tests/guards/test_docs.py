@@ -44,7 +44,10 @@ def test_broken_link_is_reported(path, anchor):
 def test_index_lists_every_page():
     index = ROOT / "docs" / "index.md"
 
-    assert {index.parent / path for path, _ in LINK.findall(prose_of(index))} == {*MANUAL} - {index}
+    listed = {index.parent / path for path, _ in LINK.findall(prose_of(index))}
+
+    assert listed == {*MANUAL} - {index, index.parent / "reference/upgrading.md"}
+    assert "(reference/upgrading.md)" in prose_of(index.parent / "upgrading.md")
 
 
 def test_guide_uses_the_words_of_tasks():
