@@ -21,7 +21,7 @@ def test_tutorial_steps_have_the_described_results(subprocesses, tmp_path):
         assert set(walk.running) == {"rundev"}
         assert walk.end() == [0]
         assert "has failed: no attempts left" in walk.log("rundev")
-        assert "stopped after 5 messages" in walk.log("rundev")
+        assert "stopped after 5 attempts" in walk.log("rundev")
     finally:
         walk.kill()
 
