@@ -24,6 +24,7 @@ from ...store.base.rules import MAX_UNCOUNTED_RETRIES
 from ...types import Abandonment, Completion, Rejection
 from ...utils.error_text import describe_error, formattable, is_error, is_too_large, text_of
 from ...utils.expansion import MAX_STORABLE
+from ...utils.tracebacks import task_traceback
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
 from ...worker.stop_signals import interrupt_if_stopped
@@ -176,7 +177,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
                 "%s will be retried: %s",
                 log_name(run.message),
                 printable(describe_error(error).short),
-                exc_info=None if req.retries else error,
+                exc_info=None if req.retries else (type(error), error, task_traceback(error)),
             )
         return info
 
