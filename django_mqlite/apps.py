@@ -13,11 +13,14 @@ from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.state import ProjectState
 from django.db.models.signals import post_migrate, pre_migrate, pre_save
 from django.dispatch import Signal
+from django.urls import get_resolver
+from django.utils.functional import lazy
 from django.utils.translation import gettext_lazy as _
 
 from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
-from .extensions.tasks import imported_backends
+from .extensions.tasks import imported_backends, task_content_types
+from .handlers.vocabulary import worded
 from .logs import enable_loggers, escape_tracebacks
 from .monitoring.extension import MonitoringExtension
 from .other_apps import adapt_other_apps
@@ -44,15 +47,29 @@ from .transactions.schema_check import (
 )
 
 
+def _choose_name(for_tasks: object, for_messages: object) -> str:
+    """Return the name that suits the project, without importing the URLconf.
+
+    Other apps read verbose names while the URLconf is being imported, when worded() would fail.
+    """
+    if getattr(settings, "ROOT_URLCONF", None) and "url_patterns" in vars(get_resolver()):
+        return str(worded(for_tasks, for_messages))
+    return str(for_tasks if task_content_types() else for_messages)
+
+
+_verbose_name = lazy(_choose_name, str)
+
+
 class MqliteConfig(AppConfig):
     name = "django_mqlite"
-    verbose_name = _("Message queue")
+    verbose_name = _verbose_name(_("Task queue"), _("Message queue"))
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
         # Importing the checks registers them.
         from .checks import registry  # noqa: F401, PLC0415
-        from .models import Dedup, Message, MetaEntry  # noqa: PLC0415
+        from .models import DeadLetter, Dedup, Message, MetaEntry  # noqa: PLC0415
+        from .models.permissions import adapt_permission_forms  # noqa: PLC0415
 
         connect_logging()
         enable_loggers()
@@ -60,6 +77,9 @@ class MqliteConfig(AppConfig):
         imported_backends()  # this package's backend registers its extension
         register_mail()
         adapt_other_apps()
+        adapt_permission_forms()
+        _name_for_tasks(Message._meta, _("call"), _("calls"))
+        _name_for_tasks(DeadLetter._meta, _("failed task"), _("failed tasks"))
         for feature in (MonitoringExtension, SchedulesExtension, TopicsExtension):
             register_extension(feature())
         connection_created.connect(track_cursors)
@@ -76,10 +96,22 @@ class MqliteConfig(AppConfig):
         _connect_first(pre_migrate, begin_run)
         # flush sends post_migrate as well, so tests that truncate keep their queues.
         _connect_first(post_migrate, prepare_queues)
+        post_migrate.connect(name_permissions)
         if not is_test_run():  # a test that changes INSTALLED_APPS calls ready() again
             for alias, database in settings.DATABASES.items():
                 unmigrated_names[alias] = database.get("NAME")
         record_startup_alias()
+
+
+def _name_for_tasks(opts: Any, singular: object, plural: object) -> None:
+    """Name a model in a project with only tasks; see tests/private_apis.
+
+    Migrations and new permissions keep the names in Meta, which must be equal in all projects.
+    """
+    declared = opts.original_attrs
+    opts.verbose_name_raw  # noqa: B018 - caches the name in Meta
+    opts.verbose_name = _verbose_name(singular, declared["verbose_name"])
+    opts.verbose_name_plural = _verbose_name(plural, declared["verbose_name_plural"])
 
 
 def _connect_first(signal: Signal, receiver: Callable[..., None]) -> None:
@@ -180,6 +212,14 @@ def prepare_queues(sender: object, *, using: str = DEFAULT_DB_ALIAS, **options: 
         if "plan" in options:  # flush has no plan
             record_first_fingerprint(using)
             advance_ids(connection)
+
+
+def name_permissions(sender: object, *, using: str = DEFAULT_DB_ALIAS, **options: Any) -> None:
+    """Rename the permissions. They exist by the last app's signal, in any order of the apps."""
+    from .models.permissions import rename_permissions  # noqa: PLC0415 - it imports the models
+
+    if sender in _senders()[-1:]:
+        rename_permissions(options.get("apps", apps), using)
 
 
 def end_run(sender: object, *, using: str = DEFAULT_DB_ALIAS, **_: Any) -> None:

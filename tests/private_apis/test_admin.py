@@ -12,9 +12,11 @@ from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.contrib.auth.models import Group, User
 from django.core.management.base import BaseCommand, CommandParser, OutputWrapper
 from django.test import RequestFactory
+from django.urls import URLResolver
+from django.urls.resolvers import RoutePattern
 
 from django_mqlite.admin.messages.bulk_actions import SELECT_ACROSS
-from django_mqlite.models import AccessKey
+from django_mqlite.models import AccessKey, DeadLetter
 
 pytestmark = pytest.mark.sample
 
@@ -138,3 +140,17 @@ def test_command_parser_passes_called_from_command_line_to_a_subclass():
 
     assert isinstance(subparser, Subparser)
     assert subparser.called_from_command_line
+
+
+def test_options_keep_the_declared_verbose_name():
+    """apps.py replaces verbose_name, which must change neither migrations nor new permissions."""
+    opts = DeadLetter._meta
+
+    assert opts.original_attrs["verbose_name"] == vars(opts)["verbose_name_raw"] == "dead letter"
+
+
+def test_resolver_caches_its_patterns_once_they_are_imported():
+    resolver = URLResolver(RoutePattern(""), "tests.urls")
+
+    assert "url_patterns" not in vars(resolver)
+    assert resolver.url_patterns is vars(resolver)["url_patterns"]
