@@ -29,7 +29,7 @@ from .utils.validation import (
     integer_from_text,
     is_dotted_path,
     suggestion,
-    unknown_options,
+    suggestion_sentence,
 )
 
 
@@ -117,6 +117,13 @@ TASK_OPTIONS = ("RESULT_TTL", *TASK_FLAGS)
 """The OPTIONS of the tasks backend."""
 
 
+BROKER_PREFIXES = ("dlq_", "dead_letter_", "max_delivery_")
+"""The beginnings of the options that have another name in the words of tasks."""
+
+Given = dict[str, tuple[str, object]]
+"""The name and the value of the first option that has set each attribute or column."""
+
+
 @cache
 def get_settings() -> Settings:
     """Return the MQLITE setting; raise InvalidSettings, with all mistakes, if it is not valid."""
@@ -128,12 +135,14 @@ def get_settings() -> Settings:
         if name in raw
     ]
     others = [name for name in raw if name not in TASK_OPTIONS]
-    mistakes = Mistakes([*misplaced, *unknown_options(others, SETTING_OPTIONS, "MQLITE")])
+    mistakes = Mistakes([*misplaced, *_unknown_options(others, SETTING_OPTIONS, "MQLITE")])
     values: dict[str, Any] = {}
+    given: Given = {}
     for name, (attribute, read) in SETTING_OPTIONS.items():
         if name in raw:
             with mistakes.collected():
                 values[attribute] = read(raw[name], f"MQLITE[{name!r}]")
+                _check_synonym(given, attribute, name, values[attribute], "MQLITE")
     mistakes.raise_any()
     values["queues"], values["health_queue_ages"] = values.get("queues", ({}, {}))
     if "health_max_age_ms" in values:
@@ -141,6 +150,16 @@ def get_settings() -> Settings:
     if "max_body_bytes" in values:
         values["max_celery_bytes"] = values["max_body_bytes"]
     return Settings(**values)
+
+
+def _check_synonym(given: Given, target: str, name: str, value: object, where: str) -> None:
+    """Record an option; raise ImproperlyConfigured if its other name has another value."""
+    first_name, first_value = given.setdefault(target, (name, value))
+    if first_name != name and first_value != value:
+        raise ImproperlyConfigured(
+            f"{where} has different values for {' and '.join(sorted((first_name, name)))}, "
+            "which are two names of one option: keep only one."
+        )
 
 
 def _queues(raw: Any, where: str) -> tuple[dict[str, QueueConfig], dict[str, int]]:
@@ -286,33 +305,40 @@ def check_consistent(config: QueueConfig, where: str) -> None:
     if (config.max_in_flight_per_key or config.key_rate_count) and mode != OrderingMode.STANDARD:
         option = "max_in_flight_per_key" if config.max_in_flight_per_key else "rate_per_key"
         raise ImproperlyConfigured(
-            f"{where}: {option} cannot be combined with the ordering_mode {mode}, because each "
-            "message is in a group and so cannot have a limit_key."
+            f"{where}: {option} cannot be combined with the ordering_mode {mode}, because "
+            "everything in such a queue is in a group and so cannot have a limit_key."
         )
     if config.fair and mode == OrderingMode.STRICT_FIFO:
         raise ImproperlyConfigured(
-            f"{where}: fair cannot be combined with the ordering_mode {mode}, which delivers all "
-            "messages in one order."
+            f"{where}: fair cannot be combined with the ordering_mode {mode}, which keeps the "
+            "whole queue in one order."
         )
 
 
 def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Return the columns that `options` set; raise ImproperlyConfigured for an invalid option."""
     _check_names(options, options, where)
-    mistakes = Mistakes(unknown_options(options, QUEUE_OPTIONS, where))
-    columns: dict[str, Any] = {}
+    mistakes = Mistakes(_unknown_options(options, QUEUE_OPTIONS, where))
+    given: Given = {}
     for name in options:
         if name in QUEUE_OPTIONS:
             with mistakes.collected():
                 read = QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
-                if any(columns.get(column, value) != value for column, value in read.items()):
-                    raise ImproperlyConfigured(
-                        f"{where} has different values for max_attempts and max_delivery_count, "
-                        "which are two names of one option: keep only max_attempts."
-                    )
-                columns |= read
+                for column, value in read.items():
+                    _check_synonym(given, column, name, value, where)
     mistakes.raise_any()
-    return columns
+    return {column: value for column, (_name, value) in given.items()}
+
+
+def _unknown_options(names: Iterable[str], known: Iterable[str], where: str) -> list[str]:
+    """Return an error for each unknown name. A list of all options has each under one name."""
+    listed = [name for name in known if not name.lower().startswith(BROKER_PREFIXES)]
+    return [
+        f"{where} has no option {safe_repr(name)}"
+        f"{suggestion(name, known if suggestion_sentence(name, known) else listed)}"
+        for name in names
+        if name not in known
+    ]
 
 
 def _check_names(raw: object, known: Iterable[str], where: str) -> None:
@@ -388,7 +414,7 @@ def _max_in_flight(value: object, where: str) -> int:
         return 0 if value is None else _count(value, where)
     except ImproperlyConfigured as error:
         raise ImproperlyConfigured(
-            f"{error}. None is no limit, and Queue.pause() stops the deliveries."
+            f"{error}. None is no limit, and Queue.pause() stops the queue."
         ) from error
 
 
@@ -409,9 +435,13 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "backoff_base": _column("backoff_base_ms", _duration(0)),
     "backoff_max": _column("backoff_max_ms", _duration(0)),
     "default_ttl": _column("default_ttl_ms", _duration(0)),
+    "fail_on_expire": _column("dead_letter_on_expire", read_flag),
     "dead_letter_on_expire": _column("dead_letter_on_expire", read_flag),
     "dedup_window": _column("dedup_window_ms", _duration(0)),
     "retain_completed": _column("retain_completed_ms", _duration(0)),
+    "failed_max_age": _column("dlq_max_age_ms", _bound(_duration(1))),
+    "failed_max_count": _column("dlq_max_count", _bound(_count)),
+    "failed_max_bytes": _column("dlq_max_bytes", _bound(_count)),
     "dlq_max_age": _column("dlq_max_age_ms", _bound(_duration(1))),
     "dlq_max_count": _column("dlq_max_count", _bound(_count)),
     "dlq_max_bytes": _column("dlq_max_bytes", _bound(_count)),
@@ -491,6 +521,9 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "MAIL_OPTIONS": ("mail_options", _mail_options),
     "MAX_BODY_BYTES": ("max_body_bytes", _count),
     "MIDDLEWARE": ("middleware", _middleware),
+    "FAILED_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
+    "FAILED_MAX_COUNT": ("dlq_max_count", _bound(_count)),
+    "FAILED_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
     "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),

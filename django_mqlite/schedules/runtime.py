@@ -36,7 +36,7 @@ MAX_DEPTH = 100
 DAMAGED = "its stored row is damaged, so delete the schedule and create it again"
 
 ONLY_JSON = (
-    "A schedule is stored as JSON, even with TYPED_ARGUMENTS, so the task or handler has to "
+    "A schedule is stored as JSON, even with TYPED_ARGUMENTS, so your code has to "
     "convert the value back."
 )
 

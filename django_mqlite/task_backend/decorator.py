@@ -7,10 +7,10 @@ from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, Unpa
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import suggestion
 from . import compat
 from .calls import CallOptions, SharedOptions
 from .options import MqliteTask, add_options
+from .spellings import option_advice
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -72,7 +72,9 @@ def task(function: Any = None, **options: Any) -> Any:
     known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS}
     for name in options.keys() - known:
         is_per_call = name in CallOptions.__annotations__
-        advice = ": set it for one call with .using()" if is_per_call else suggestion(name, known)
+        advice = (
+            ": set it for one call with .using()" if is_per_call else option_advice(name, known)
+        )
         raise TypeError(f"@task has no option {name!r}{advice}")
     if function is None:
         return partial(task, **options)

@@ -17,10 +17,11 @@ from ..timing import Duration, milliseconds, moment
 from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import project_time
-from ..utils.validation import integer_from_text, suggestion
+from ..utils.validation import integer_from_text
 from .calls import CallOptions, Draft, TypedTask
 from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
 from .results import MqliteTaskResult, astored_result, stored_result
+from .spellings import TASK_METHODS, option_advice, refuses_foreign_options
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -63,11 +64,10 @@ DURATIONS = tuple(f.name for f in fields(TaskOptions) if timedelta in get_args(f
 NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
 FIRST_TIMESTAMP = 1_000_000_000
 """Seconds: as a timestamp the year 2001, as a delay 31 years."""
-FOREIGN_METHODS = ("delay", "delay_on_commit", "apply_async", "send", "defer")
-"""The methods that enqueue a call in Celery, Dramatiq and Procrastinate."""
 _ATTRIBUTE = "_mqlite_task_options"
 
 
+@refuses_foreign_options("@task_options")
 def task_options(  # noqa: PLR0913 - the options of a task
     *,
     max_attempts: int | None = None,
@@ -204,7 +204,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
         options: Any = {name: value for name, value in changes.items() if value is not None}
         known = {field.name for field in fields(self)} - {"func", "takes_context"}
         for name in options.keys() - known:
-            raise TypeError(f"using() has no option {name!r}{suggestion(name, known)}")
+            raise TypeError(f"using() has no option {name!r}{option_advice(name, known)}")
         if "run_after" in options:
             options["run_after"] = _run_after(options["run_after"])
         return replace(self, **_overrides(options))
@@ -235,11 +235,9 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
             )
 
         def __getattr__(self, name):
-            if name in FOREIGN_METHODS:
-                raise AttributeError(
-                    f"A Django task has no {name}(): use {self.name}.enqueue(…), or with options "
-                    f"{self.name}.using(run_after=60).enqueue(…)."
-                )
+            if name in TASK_METHODS:
+                advice = TASK_METHODS[name].format(task=self.name)
+                raise AttributeError(f"A Django task has no {name}(): {advice}.")
             return object.__getattribute__(self, name)  # raises the usual error
 
     def get_result(self, result_id: str) -> MqliteTaskResult[R_co]:
@@ -290,6 +288,8 @@ def _restore_method(task: MqliteTask, name: str) -> None:
 
 if not TYPE_CHECKING:  # a frozen dataclass cannot define these in its body
     MqliteTask.__setattr__, MqliteTask.__delattr__ = _replace_method, _restore_method
+    # Django's own @task passes the options that it does not know to this class.
+    MqliteTask.__init__ = refuses_foreign_options("@task")(MqliteTask.__init__)
 
 
 def _run_after(value: datetime | Duration) -> datetime | None:

@@ -11,6 +11,7 @@ from django.apps import apps
 from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
+from ..recurrence import schedule_of
 from .calls import Call
 from .compat import (
     TASK_REFRESH_ATTRS,
@@ -21,6 +22,7 @@ from .compat import (
     TaskResultDoesNotExist,
     task_backends,
 )
+from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
 from .values import StoredValue
 
 if TYPE_CHECKING:
@@ -73,6 +75,9 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         @property
         def attempts(self) -> int: ...
 
+    else:  # type checkers keep reporting these mistakes
+        __getattr__ = advising_getattr("A task's result", RESULT_ATTRIBUTES)
+
     @property
     def return_value(self) -> R_co:
         """The value that the task returned. Raises ValueError unless the task has succeeded."""
@@ -120,8 +125,8 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     def discard(self) -> bool:
         """Cancel the task and update this result; return False if the task has already ended.
 
-        The task fails with the error Discarded, and can be redriven. If it is running, a coroutine
-        is cancelled; a function runs on, sees `context.lease_lost`, and its result is ignored.
+        The task fails with the error Discarded, and can be retried. If it is running, a coroutine
+        is cancelled; a function runs on, sees `context.should_stop`, and its result is ignored.
         """
         message = _model().objects.of_task(self.id, self.task.queue_name)
         if message is None or not self._is_same_call(_result_of(message)):
@@ -151,7 +156,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not frozen
-    """A TaskContext that can record progress and report a lost lease."""
+    """A TaskContext with progress, the tick of a schedule, and a request to stop."""
 
     message: "Message"
     _batch: BatchLike | None = field(default=None, repr=False, compare=False)
@@ -161,10 +166,28 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
         @property
         def attempt(self) -> int: ...
 
+    else:
+        __getattr__ = advising_getattr("A task's context", CONTEXT_ATTRIBUTES)
+
     @property
-    def lease_lost(self) -> bool:
+    def scheduled_for(self) -> datetime | None:
+        """The time of the schedule's tick in UTC, or None if no schedule has enqueued the call.
+
+        Retries keep it. If the schedule was run by hand, it is the time of that request.
+        """
+        properties = self.message.properties
+        tick = schedule_of(properties) and properties["scheduled_for"]
+        return datetime.fromisoformat(tick) if tick else None
+
+    @property
+    def should_stop(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
         return self.message.delivery.reveal_loss()
+
+    @property
+    def lease_lost(self) -> bool:
+        """Another name for `should_stop`."""
+        return self.should_stop
 
     @property
     def batch(self) -> BatchLike | Any:
