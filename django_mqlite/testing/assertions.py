@@ -1,25 +1,44 @@
 """Assertions about the messages in a queue, for tests."""
 
-import json
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import wraps
+from typing import Any, ParamSpec
 
-from ..conf import get_settings
 from ..extensions.tasks import extension_for, get_known_tasks, type_and_name_of
-from ..message import TASK, encode_json
+from ..handlers.vocabulary import worded
+from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message, Queue
+from ..monitoring.inspection.shown_calls import format_call, is_call
 from ..types import State
 from ..utils.foreign_code import safe_repr
+from .arguments import ANYTHING, equals, has_arguments
 
-ANYTHING: Any = object()
-"""The default of an argument that is not compared."""
+P = ParamSpec("P")
 
 MAX_LISTED = 10
 
 
+def _takes_task_first(assertion: Callable[P, list[Message]]) -> Callable[P, list[Message]]:
+    """Pass a task in the first position as `task`, so that `queue` can still be given by name."""
+
+    @wraps(assertion)
+    def call(*args: Any, **options: Any) -> list[Message]:
+        if args and (callable(args[0]) or type_and_name_of(args[0])):
+            # A signature of Celery is a Mapping, whose arguments would be ignored.
+            if len(args) > 1 or "task" in options or isinstance(args[0], Mapping):
+                raise TypeError(
+                    "assert_enqueued() takes one task, and its arguments as args=[…] or kwargs={…}"
+                )
+            options["task"], args = args[0], ()
+        return assertion(*args, **options)
+
+    return call
+
+
+@_takes_task_first
 def assert_enqueued(
-    queue: str | None = None,
+    queue: Any = None,
     *,
     data: Any = ANYTHING,
     task: Any = None,
@@ -28,15 +47,19 @@ def assert_enqueued(
     count: int | None = None,
     using: str | None = None,
 ) -> list[Message]:
-    """Fail unless matching messages are waiting in the queue; return them, oldest first.
+    """Fail unless calls of a task, or messages of a queue, are waiting; return them, oldest first.
 
-    A message matches if its data equals `data`, and if it is a call of `task` with these `args` and
-    `kwargs`; arguments that are not passed are not compared. Without `task`, `args` and `kwargs`
-    match a call of any task. The queue defaults to the task's. `count` is the exact number of
-    matching messages and may be 0; by default at least one must match. Active and scheduled
-    messages wait, and so do suspended workflows and the callbacks of batches; locked, deferred and
-    finished messages do not. Raises QueueNotFound, and TypeError for an argument that no message
-    could match.
+    Pass a task, a workflow or the name of a queue first. The queue defaults to the task's. `count`
+    is the exact number of matches and may be 0; by default at least one must match.
+
+    `args` and `kwargs` match values that the call has by position, by name or as defaults. Together
+    they describe the whole call. `args` alone ignores the call's other keyword arguments, and
+    `kwargs` alone ignores the positional arguments before those that it names. Without a task, they
+    match a call of any task. `data` is compared with the data of a message.
+
+    Active and scheduled messages wait, and so do suspended workflows and the callbacks of batches;
+    locked, deferred and finished messages do not. Raises QueueNotFound, and TypeError for an
+    argument that nothing could match.
     """
     if queue is None and task is None:
         raise TypeError("assert_enqueued() needs a queue or a task")
@@ -50,15 +73,19 @@ def assert_enqueued(
     waiting = _waiting(queue, using)
     matching = waiting
     if data is not ANYTHING:
-        matching = [message for message in matching if _equals(message.data, data)]
+        matching = [message for message in matching if equals(message.data, data)]
     if task is not None or args is not ANYTHING or kwargs is not ANYTHING:
+        args = args if args is ANYTHING else list(args)
+        kwargs = kwargs if kwargs is ANYTHING else dict(kwargs)
         matching = [message for message in matching if _is_call(message, task, args, kwargs)]
     if len(matching) == count if count is not None else matching:
         return matching
     expected = "at least 1" if count is None else f"{count}"
+    is_plain = data is not ANYTHING or not all(map(is_call, waiting))
+    noun = "calls" if task is not None else "messages" if is_plain else worded("calls", "messages")
     raise AssertionError(
-        f"Queue {queue!r} has {len(matching)} matching messages, expected {expected}. "
-        f"{_listing(waiting)}"
+        f"Queue {queue!r} has {len(matching)} matching {noun}, expected {expected}. "
+        f"{_listing(waiting, noun)}"
     )
 
 
@@ -93,24 +120,18 @@ def _is_call(
     extension = extension_for(message.content_type)
     if extension is None or (call := extension.call_of(message)) is None:
         return False
-    return (args is ANYTHING or _equals(call["args"], list(args))) and (
-        kwargs is ANYTHING or _equals(call["kwargs"], dict(kwargs))
-    )
+    return has_arguments(message, call, args, kwargs)
 
 
-def _equals(stored: object, expected: object) -> bool:
-    """Compare with the value, and with its stored form, in which a tuple is a list."""
-    if stored == expected:
-        return True
-    try:
-        return bool(stored == json.loads(encode_json(expected, "data", get_settings().encoder)))
-    except (TypeError, ValueError):
-        return False
+def _listing(waiting: Sequence[Message], noun: str) -> str:
+    lines = [f"#{m.pk} {m.state} {_describe(m)}" for m in waiting[:MAX_LISTED]]
+    if len(waiting) > MAX_LISTED:
+        lines.append(f"and {len(waiting) - MAX_LISTED} more")
+    return "\n".join([f"Waiting {noun}:", *lines]) if lines else f"No {noun} are waiting."
 
 
-def _listing(waiting: Sequence[Message]) -> str:
-    lines = [
-        f"#{message.pk} {message.state} {message.subject or ''} {str(message.data)[:200]}"
-        for message in waiting[:MAX_LISTED]
-    ]
-    return "\n".join(["Waiting messages:", *lines]) if lines else "No messages are waiting."
+def _describe(message: Message) -> str:
+    if is_call(message):
+        module, dot, _name = str(message.subject).rpartition(".")
+        return module + dot + format_call(message, bytes(message.body))[:200]
+    return f"{message.subject or ''} {str(message.data)[:200]}"

@@ -6,7 +6,13 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
-from ..extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
+from ..extensions.tasks import (
+    created_queues,
+    open_queues,
+    queues_of_tasks,
+    task_content_types,
+    type_and_name_of,
+)
 from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
@@ -27,8 +33,11 @@ from .fake_clock import FakeClock
 logger = get_logger("django_mqlite.testing")
 
 
-class TooManyDeliveries(AssertionError):
-    """drain() reached its limit, perhaps because handlers keep enqueueing messages."""
+class TooManyAttempts(AssertionError):
+    """drain() reached its limit, perhaps because tasks keep enqueueing tasks."""
+
+
+TooManyDeliveries = TooManyAttempts
 
 
 def drain(
@@ -68,7 +77,7 @@ def drain(
     starts with its next tick after the first such call, as it does with the first worker. Move a
     FakeClock to reach the tick.
 
-    Raises TooManyDeliveries if messages are due after `limit` deliveries, QueueNotFound,
+    Raises TooManyAttempts if messages are due after `limit` deliveries, QueueNotFound,
     TransactionRefused inside atomic(), and ValueError for a `limit` below 1. A handler may call
     drain() itself: its own message is locked, and others are delivered.
     """
@@ -77,10 +86,12 @@ def drain(
     handlers = get_handlers()
     manager = Message.objects.db_manager(using)
     if in_callers_transaction(manager.database):
-        raise TransactionRefused
+        raise TransactionRefused(
+            "drain() cannot run inside transaction.atomic(), because a worker sees only what is "
+            "committed. Call it after the block."
+        )
     refuse_copy(manager.database)
-    for name in queues:
-        Queue.objects.db_manager(using).named(name)
+    _check_queues(queues, using)
     served = queues or _served_queues(handlers, manager.database)
     deliveries: list[Message] = []
     with _fake_clock() as clock:
@@ -95,8 +106,8 @@ def drain(
             )
         ) is not None:
             if len(deliveries) == limit:
-                raise TooManyDeliveries(
-                    f"drain() stopped at its limit of {limit} with more messages due; the last "
+                raise TooManyAttempts(
+                    f"drain() stopped at its limit of {limit} with more work due; the last "
                     f"was {deliveries[-1]}. Pass a higher limit if this is expected."
                 )
             for message in claim(queue, manager.database, worker="drain()"):
@@ -136,6 +147,16 @@ def _warn_about_real_times(queues: Sequence[str], using: str) -> None:
             'timezone.now(): use FakeClock(timezone.now()), or a duration such as run_after="1d".',
             *(message, message.visible_at, clock.now),
         )
+
+
+def _check_queues(queues: Sequence[str], using: str | None) -> None:
+    for name in queues:
+        if named := type_and_name_of(name):
+            raise TypeError(
+                f"drain() takes names of queues, not the task {named[1]}: call drain() to run "
+                "everything that is due."
+            )
+        Queue.objects.db_manager(using).named(name)
 
 
 def _check_switches(**switches: object) -> None:

@@ -288,6 +288,9 @@ def test_assert_enqueued_compares_the_decoded_call(app, add, total):
     assert_enqueued("celery", args=[at], count=1)
     assert_enqueued(task=add, args=[1], count=0)
     assert_enqueued(task=total, count=0)
+    assert_enqueued(add, kwargs={"a": at, "b": Decimal(1)}, count=1)
+    with pytest.raises(TypeError, match="takes one task"):
+        assert_enqueued(add.s(1, 2))
     app.conf.broker_write_url = "memory://"
     with pytest.raises(TypeError, match="with the broker mqlite://"):
         assert_enqueued(task=add, count=0)

@@ -54,7 +54,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.task_backend.results": {
         "MqliteTaskResult": "wait await_finished discard",
-        "MqliteTaskContext": "set_progress lease_lost batch",
+        "MqliteTaskContext": "set_progress scheduled_for should_stop lease_lost batch",
     },
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel resume Call"),
@@ -99,6 +99,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "drain": "",
         "assert_enqueued": "",
         "FakeClock": "now now_ms advance",
+        "TooManyAttempts": "",
         "TooManyDeliveries": "",
     },
     "django_mqlite.types": {

@@ -174,6 +174,7 @@ def test_assert_enqueued_sees_runs_and_children():
     drain("default")
 
     assert_enqueued("other", task=nap, args=[3], kwargs={}, count=1)
+    assert_enqueued(nap, queue="other", kwargs={"days": 3}, count=1)
     assert_enqueued(task=parent, args=["nap", 3], count=1)
 
 

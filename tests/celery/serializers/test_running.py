@@ -189,3 +189,5 @@ def test_assert_enqueued_compares_objects(echo):
 
     assert_enqueued("celery", task=echo, args=[SCAN], count=1)
     assert_enqueued("celery", task=echo, args=[Scan(pages=())], count=0)
+    with pytest.raises(AssertionError, match=r"echo\(Scan\("):
+        assert_enqueued(echo, queue="celery", count=0)

@@ -341,6 +341,9 @@ def test_assert_enqueued_compares_types():
 
     assert_enqueued(task=calls.note, args=[group], kwargs={"day": DAY}, count=1)
     assert_enqueued(task=calls.note, args=[User(pk=7)], count=0)
+    calls.one_or_two.enqueue(group, second=DAY)
+    assert_enqueued(calls.one_or_two, kwargs={"first": group, "second": DAY}, count=1)
+    assert_enqueued(calls.one_or_two, args=[group, DAY.isoformat()], count=0)
 
 
 # Unique calls

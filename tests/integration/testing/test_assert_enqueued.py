@@ -3,9 +3,11 @@
 from unittest.mock import ANY
 
 import pytest
+from django.db.transaction import atomic
 
-from django_mqlite import QueueNotFound, enqueue
-from tests.integration.tasks.calls import echo, note
+from django_mqlite import QueueNotFound, TransactionRefused, enqueue, task
+from django_mqlite.testing import drain
+from tests.integration.tasks.calls import echo, greet, note
 from tests.support.operations import claim_one, dead_letter
 
 pytestmark = pytest.mark.django_db
@@ -32,7 +34,8 @@ def test_wrong_count_fails_and_lists_waiting_messages(queue, assert_enqueued, co
         assert_enqueued("jobs", data={"to": 7}, count=count)
 
 
-def test_count_of_zero_expects_an_empty_queue(queue, assert_enqueued):
+def test_count_of_zero_expects_an_empty_queue(queue, assert_enqueued, settings):
+    settings.MQLITE = {"TOKENS": ["of a project with plain messages"]}
     assert assert_enqueued("jobs", count=0) == []
     with pytest.raises(AssertionError, match="No messages are waiting"):
         assert_enqueued("jobs")
@@ -120,3 +123,99 @@ def test_expected_values_are_compared_as_they_are_stored(make_queue, assert_enqu
 def test_argument_of_the_wrong_type_is_refused(queue, assert_enqueued, arguments):
     with pytest.raises(TypeError, match=f"^{next(iter(arguments))} must be"):
         assert_enqueued("jobs", **arguments, count=0)
+
+
+@task(takes_context=True)
+def thumbnail(context, photo_id, size="small", *, crop=(0, 0)): ...
+
+
+@task
+def variadic(first=0, /, second=0, *rest, **more): ...
+
+
+def test_task_may_come_first(make_queue, assert_enqueued):
+    make_queue("default")
+    make_queue("mails")
+    echo.enqueue(1)
+
+    assert_enqueued(echo, count=1)
+    assert_enqueued(note, count=0)
+    assert_enqueued(echo, queue="mails", count=0)
+    with pytest.raises(TypeError, match="a function with @task"):
+        assert_enqueued(echo.func)
+    with pytest.raises(TypeError, match="takes one task"):
+        assert_enqueued(echo, 1)
+    with pytest.raises(TypeError, match="takes one task"):
+        assert_enqueued(echo, task=note)
+
+
+def test_arguments_match_every_spelling_of_a_call(make_queue, assert_enqueued):
+    make_queue("default")
+    thumbnail.enqueue(1)
+    thumbnail.enqueue(photo_id=1)
+    thumbnail.enqueue(1, "small")
+    thumbnail.enqueue(1, size="small", crop=(0, 0))
+
+    for count, arguments in (
+        (4, {"args": iter([1])}),
+        (4, {"args": [ANY, "small"]}),
+        (4, {"kwargs": {"photo_id": 1}}),
+        (4, {"args": [], "kwargs": {"photo_id": 1, "size": "small", "crop": (0, 0)}}),
+        (0, {"kwargs": {"photo_id": 2}}),
+        (0, {"kwargs": {"photo": ANY}}),
+        (0, {"args": [1, "large"]}),
+        (0, {"args": [2], "kwargs": {"photo_id": 1}}),
+    ):
+        assert_enqueued(thumbnail, **arguments, count=count)
+
+
+def test_part_of_the_arguments_does_not_match(make_queue, assert_enqueued):
+    make_queue("default")
+    thumbnail.enqueue(1, "large")
+    thumbnail.enqueue(photo_id=2, size="large")
+
+    for count, arguments in (
+        (0, {"args": [1]}),
+        (0, {"kwargs": {"photo_id": ANY}}),
+        (0, {"args": [2], "kwargs": {}}),
+        (1, {"args": [2]}),
+        (1, {"kwargs": {"size": "large"}}),
+        (2, {"args": [ANY], "kwargs": {"size": "large"}}),
+    ):
+        assert_enqueued(task=thumbnail, **arguments, count=count)
+
+
+def test_variadic_and_decorated_tasks_are_matched(make_queue, assert_enqueued):
+    make_queue("default")
+    variadic.enqueue(1, 2, first=9)
+    variadic.enqueue(1, 2, 3, first=9)
+    greet.enqueue("ann")
+
+    assert_enqueued(variadic, args=[1], kwargs={"second": 2, "first": 9}, count=1)
+    assert_enqueued(variadic, kwargs={"second": 2, "first": 1}, count=0)
+    assert_enqueued(greet, kwargs={"greeting": "ann"}, count=0)
+
+
+def test_failure_lists_calls(make_queue, assert_enqueued):
+    make_queue("default")
+    for id in range(12):
+        thumbnail.enqueue(id)
+
+    with pytest.raises(AssertionError, match=r"(?s)thumbnail\(photo_id=0\)\n.*and 2 more") as error:
+        assert_enqueued(echo)
+
+    assert "message" not in str(error.value)
+
+
+def test_errors_of_drain_have_no_words_of_brokers(make_queue):
+    make_queue("default")
+    echo.enqueue(1), echo.enqueue(2)
+
+    with atomic(), pytest.raises(TransactionRefused, match=r"^drain\(\) cannot"):
+        drain()
+    with pytest.raises(TypeError, match="names of queues, not the task"):
+        drain(echo)
+    with pytest.raises(AssertionError, match="more work due") as error:
+        drain("default", limit=1)
+
+    assert error.typename == "TooManyAttempts"
