@@ -217,6 +217,10 @@ LENGTHS = [
 ]
 COUNTS = ["max_attempts", "max_delivery_count", "dlq_max_count", "dlq_max_bytes"]
 WRONG = [
+    ("fail_on_expire", "maybe"),
+    ("failed_max_age", 0),
+    ("failed_max_count", 0),
+    ("failed_max_bytes", 0),
     *((name, value) for name in LENGTHS for value in (-1, NAN, "1h30", True, 10**12)),
     *((name, None) for name in LENGTHS if name != "dlq_max_age"),
     *((name, 0) for name in ("lock_duration", "dlq_max_age")),
