@@ -24,9 +24,9 @@ from ...store.base.rules import MAX_UNCOUNTED_RETRIES
 from ...types import Abandonment, Completion, Rejection
 from ...utils.error_text import describe_error, formattable, is_error, is_too_large, text_of
 from ...utils.expansion import MAX_STORABLE
-from ...utils.tracebacks import task_traceback
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
+from ...utils.tracebacks import task_traceback
 from ...worker.stop_signals import interrupt_if_stopped
 from ..backend import ResultBackend
 from ..exceptions import NotSupported

@@ -5,7 +5,6 @@ import os
 import re
 from subprocess import PIPE, STDOUT
 
-
 from tests.integration.test_demo import run_demo
 from tests.support.forks import start_module
 
