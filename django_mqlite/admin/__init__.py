@@ -18,8 +18,8 @@ A project restricts the admin by registering subclasses that override these meth
 - The figures of tasks leave out hidden queues, and their recent runs and errors leave out hidden
   messages. `TaskAdmin` describes how to hide a task.
 
-The number of queries does not grow with a page's rows, except for one per error above the dead
-letters and six per schedule. No page counts all kept results.
+The number of queries does not grow with a page's rows, except for six per schedule.
+No page counts all kept results.
 Pages have no inline scripts or styles and load nothing from other sites.
 """
 

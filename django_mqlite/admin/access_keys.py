@@ -57,12 +57,14 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
         help_text=_('Names of queues and topics, such as "orders* emails"; * allows all.'),
     )
     listen = PatternsField(
-        "listen", label=_("Listen"), help_text=_("Receive from these queues and settle.")
+        "listen",
+        label=_("Listen"),
+        help_text=_("Receive work from these queues, and report its outcome."),
     )
     manage = PatternsField(
         "manage",
         label=_("Manage"),
-        help_text=_("Configure, redrive and purge these queues."),
+        help_text=_("Configure these queues, and retry or delete their failed work."),
     )
     tasks = PatternsField(
         "tasks",

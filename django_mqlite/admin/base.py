@@ -22,7 +22,7 @@ from django.utils.translation import gettext
 from ..libsql import OutcomeUnknown
 from ..types import Page
 from ..utils.validation import clamped
-from .formatting import printable
+from .formatting import with_code
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
 from .words import TITLES, app_name
@@ -30,7 +30,7 @@ from .words import TITLES, app_name
 P = ParamSpec("P")
 T = TypeVar("T")
 
-STYLES = ("admin", "lists", "figures", "message", "themes")
+STYLES = ("admin", "lists", "figures", "message", "confirm", "themes")
 
 FIELD = "admin/django_mqlite/filter_field.html"
 """The template of the filters that are fields of the search form."""
@@ -252,8 +252,8 @@ def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
 
 def nothing_changed(error: Exception) -> str:
     if isinstance(error, OutcomeUnknown):
-        return str(error)
-    return gettext("Nothing was changed: %(error)s") % {"error": printable(str(error))}
+        return with_code(str(error))
+    return with_code(gettext("Nothing was changed: %(error)s") % {"error": error})
 
 
 def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: str) -> None:

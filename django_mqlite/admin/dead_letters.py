@@ -1,9 +1,10 @@
-"""Admin of dead letters: the list, below a row for each of the most frequent errors."""
+"""Admin of dead letters: the list, below a row for each of the most frequent causes."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from django.contrib.admin.views.main import SEARCH_VAR, ChangeList
+from django.db.models import Max, Q, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.shortcuts import redirect
 from django.urls import reverse
@@ -11,15 +12,25 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from ..handlers.vocabulary import worded, worded_lazy
-from ..models import DeadLetter, Message
+from ..models import Message
+from ..operations.causes import DISCARDED, Group
 from ..operations.dead_letters import MAX_COUNTED
-from ..types import ErrorCount, State
+from ..types import State
 from ..utils.validation import clamped
 from .formatting import grouped, linked
-from .messages.actions import REDRIVE
+from .messages.actions import REDRIVE, Action
+from .messages.bulk_actions import names_a_reason
+from .messages.causes import (
+    CAUSE,
+    CauseFilter,
+    counted_causes,
+    failure_names,
+    key_of,
+    task_name,
+    with_cause,
+)
 from .messages.columns import error_of
 from .messages.filters import (
-    NO_VALUE,
     DiedSinceFilter,
     DiedUntilFilter,
     ErrorClassFilter,
@@ -30,9 +41,10 @@ from .messages.filters import (
 )
 from .messages.model_admin import BaseMessageAdmin
 from .messages.tabs import may_count
+from .words import TITLES
 
-SHOWN_ERRORS = 8
-"""The most classes of errors above the list."""
+SHOWN_GROUPS = 8
+"""The most groups above the list. A group has one task, one reason and one error class."""
 
 
 class DeadLetterAdmin(BaseMessageAdmin):
@@ -45,9 +57,9 @@ class DeadLetterAdmin(BaseMessageAdmin):
     )
     list_filter = (
         QueueFilter, TaskFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter,
-        GroupFilter,
+        GroupFilter, CauseFilter,
     )  # fmt: skip
-    filters_of_query_set = ("task", "reason", "error_class", "since", "until")
+    filters_of_query_set = ("task", "reason", "error_class", "since", "until", CAUSE)
     ordering = ("-finished_at", "-id")
 
     def changelist_view(
@@ -68,37 +80,30 @@ class DeadLetterAdmin(BaseMessageAdmin):
         return response
 
     def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
-        """Add the most frequent errors, and put the total on the buttons, if they are known."""
+        """Add the largest groups, and put the totals on the buttons, if they are known."""
         context = super().list_context(request, changelist)
-        if not (changelist.result_list and may_count(self, request)):
+        if CAUSE in request.GET and changelist.result_list:
+            context["all_groups_url"] = changelist.get_query_string({CAUSE: None})
+        if not (changelist.result_list and may_count(self, request, CAUSE)):
             return context
-        counts = DeadLetter.objects.count_by_error(request.GET.get("queue"), limit=MAX_COUNTED)
-        total, buttons = sum(count.dead_letters for count in counts), context["actions_for_all"]
-        more = "+" * (total >= MAX_COUNTED)
-        for action in buttons:
-            words = {"action": action.label, "count": grouped(total) + more}
-            buttons[action] = gettext("%(action)s all %(count)s") % words
+        groups, is_partial = counted_causes(request)
+        more = "+" * is_partial
         return context | {
-            "groups": list(self._groups(request, changelist, counts[:SHOWN_ERRORS], more)),
-            "counted": worded(_("Tasks"), _("Messages")),
+            "actions_for_all": dict(_counted_buttons(request, context["actions_for_all"])),
+            "groups": list(self._groups(request, changelist, groups[:SHOWN_GROUPS], more)),
+            "omitted": " ".join(_omissions(groups[SHOWN_GROUPS:], is_partial=is_partial)),
+            "counted": TITLES[Message],
             "may_redrive": REDRIVE.name in self.get_actions(request),
         }
 
     def _groups(
-        self, request: HttpRequest, changelist: ChangeList, counts: list[ErrorCount], more: str
+        self, request: HttpRequest, changelist: ChangeList, groups: list[Group], more: str
     ) -> Iterator[dict[str, Any]]:
-        """Yield each error with its latest dead letter, and the URL of exactly those it counts."""
-        latest = {}
-        for error_class, reason, count in counts:
-            query = {"error_class": error_class or NO_VALUE}
-            letters = changelist.queryset.filter(error_class=error_class)
-            if not error_class:
-                query["reason"] = reason or NO_VALUE
-                letters = letters.filter(dead_letter_reason=reason)
-            latest[letters.values_list("pk", flat=True).first()] = query, count
+        """Yield each cause with its latest dead letter, and the URL of exactly those it counts."""
+        latest = _by_latest(changelist.queryset, groups)
         rows: list[Any] = self.rows_of(request, list(latest))
         for letter in rows:
-            query, count = latest[letter.pk]
+            cause, count, _at = latest[letter.pk]
             button = worded(
                 ngettext("Retry %(count)s task", "Retry %(count)s tasks", count),
                 ngettext("Redrive %(count)s message", "Redrive %(count)s messages", count),
@@ -106,8 +111,11 @@ class DeadLetterAdmin(BaseMessageAdmin):
             yield {
                 "count": grouped(count) + more,
                 "button": button % {"count": grouped(count) + more},
-                "url": changelist.get_query_string(query),
-                "error": error_of(letter),
+                "is_discarded": cause.reason == DISCARDED,
+                "url": changelist.get_query_string({CAUSE: key_of(cause)}),
+                "task": task_name(cause),
+                "names": failure_names(cause, letter),
+                "text": None if cause.description else error_of(letter)[1],
                 "call": linked(self.call(letter), self.url("change", letter.pk)),
                 "age": self.died(letter),
             }
@@ -135,3 +143,40 @@ class DeadLetterAdmin(BaseMessageAdmin):
             and messages is not None
             and messages.may_view_every_row(request)
         )
+
+
+def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Group]:
+    """Return the groups by the id of their latest dead letter, with one query."""
+    ids = {
+        f"id_{number}": Max("pk", filter=with_cause(group.cause) & Q(finished_at=group.latest_ms))
+        for number, group in enumerate(groups)
+    }
+    latest = letters.filter(finished_at__in=[group.latest_ms for group in groups]).aggregate(**ids)
+    return {latest[name]: group for name, group in zip(ids, groups, strict=True)}
+
+
+def _counted_buttons(
+    request: HttpRequest, actions: Iterable[Action]
+) -> Iterator[tuple[Action, str]]:
+    """Yield each action that would change dead letters, with their number in its label."""
+    groups, is_partial = counted_causes(request)
+    for action in actions:
+        spares = action.name == REDRIVE.name and not names_a_reason(request)
+        total = sum(g.size for g in groups if not (spares and g.cause.reason == DISCARDED))
+        if total or is_partial:
+            words = {"action": action.label, "count": grouped(total) + "+" * is_partial}
+            yield action, gettext("%(action)s all %(count)s") % words
+
+
+def _omissions(others: list[Group], *, is_partial: bool) -> Iterator[str]:
+    """Yield a sentence for each way in which the groups leave out dead letters."""
+    if others:
+        text = ngettext(
+            "%(count)s more group is not shown. It has %(rows)s of the rows below.",
+            "%(count)s more groups are not shown. They have %(rows)s of the rows below.",
+            len(others),
+        )
+        rows = sum(group.size for group in others)
+        yield text % {"count": grouped(len(others)), "rows": grouped(rows)}
+    if is_partial:
+        yield gettext("Only the newest %(count)s are grouped.") % {"count": grouped(MAX_COUNTED)}

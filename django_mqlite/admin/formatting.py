@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -72,6 +72,13 @@ def rough(ms: int) -> str:
     return format_duration(max(0, ms - ms % SECOND), units=1)
 
 
+def exact(ms: int) -> str:
+    """Return a duration as the settings accept it, without rounding: 90 d, 1 h 30 min, 1.5 s."""
+    seconds = f"{ms % MINUTE / SECOND:g}"
+    parts = {"d": ms // DAY, "h": ms % DAY // HOUR, "min": ms % HOUR // MINUTE, "s": seconds}
+    return " ".join(f"{n} {unit}" for unit, n in parts.items() if n not in (0, "0")) or "0 s"
+
+
 def age(at: datetime | None) -> str:
     """Return roughly how long ago or ahead the time is, with the time as a tooltip; "" if None."""
     if at is None:
@@ -95,6 +102,24 @@ def _time_element(at: datetime, text: str) -> SafeString:
     return format_html('<time datetime="{}" title="{}">{}</time>', at.isoformat(), title, text)
 
 
+QUOTED = r"“[^”]*”|(?<!\w)'[^']*'"
+
+
+def with_code(text: str, values: Iterable[object] = ()) -> SafeString:
+    """Return one of the package's own texts as HTML, with a `command` as code.
+
+    Backticks stay in the user's text: in quotation marks, and in the `values` that were filled in.
+    """
+    own = [printable(value) for value in values if isinstance(value, str) and "`" in value]
+    pattern = "|".join([*map(re.escape, sorted(own, key=len, reverse=True)), QUOTED, "`([^`]+)`"])
+    text, parts, end = printable(text), [], 0
+    for match in re.finditer(pattern, text):
+        if match[1]:
+            parts.append((text[end : match.start()], match[1]))
+            end = match.end()
+    return format_html("{}{}", format_html_join("", "{}<code>{}</code>", parts), text[end:])
+
+
 SEQUENCE_NUMBER = re.compile(r"(?<![&\w])#(\d+)\b")
 
 
@@ -105,7 +130,7 @@ def with_links(text: str, ids: Collection[int], url: Callable[[int], str]) -> Sa
         number = int(match[1])
         return linked(match[0], url(number) if number in ids else "")
 
-    html = conditional_escape(printable(text))
+    html = conditional_escape(text)
     return mark_safe(SEQUENCE_NUMBER.sub(link, html))  # noqa: S308 - escaped
 
 

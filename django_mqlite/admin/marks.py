@@ -35,8 +35,9 @@ aria-hidden="true"><path class="solid" d="{}"/><path d="{}"/></svg>{}</span>"""
 
 
 def mark(shape: str, label: object) -> SafeString:
-    """Return the label after one of SHAPES."""
-    return format_html(MARK, *SHAPES.get(shape, SHAPES[IDLE]), capfirst(str(label)))
+    """Return the label after one of SHAPES. HTML is not capitalized."""
+    text = label if isinstance(label, SafeString) else capfirst(str(label))
+    return format_html(MARK, *SHAPES.get(shape, SHAPES[IDLE]), text)
 
 
 def state_word(state: str, message: Message | None = None) -> str:

@@ -11,6 +11,8 @@ from ..apps import MqliteConfig
 from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..utils.formatting import TASK_TYPES
+from ..utils.task_terms import name_for_task, text_for_task
+from .formatting import printable
 
 TITLES: Mapping[type[Model], object] = {
     Queue: _("Overview"),
@@ -34,6 +36,19 @@ def app_name(name: object) -> object:
 def has_task_words(message: Message | None = None) -> bool:
     """Return whether to say "failed" and "retry". A task has these words in any project."""
     return bool(message and message.content_type in TASK_TYPES) or not has_plain_messages()
+
+
+def shown_name(name: str | None, message: Message | None = None) -> str:
+    """Return a stored reason or error class in the words of the project, or of the message."""
+    return printable(name_for_task(name or "") if has_task_words(message) else name or "")
+
+
+def shown_text(text: str, message: Message) -> str:
+    """Return a stored description or error text, which may follow its class, in the same words."""
+    name, colon, stored = text.rpartition(": ")
+    shown = text_for_task(stored)
+    is_reworded = shown != stored and has_task_words(message)
+    return name_for_task(name) + colon + shown if is_reworded else text
 
 
 class Plural:

@@ -209,6 +209,23 @@ def test_one_error_is_retried_in_three_clicks_without_scripts(browser, context, 
     assert [letter.error_class for letter in DeadLetter.objects.using(ALIAS)] == ["OSError"]
 
 
+def test_phone_shows_the_task_and_the_whole_reason_before_a_retry(page, site, log_in):
+    log_in(site.make_superuser())
+    reason = "x" * 150
+    site.enqueue(json_call(), content_type=TASK, subject="shop.tasks.charge_card")
+    site.claim().reject(reason)
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.goto(site.with_only_tasks() + DEAD_LETTERS)
+
+    for selector in (".mqlite-groups", ".mqlite-confirm"):
+        cell = page.locator(f"{selector} tbody th")
+        assert {"shop.tasks.charge_card", reason} <= {*cell.inner_text().split()}
+        assert cell.evaluate("cell => cell.getBoundingClientRect().left + cell.scrollWidth") <= 390
+        page.locator(selector).get_by_role("button", name="Retry").click()
+
+    page.get_by_text("1 task will run again.").wait_for()
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("theme", ["", "unfold"])
 def test_counts_of_the_overview_fit_a_phone(page, site, shop, theme):

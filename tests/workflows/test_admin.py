@@ -403,10 +403,10 @@ def test_overview_has_no_alarm_for_a_message_behind_a_waiting_run(viewer, clock)
 def test_refused_redrive_is_a_message(boss):
     run = started(timed_out())
 
-    confirm(boss, "redrive", run, into="elsewhere")
+    moved = confirm(boss, "redrive", run, into="elsewhere")
     edited = boss.post(action_of(run, "edit"), {"body": '{"args": [], "kwargs": {}}'})
 
-    assert "0 tasks will run again. 1 were left. #" in text_of(edited)
+    assert "Queue elsewhere cannot run" in text_of(moved)
     assert re.search(r'errorlist nonfield"><li>#\d+ is a workflow run', text_of(edited))
 
 

@@ -7,14 +7,16 @@ from django.contrib import messages
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
 
 from ...models import Message
 from ...monitoring.inspection.unserved import unserved_warnings
+from ...operations.causes import DISCARDED
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State
 from ..base import BaseAdmin
-from ..formatting import LazyText
+from ..formatting import LazyText, with_code
+from ..unserved import by_cause
 from .actions import REDRIVE, Action
 
 
@@ -45,7 +47,7 @@ def confirmation(
 
 def note_of_discarded(matching: QuerySet[Message], action: Action) -> list[str]:
     """Return a warning if a retry includes work that someone has stopped on purpose."""
-    discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason="Discarded")
+    discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason=DISCARDED)
     text = gettext("This includes work that was discarded on purpose.")
     return [text] if action.name == REDRIVE.name and discarded.exists() else []
 
@@ -69,7 +71,7 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
     texts = {
         gettext("Kept because other tables refer to them: %(ids)s"): count.referenced,
         gettext(
-            "Kept because an unfinished or newer message has their unique key: %(ids)s"
+            "Kept because unfinished or newer work has their unique key: %(ids)s"
         ): count.duplicates,
         gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
     }
@@ -80,8 +82,16 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
 
 
 def warn_of_unserved(model_admin: BaseAdmin, request: HttpRequest, queues: Iterable[str]) -> None:
-    for warning in unserved_warnings(Message.objects.database, queues):
-        model_admin.message_user(request, warning, messages.WARNING)
+    using = Message.objects.database
+    reports = {queue: text for queue in queues for text in unserved_warnings(using, [queue])}
+    for names, advice in by_cause(reports):
+        text = ngettext(
+            "Queue %(names)s has no live worker.",
+            "Queues %(names)s have no live worker.",
+            len(names),
+        )
+        text %= {"names": ", ".join(names)}
+        model_admin.message_user(request, with_code(f"{text} {advice}"), messages.WARNING)
 
 
 def warn_of_gone(model_admin: BaseAdmin, request: HttpRequest, id: int) -> None:

@@ -5,17 +5,16 @@ Actions that could lose data need a confirmation first.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
-from django import forms
 from django.contrib.admin.models import CHANGE, DELETION
-from django.db.models import Q, QuerySet
-from django.http import HttpRequest, QueryDict
+from django.db.models import Q
+from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
 from ...handlers.vocabulary import worded_lazy
-from ...message.mail import MAIL, is_mail_queue
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH
 from ...queue.support.references import referenced
@@ -24,31 +23,7 @@ from ..base import BaseAdmin
 from ..formatting import LazyText
 from ..marks import state_word
 from ..words import Plural, has_task_words, ngettext_lazy
-
-
-class ActionForm(forms.Form):
-    """The options of an action: none, unless a subclass adds fields."""
-
-    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
-        """`queues` are the names of the queues that the user may see."""
-        super().__init__(data)
-
-
-class RedriveForm(ActionForm):
-    into = forms.ChoiceField(label=_("Into queue"), required=False)
-    rate = forms.FloatField(
-        label=_("Rate (per second)"),
-        required=False,
-        min_value=1 / 3600,
-        max_value=1_000_000,
-        help_text=_("Leave empty to run everything as soon as possible."),
-    )
-
-    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
-        super().__init__(data, queues=queues)
-        choices = [("", _("their own queues")), *((name, name) for name in queues)]
-        self.fields["into"].choices = choices  # type: ignore[attr-defined]
-
+from .action_forms import ActionForm, RedriveForm
 
 Options = Mapping[str, Any]
 """The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
@@ -125,10 +100,10 @@ def _redrive(rows: Sequence[Message], options: Options) -> BulkCount:
     )
 
 
-def _redrive_log_text(options: Options) -> str:
+def _redrive_log_text(verb: str, options: Options) -> str:
     into = f" into {options['into']}" if options.get("into") else ""
     rate = f" at {options['rate']:g} per second" if options.get("rate") else ""
-    return f"Redriven{into}{rate}."
+    return f"{verb}{into}{rate}."
 
 
 def _cancel(rows: Sequence[Message], options: Options) -> BulkCount:
@@ -164,7 +139,7 @@ REDRIVE = Action(
     done=ngettext_lazy("%(count)d dead letter redriven.", "%(count)d dead letters redriven."),
     done_single=_("%(message)s was redriven."),
     refused=_("Nothing was redriven: the dead letters no longer exist."),
-    log_text=_redrive_log_text,
+    log_text=partial(_redrive_log_text, "Redriven"),
     form=RedriveForm,
 )
 
@@ -201,6 +176,7 @@ RETRY = replace(
     done=ngettext_lazy("%(count)d task will run again.", "%(count)d tasks will run again."),
     done_single=_("%(message)s will run again."),
     refused=_("Nothing was retried: there are no such failed tasks."),
+    log_text=partial(_redrive_log_text, "Retried"),
 )
 
 DELETE = replace(
@@ -215,6 +191,7 @@ DELETE = replace(
     done=ngettext_lazy("%(count)d failed task deleted.", "%(count)d failed tasks deleted."),
     done_single=_("%(message)s was deleted."),
     refused=_("Nothing was deleted: there are no such failed tasks."),
+    log_text=lambda _options: "Deleted.",
 )
 
 FOR_TASKS = {REDRIVE: RETRY, PURGE: DELETE}
@@ -285,7 +262,7 @@ RELEASE = Action(
     done=ngettext_lazy("%(count)d %(noun)s released.", "%(count)d %(noun)s released."),
     done_single=_("%(message)s was released."),
     refused=_("Nothing was released: the attempts shown on the page have already ended."),
-    log_text=lambda _options: "Lease released.",
+    log_text=lambda _options: "Released.",
 )
 
 ACTIVATE = Action(
@@ -399,9 +376,3 @@ def is_permitted(
         and model_admin.may(request, action.permission)
         and has_permission(request, message)
     )
-
-
-def target_queues(admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message]) -> list[str]:
-    """Return the queues that a redrive offers. Only mail can run in a mail queue."""
-    has_mail = rows.filter(state=State.DEAD_LETTERED, content_type=MAIL).exists()
-    return [name for name in admin.queue_names(request) if has_mail or not is_mail_queue(name)]

@@ -15,7 +15,8 @@ from ...utils.error_text import is_interruption, stored_failures
 from ...utils.formatting import format_precise_duration, short_error, state_label
 from ..formatting import clock_time, printable, truncated
 from ..marks import ALARM, FINE, WARNING
-from .content import ContentView, content_of
+from ..words import shown_name
+from .content import content_of
 
 FRAME = re.compile(r'^(([ |]*)File ".*\n?)((?:\2  .*\n?)*)', re.MULTILINE)
 """The line that names a file, its indentation, and the code below it."""
@@ -65,12 +66,13 @@ class Attempt(NamedTuple):
 
 def failed_attempts(message: Message) -> list[Attempt]:
     """Return the stored failures, the first one first."""
-    return [_failed(error, content_of(message)) for error in stored_failures(message.errors)]
+    return [_failed(error, message) for error in stored_failures(message.errors)]
 
 
-def _failed(error: Mapping[str, Any], content: ContentView) -> Attempt:
+def _failed(error: Mapping[str, Any], message: Message) -> Attempt:
+    content = content_of(message)
     texts = {key: content.error(error[key]) for key in ("message", "traceback") if error.get(key)}
-    name = printable(error.get("class", "").rpartition(".")[2])
+    name = shown_name(error.get("class", "").rpartition(".")[2], message)
     return Attempt(
         number=error.get("delivery", 0),
         worker=error.get("worker"),

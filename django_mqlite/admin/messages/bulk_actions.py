@@ -5,18 +5,15 @@ The batches of one request take at most two seconds; then the page offers to con
 
 import math
 import time
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
-from typing import Any, Self, cast
+from typing import Any, Self
 
 from django.conf import settings
 from django.contrib import messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.contrib.admin.models import LogEntry
-from django.contrib.contenttypes.models import ContentType
 from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import OperationalError
@@ -31,12 +28,13 @@ from ...exceptions import MqliteError
 from ...models import DeadLetter, Message, Queue
 from ...monitoring.inspection.find import without_index
 from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
+from ...operations.causes import DISCARDED
 from ...queue.support.batches import BATCH
-from ...queue.support.references import format_ids
 from ...timing import epoch_ms
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
+from ..formatting import with_code
 from ..words import ngettext_lazy
 from .action_feedback import (
     confirmation,
@@ -46,8 +44,13 @@ from .action_feedback import (
     warn_of_kept,
     warn_of_unserved,
 )
-from .actions import REDRIVE, Action, Options, is_permitted, target_queues
+from .action_forms import ActionForm, target_queues
+from .actions import REDRIVE, Action, Options, is_permitted
+from .bulk_log import entry_of, log_batch
+from .causes import CAUSE
+from .filter_labels import looked_for
 from .page import MAX_VIEWABLE
+from .task_counts import task_table
 
 MAX_SECONDS = 2.0
 """Seconds that the batches of one request may take, so that the user sees progress and can stop."""
@@ -57,7 +60,7 @@ MAX_SELECTED, MAX_FIELD_BYTES = 1_000_000, 500_000
 
 SALT = "django_mqlite.admin.bulk_actions"
 
-NUMBERS = ("until", "due", "done", "entry", "unfit", "changed")
+NUMBERS = ("until", "due", "done", "entry", "unfit", "changed", "discarded")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,6 +84,8 @@ class BulkProgress:
     """The number of messages that were skipped because the action is not for their state."""
     changed: int = 0
     """The number of messages that were skipped because they changed after they were shown."""
+    discarded: int = 0
+    """The number of discarded messages that a retry of all matches leaves alone."""
 
     @classmethod
     def start(cls, ids: Sequence[int]) -> Self:
@@ -167,37 +172,55 @@ def act_on_many(
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    by_state = _for_state_indexes(request, matching, action)
-    names = target_queues(model_admin, request, by_state) if action.name == REDRIVE.name else []
-    form = action.form(request.POST if is_confirmed(request) else None, queues=names)
+    by_state, spared = _for_state_indexes(request, matching, action), matching.none()
+    if action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request):
+        spared = by_state.filter(state=State.DEAD_LETTERED, dead_letter_reason=DISCARDED)
+        by_state = by_state.exclude(dead_letter_reason=DISCARDED)
+    form = _form(model_admin, request, by_state, action)
     if is_confirmed(request) and form.is_valid():
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
-    queues = _queues_by_id(by_state, action)
+    ids = _ids_of(by_state, action)
     counted = matching if _may_count_unfit(model_admin, request) else matching.none()
-    progress = _start(request, counted, action, list(queues))
-    if not queues:
-        model_admin.message_user(request, action.refused, messages.WARNING)
-        _warn_of_skipped(model_admin, request, action, progress)
-        return None
-    is_cut = model_admin.checks_each_row and len(queues) + progress.unfit >= MAX_VIEWABLE
-    if is_cut or progress.left < len(queues):
+    progress = replace(_start(request, counted, action, ids), discarded=spared.count())
+    seen = len(ids) + progress.unfit + progress.discarded
+    if progress.left < len(ids) or (model_admin.checks_each_row and seen >= MAX_VIEWABLE):
         text = gettext(
             "More rows match than fit into one confirmation. Repeat the action afterwards."
         )
         model_admin.message_user(request, text, messages.WARNING)
-    counts = Counter(queues[id] for id in progress.ids)
+    if not ids:
+        if not progress.discarded:
+            model_admin.message_user(request, action.refused, messages.WARNING)
+        _warn_of_skipped(model_admin, request, action, progress)
+        return None
     return confirmation(
         model_admin,
         request,
         action,
         question=action.question % {"count": progress.left},
         button=action.confirm,
-        details=[f"{queue}: {count}" for queue, count in sorted(counts.items())],
+        looked_for=[] if {*request.GET} == {CAUSE} else looked_for(model_admin, request),
+        tasks=task_table(model_admin, request, progress.ids),
         notes=[*_skipped(action, progress), *note_of_discarded(by_state, action)],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
     )
+
+
+def names_a_reason(request: HttpRequest) -> bool:
+    """Return whether the list has discarded messages only if the user has asked for them."""
+    return bool(request.GET.get("reason") or request.GET.get(CAUSE))
+
+
+def _form(
+    model_admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message], action: Action
+) -> ActionForm:
+    """Return the form of the options. Failures after the question do not affect its answer."""
+    if is_confirmed(request):
+        rows = rows.filter(finished_at__lte=BulkProgress.from_post(request.POST).until)
+    names = target_queues(model_admin, request, rows) if action.name == REDRIVE.name else []
+    return action.form(request.POST if is_confirmed(request) else None, queues=names)
 
 
 def _for_state_indexes(
@@ -229,17 +252,17 @@ def _start(
     return replace(BulkProgress.start(ids), unfit=unfit, changed=changed)
 
 
-def _queues_by_id(matching: QuerySet[Message], action: Action) -> dict[int, str]:
-    """Return the queue of each message; one query for each state, served by its index.
+def _ids_of(matching: QuerySet[Message], action: Action) -> list[int]:
+    """Return the messages that the action is for; one query for each state, served by its index.
 
     Dead letters are in the order of that index: by queue, then the oldest first.
     """
     order = ("queue", "finished_at", "pk") if _is_for_dead_letters(action) else ()
-    queues: dict[int, str] = {}
+    ids: list[int] = []
     for state in action.states:
         rows = matching.filter(action.condition, state=state).order_by(*order)
-        queues.update(rows.values_list("pk", "queue")[: MAX_SELECTED + 1 - len(queues)])
-    return queues if order else dict(sorted(queues.items()))
+        ids += rows.values_list("pk", flat=True)[: MAX_SELECTED + 1 - len(ids)]
+    return list(dict.fromkeys(ids if order else sorted(ids)))
 
 
 def _run_on_many(
@@ -265,7 +288,9 @@ def _run_on_many(
                 following = progress.after(action, count, options.get("rate"))
                 if count:
                     rows = [row for row in batch if row.pk not in count.kept]
-                    following = _logged(model_admin, request, action, options, following, rows)
+                    entry = entry_of(request, action, options, progress.entry)
+                    log_batch(model_admin, request, entry, rows, done=following.done)
+                    following = replace(following, entry=entry.pk)
                     queues.update(options.get("into") or row.queue for row in rows)
             progress, kept = following, kept.plus(count)
     except (OperationalError, MqliteError, PermissionDenied) as error:
@@ -276,7 +301,7 @@ def _run_on_many(
             "left": progress.left,
             "error": error,
         }
-        model_admin.message_user(request, text, messages.ERROR)
+        model_admin.message_user(request, with_code(text), messages.ERROR)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
     if action.name == REDRIVE.name:
@@ -300,9 +325,14 @@ def _skipped(action: Action, progress: BulkProgress) -> list[str]:
         "%(count)d %(noun)s skipped: it has changed or was deleted in the meantime.",
         "%(count)d %(noun)s skipped: they have changed or were deleted in the meantime.",
     )
+    discarded = ngettext_lazy(
+        "%(count)d discarded %(noun)s left alone. To run it again, select it in the list.",
+        "%(count)d discarded %(noun)s left alone. To run them again, select them in the list.",
+    )
+    counts = {unfit: progress.unfit, changed: progress.changed, discarded: progress.discarded}
     return [
         text % {"count": count, "expected": action.expected}
-        for text, count in ((unfit, progress.unfit), (changed, progress.changed))
+        for text, count in counts.items()
         if count
     ]
 
@@ -339,50 +369,6 @@ def _with_delay(options: Options, progress: BulkProgress) -> Options:
     if not options.get("rate"):
         return options
     return {**options, "delay": max(0, progress.due - timing.now_ms()) / 1000}
-
-
-def _logged(
-    model_admin: BaseAdmin,
-    request: HttpRequest,
-    action: Action,
-    options: Options,
-    progress: BulkProgress,
-    rows: Sequence[Message],
-) -> BulkProgress:
-    """Write or update the one log entry of the action; return the progress with its id.
-
-    It is in the transaction of the batch, and has the number of messages so far.
-    """
-    user, text = cast("int", request.user.pk), action.log_text(options)
-    own = LogEntry.objects.filter(user=user, object_id=None, change_message__startswith=text)
-    entry = own.filter(pk=progress.entry).first() or LogEntry(
-        user_id=user,
-        content_type=ContentType.objects.get_for_model(Message),
-        action_flag=action.log_flag,
-        change_message=text,
-    )
-    selected = request.POST.getlist(ACTION_CHECKBOX_NAME)
-    if selects_all(request):
-        entry.object_repr = _matching(model_admin, request, progress.done)
-    elif len(selected) == 1:
-        # Logged as a message, because a redriven message is no longer a dead letter.
-        message = Message(pk=rows[0].pk, queue=rows[0].queue)
-        entry.object_id, entry.object_repr = str(message.pk), str(message)
-    else:
-        entry.object_repr = f"{progress.done} selected {_noun(model_admin)}"
-        entry.change_message += f" {format_ids([row.pk for row in rows])}."
-    entry.save()
-    return replace(progress, entry=entry.pk)
-
-
-def _matching(model_admin: BaseAdmin, request: HttpRequest, count: int) -> str:
-    query, noun = request.GET.urlencode(), _noun(model_admin)
-    text = f"{count} of the {noun} with {query}" if query else f"{count} of all {noun}"
-    return text[:200]
-
-
-def _noun(model_admin: BaseAdmin) -> str:
-    return "dead letters" if model_admin.model is DeadLetter else "messages"
 
 
 def _progress_page(

@@ -22,12 +22,11 @@ from ...monitoring.inspection.shown_mail import load_envelopes
 from ...types import State
 from ..formatting import age, joined, linked, shortened
 from ..marks import state_mark
+from ..words import shown_name
+from .causes import BY_ERROR
 from .content import content_of, has_masks
 from .page import MessagePage
 from .summary import call_of, phrase_of
-
-BY_ERROR = ("MaxDeliveryCountExceeded", "NotRetried", "TaskFailed", "StepFailed")
-"""The reasons that the error explains. A row names any other, such as "Discarded"."""
 
 if TYPE_CHECKING:
 
@@ -91,7 +90,7 @@ class MessageColumns(MessagePage):
     def listed_state(self, message: "ListedMessage") -> str:
         phrase = phrase_of(message, message.max_delivery_count or message.queue_attempts)
         if message.state == State.DEAD_LETTERED:
-            phrase = joined(phrase, shortened(message.error_class or message.dead_letter_reason))
+            phrase = joined(phrase, _failure_name(message))
         elif message.head is not None:
             head = linked(f"#{message.head}", self.url("change", message.head))
             phrase = format_html("{} {}", gettext("behind"), head)
@@ -100,7 +99,7 @@ class MessageColumns(MessagePage):
     @admin.display(description=_("error"))
     def error(self, letter: "ListedMessage") -> str:
         name, text = error_of(letter)
-        if letter.error_class not in (None, "Reject") and letter.dead_letter_reason not in BY_ERROR:
+        if _has_own_error(letter) and letter.dead_letter_reason not in (*BY_ERROR, name):
             name = joined(shortened(letter.dead_letter_reason), name)
         html = '{}: <span class="mqlite-quiet">{}</span>'
         return format_html(html, name, text) if text else name
@@ -120,6 +119,16 @@ class MessageColumns(MessagePage):
 
 def error_of(letter: "ListedMessage") -> tuple[str, str | None]:
     """Return the class and the text of the last error, or else the reason and its description."""
-    name = shortened(letter.error_class or letter.dead_letter_reason)
-    text = (not letter.error_class and letter.dead_letter_description) or letter.last_error_text
-    return name or gettext("no recorded error"), shortened(text and content_of(letter).error(text))
+    text = (not _has_own_error(letter) and letter.dead_letter_description) or letter.last_error_text
+    shown = content_of(letter).error(text) if text and text != letter.dead_letter_reason else None
+    return _failure_name(letter) or gettext("no recorded error"), shortened(shown)
+
+
+def _has_own_error(letter: Message) -> bool:
+    """Return whether the last error adds to the reason, which a Reject only repeats."""
+    return letter.error_class not in (None, "Reject")
+
+
+def _failure_name(letter: Message) -> str | None:
+    name = letter.error_class if _has_own_error(letter) else letter.dead_letter_reason
+    return shortened(shown_name(name, letter))

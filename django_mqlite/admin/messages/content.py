@@ -36,6 +36,7 @@ from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import format_progress
 from ..formatting import readable_body, readable_json
+from ..words import shown_text
 from .masking import CELERY_REPRS, MASK, KeyMask
 
 logger = get_logger("django_mqlite.admin")
@@ -95,7 +96,7 @@ class ContentView:
             and text.removeprefix("ContentDisallowed: ") == letter.dead_letter_description
         )
         show = self._shown if is_advice else self._shown_if_maskable
-        return show(lambda: self._masked(text), "error")
+        return show(lambda: self._masked(shown_text(text, letter)), "error")
 
     def stack(self, text: str) -> str | None:
         """Return the stack of the running handler, which quotes code but no values."""

@@ -23,6 +23,7 @@ from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
+from ...utils.task_terms import NAMES
 from ..base import FIELD, BaseAdmin, selects_all
 from ..formatting import LazyText, printable
 
@@ -152,11 +153,15 @@ def selects_waiting_runs(request: HttpRequest) -> bool:
 
 
 class ErrorFilter(TextFilter):
+    """Filter by a reason or an error class, as it is stored or as a task shows it."""
+
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if self.value() == NO_VALUE:
             return queryset.filter(
                 Q((f"{self.column}__in", [NO_VALUE, ""])) | Q((self.column, None))
             )
+        if stored := [name for name, shown in NAMES.items() if shown == self.value()]:
+            return queryset.filter(Q((f"{self.column}__in", [*stored, self.value()])))
         return super().queryset(request, queryset)
 
 

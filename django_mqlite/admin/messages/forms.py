@@ -7,7 +7,7 @@ from typing import Any
 from django import forms
 from django.contrib import messages
 from django.contrib.admin.models import ADDITION, CHANGE
-from django.core.exceptions import PermissionDenied, ValidationError
+from django.core.exceptions import PermissionDenied
 from django.db import OperationalError
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext
@@ -22,6 +22,7 @@ from ...models import DeadLetter, Message, Subscription
 from ...transactions import write_transaction
 from ...types import State
 from ..base import BaseAdmin, log
+from ..formatting import with_code
 from ..words import has_task_words
 from .action_feedback import warn_of_gone, warn_of_unserved
 from .actions import REDRIVE
@@ -157,10 +158,11 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
             with write_transaction(Message.objects.database):
                 copy = DeadLetter.objects.redrive_with(id, data)
                 if copy is not None:
-                    text = f"Redriven with an edited body as #{copy.pk}."
+                    verb = "Retried" if has_task_words(letter) else "Redriven"
+                    text = f"{verb} with an edited body as #{copy.pk}."
                     log(request, [Message(pk=id, queue=letter.queue)], CHANGE, text)
         except REFUSALS as error:
-            form.add_error(None, ValidationError(str(error)))
+            form.add_error(None, with_code(str(error)))
         else:
             return _after_redrive(model_admin, request, letter, copy)
     return model_admin.render(
@@ -240,7 +242,7 @@ def enqueue(model_admin: BaseAdmin, request: HttpRequest) -> HttpResponse:
         try:
             stored = _enqueued(model_admin, request, form)
         except REFUSALS as error:
-            form.add_error(None, ValidationError(str(error)))
+            form.add_error(None, with_code(str(error)))
         else:
             return _after_enqueue(model_admin, request, stored)
     return model_admin.render(
@@ -292,7 +294,7 @@ def check_visible(model_admin: BaseAdmin, request: HttpRequest, stored: list[Mes
         message.replaced or not model_admin.get_object(request, str(message.pk))
         for message in stored
     ):
-        raise ValueError(gettext("You may not enqueue this message."))
+        raise ValueError(gettext("You may not enqueue this work."))
 
 
 def report_enqueued(model_admin: BaseAdmin, request: HttpRequest, message: Message) -> None:
@@ -301,7 +303,7 @@ def report_enqueued(model_admin: BaseAdmin, request: HttpRequest, message: Messa
     if message.replaced:
         text = gettext("Replaced %(message)s, which was not due yet.")
     elif message.duplicate:
-        text = gettext("Not enqueued: the queue already has this message as %(message)s.")
+        text = gettext("Not enqueued: the queue already has this work as %(message)s.")
         level = messages.WARNING
     model_admin.message_user(request, text % {"message": message}, level)
 

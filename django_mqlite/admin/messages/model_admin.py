@@ -13,6 +13,7 @@ from django.http.response import HttpResponseBase
 from django.shortcuts import redirect
 from django.urls import URLPattern, path, register_converter
 from django.urls.converters import IntConverter
+from django.utils.html import format_html
 from django.utils.http import urlencode
 from django.utils.translation import gettext_lazy as _
 
@@ -29,11 +30,12 @@ from ...queue.support.task_names import is_whole_name
 from ...types import Page, State
 from ...utils.validation import clamped
 from ..base import selects_all
-from ..formatting import LazyText, printable
 from .actions import ACTIONS, ACTIVATE, DISCARD, FOR_TASKS, MESSAGE_ACTIONS, Action, is_permitted
 from .bulk_actions import act_on_many
+from .causes import CAUSE
 from .columns import MessageColumns
 from .content import content_of, has_masks
+from .filter_labels import looked_for
 from .filters import (
     CONTAINS,
     ContentsFilter,
@@ -56,7 +58,7 @@ from .page import admin_hooks, sequence_number
 from .search_by_recipient import is_visible_match, searched_address
 from .search_by_task import needs_task_filter, searched_tasks_of, task_choices
 from .single_actions import act_on_message
-from .tabs import STATE_LABELS, state_tabs
+from .tabs import state_tabs
 
 
 class SequenceNumberConverter(IntConverter):
@@ -84,9 +86,9 @@ def _bulk_action(action: Action) -> Any:
             model_admin.message_user(request, text, messages.WARNING)
             return None
         matching = model_admin.viewable(request, queryset)
-        if page := act_on_many(model_admin, request, matching, action.worded()):
-            page.context_data["looked_for"] = model_admin.looked_for(request)  # type: ignore[index]
-        elif model_admin.fixed_state and selects_all(request) and "error_class" in request.GET:
+        page = act_on_many(model_admin, request, matching, action.worded())
+        is_of_one_error = model_admin.fixed_state and {"error_class", CAUSE} & {*request.GET}
+        if not page and is_of_one_error and selects_all(request):
             # The list of that error is empty now, so show the other errors.
             kept = {"queue": request.GET.getlist("queue")}
             return redirect(f"{request.path}?{urlencode(kept, doseq=True)}")
@@ -95,12 +97,6 @@ def _bulk_action(action: Action) -> Any:
     run.__name__ = action.name
     label = worded_lazy(FOR_TASKS.get(action, action).label_for_selected, action.label_for_selected)
     return admin.action(run, description=label)
-
-
-def _label_of(parameter: str, value: str) -> str:
-    if parameter == "runs":
-        return str(RUN_REASONS.get(value, value))
-    return str(STATE_LABELS.get(value, value)) if parameter == "state" else value
 
 
 class BaseMessageAdmin(MessageColumns):
@@ -168,36 +164,25 @@ class BaseMessageAdmin(MessageColumns):
         """Return the additions to the context of the list."""
         if extension_for(MAIL) and self.has_view_body_permission(request):
             changelist.search_help_text = f"{self.search_help_text}, {_('email address')}"
-        looked_for = self.looked_for(request)
+        filters = looked_for(self, request)
         is_exact = not (self._searches_contents(request) or needs_task_filter(request))
-        offers_all = is_exact and (looked_for or self.fixed_state)
+        offers_all = is_exact and (filters or self.fixed_state)
         actions = [action.worded() for action in self.offered_in_list(request) if offers_all]
         is_gone = list(request.GET) == [SEARCH_VAR] and not changelist.result_list
         return {
             "actions_for_all": {action: action.label_for_all for action in actions},
-            "looked_for": looked_for,
+            "looked_for": filters,
             "may_omit_tasks": searched_tasks_of(request).may_omit_tasks,
             "may_omit_mail": searched_address(request) and not self._sees_contents(request),
             "gone": is_gone and self._absence_of_searched(request),
         }
-
-    def looked_for(self, request: HttpRequest) -> list[tuple[LazyText, str]]:
-        """Return label and value of the search and of each filter of the list."""
-        filters: Any = self.get_list_filter(request)
-        labels: dict[str, LazyText] = {SEARCH_VAR: _("search")}
-        labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
-        return [
-            (label, printable(_label_of(name, value)))
-            for name, label in labels.items()
-            if (value := request.GET.get(name))
-        ]
 
     def _absence_of_searched(self, request: HttpRequest) -> str:
         """Return what became of the message whose number is searched, if it is gone."""
         number = sequence_number((request.GET.get(SEARCH_VAR) or "").strip().removeprefix("#"))
         if number is None or self.get_object(request, str(clamped(number))) is not None:
             return ""
-        return f"#{number}: {self.absence_of(request, number)}"
+        return format_html("#{}: {}", number, self.absence_of(request, number))
 
     def offered_in_list(self, request: HttpRequest) -> list[Action]:
         """Return the actions that are possible with the filters of the list."""

@@ -23,8 +23,11 @@ from ...monitoring.inspection.task_warnings import stack_of
 from ...timing import moment
 from ...types import UNFINISHED, State
 from ...utils.formatting import TASK_TYPES, is_retrying
-from ..formatting import clock_time, preformatted, printable, time_with_age, with_links
+from ...utils.json_walk import walk
+from ...utils.task_terms import name_for_task
+from ..formatting import clock_time, preformatted, printable, time_with_age, with_code, with_links
 from ..marks import state_mark
+from ..words import has_task_words
 from .actions import ACTIONS
 from .attempts import attempts_context, emphasized
 from .content import ContentView, content_of
@@ -145,8 +148,8 @@ class MessagePage(MessageRows):
         whether a message has it.
         """
         if not self.may_view_every_row(request):
-            return gettext("is not among the messages that you may view")
-        return printable(Message.objects.explain(number, quote_errors=False).text)
+            return gettext("is not among the rows that you may view")
+        return with_code(Message.objects.explain(number, quote_errors=False).text)
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
@@ -174,8 +177,9 @@ class MessagePage(MessageRows):
         letters = self.admin_of(DeadLetter)
         error = message.state == State.DEAD_LETTERED and message.error_class
         if error and isinstance(letters, MessageRows) and letters.has_view_permission(request):
-            text = gettext("All with %(error)s") % {"error": error}
-            links["similar"] = letters.linked(text, error_class=error)
+            name = name_for_task(error) if has_task_words(message) else error
+            text = gettext("All with %(error)s") % {"error": name}
+            links["similar"] = letters.linked(text, error_class=name)
         return links
 
     def _explanation(self, request: HttpRequest, message: Message) -> dict[str, Any]:
@@ -190,8 +194,12 @@ class MessagePage(MessageRows):
             list(filter(None, named)),
             explanation.facts.get("worker_lives") is not None,
         )
+        facts = [explanation.facts]
+        if (head := explanation.facts.get("head")) and "`" in explanation.text:
+            facts.append(Message.objects.explain(head).facts)  # the text quotes its error too
+        text = with_code(explanation.text, [item for _, item in walk(list(map(dict, facts)))])
         return {
-            "explanation": with_links(explanation.text, ids, lambda id: self.url("change", id)),
+            "explanation": with_links(text, ids, lambda id: self.url("change", id)),
             "stack": has_worker and _stack_of(message),
         }
 

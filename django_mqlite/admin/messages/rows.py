@@ -1,6 +1,7 @@
 """The stored fields on a message's page. message/shown_fields.py lists them."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from django.contrib import admin
@@ -14,13 +15,15 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...fields import EpochMillisecondsField
-from ...message import CELERY, TASK
+from ...handlers.vocabulary import worded_lazy
+from ...message import CELERY
 from ...message.shown_fields import View, shown_fields
 from ...models import Message, Queue
 from ...task_facts import is_task
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import (
+    TASK_TYPES,
     debounce_limit,
     format_duration,
     format_time,
@@ -33,9 +36,10 @@ from ..formatting import (
     printable,
     time_with_age,
 )
+from ..words import shown_name
 from .content import content_of
 
-TEXT_ROWS = ("subject", "message_id", "reply_to", "content_type")
+TEXT_ROWS = ("subject", "reply_to", "content_type")
 
 ROWS = {
     "group_id": "shown_group",
@@ -71,6 +75,10 @@ class MessageRows(BaseAdmin):
     @admin.display(description=_("group id"))
     def shown_group(self, message: Message) -> str:
         return self.linked(message.group_id, queue=message.queue, group=message.group_id or "")
+
+    @admin.display(description=worded_lazy(_("deduplication id"), _("message id")))
+    def shown_message_id(self, message: Message) -> str:
+        return printable(message.message_id or "")
 
     @admin.display(description=_("unique key"))
     def shown_unique_key(self, message: Message) -> str:
@@ -111,7 +119,7 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("reason"))
     def shown_dead_letter_reason(self, message: Message) -> str:
-        return printable(message.dead_letter_reason or "")
+        return shown_name(message.dead_letter_reason, message)
 
     @admin.display(description=_("description"))
     def shown_description(self, message: Message) -> str:
@@ -120,6 +128,8 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("attempts used"))
     def deliveries(self, message: Message) -> str:
+        if message.content_type == CELERY:  # its max_retries applies, not the queue's limit
+            return str(message.delivery_count + _celery_retries(message))
         limit = max_attempts(message)
         return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
 
@@ -134,7 +144,7 @@ class MessageRows(BaseAdmin):
             if until > now
             else gettext("expired at %(until)s, waiting for the reaper")
         )
-        if message.content_type in (TASK, CELERY):  # the explanation above reports a late worker
+        if message.content_type in TASK_TYPES:  # the explanation above reports a late worker
             text = gettext("for %(held)s")
         return format_html("{}, {}", self.linked_worker(message), text % facts)
 
@@ -154,6 +164,13 @@ def max_attempts(message: Message) -> int:
     """Return the message's own limit, or else its queue's."""
     limits = Queue.objects.filter(name=message.queue).values_list("max_delivery_count", flat=True)
     return message.max_delivery_count or limits.first() or 0
+
+
+def _celery_retries(message: Message) -> int:
+    """Return the earlier attempts of a Celery task, each of which was a message of its own."""
+    with suppress(ArithmeticError, LookupError, RecursionError, TypeError, ValueError):
+        return int(message.data["headers"]["retries"])
+    return 0
 
 
 def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:

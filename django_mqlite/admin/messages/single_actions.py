@@ -59,7 +59,8 @@ def act_on_message(
             action,
             question=action.question % {"count": 1},
             button=action.confirm,
-            details=[printable(": ".join(filter(None, (str(message), message.subject))))],
+            subject=printable(message.subject or ""),
+            place=str(message),
             hidden=[("lease", request.POST.get("lease", ""))],
             back=model_admin.page_or_list_url(request, id),
         )

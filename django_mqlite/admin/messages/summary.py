@@ -13,6 +13,7 @@ from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import is_retrying
 from ..formatting import age, joined, printable, rough, shortened
+from ..words import shown_name
 from .content import content_of
 
 MAX_ARGUMENTS = 120
@@ -41,7 +42,7 @@ def phrase_of(message: Message, max_attempts: int) -> str:
     if is_retrying(message):
         text = gettext("%(error)s in attempt %(count)s of %(limit)s")
         words = {"count": message.delivery_count, "limit": max_attempts}
-        error = shortened(message.error_class)
+        error = shortened(shown_name(message.error_class, message))
         # A plain message can be abandoned without an error, so its last one may be older.
         is_last = error and is_call(message)
         return joined(_due(message), text % {"error": error, **words} if is_last else error)
@@ -77,7 +78,7 @@ def reason_of(letter: Message) -> str:
     return {
         "MaxDeliveryCountExceeded": exhausted % {"count": count},
         "NotRetried": gettext("with an error that is not retried"),
-        "TaskFailed": gettext("with no retries left"),
+        "TaskFailed": gettext("with an error that Celery did not retry"),
         "StepFailed": gettext("because a step failed"),
         "ContentDisallowed": gettext("because its format is not accepted"),
         "TTLExpired": gettext("because it expired"),

@@ -1,6 +1,7 @@
 """The rows at the top of the overview: what is wrong, where, and what to open or do."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from django.http import HttpRequest
@@ -11,9 +12,10 @@ from django.utils.translation import gettext_lazy as _
 from ...models import DeadLetter
 from ...monitoring.health.rules import TASK, Finding
 from ...types import State
-from ..formatting import grouped, printable
+from ..formatting import grouped, joined, printable, with_code
 from ..marks import ALARM, FINE, WARNING, mark
 from ..messages.page import MessagePage
+from ..unserved import by_cause
 from ..words import TITLES, ngettext_lazy
 from .situation import Situation, Urls
 
@@ -23,6 +25,7 @@ MAX_NAMED = 5
 MAX_ROWS = 10
 
 LEVELS = {ALARM: _("Problem"), WARNING: _("Warning"), FINE: _("OK")}
+HEALTH = with_code("`manage.py mqlite health`")
 OPEN = _("Details")
 CAUSES = {"task_fails": _("Traceback"), "hung": _("Stack"), "long_running": _("Stack")}
 """The links that replace the advice, because the page of the call shows the cause."""
@@ -43,7 +46,7 @@ class Notice(NamedTuple):
 
     @property
     def text(self) -> str:
-        return printable(" · ".join(filter(None, self.details)))
+        return joined(*self.details)
 
 
 def notices(
@@ -51,15 +54,22 @@ def notices(
 ) -> list[Notice]:
     """Return the rows, the worst first. `messages` is the site's admin of messages, if any."""
     may_view = isinstance(messages, MessagePage) and messages.has_view_permission(request)
-    if may_view and not messages.hides_rows(request):
-        rows = [_with_cause(finding, situation, urls) for finding in situation.findings]
-    else:  # the cause may name any task or message
-        rows = list(dict.fromkeys(_titled(finding, urls) for finding in situation.findings))
+    shows_causes = may_view and not messages.hides_rows(request)  # they may name any task
+    rows: list[Notice] = []
+    for code, findings in groupby(situation.findings, lambda finding: finding.rule.code):
+        if code == "unserved":
+            rows += _unserved({f.details.queue: str(f.details) * shows_causes for f in findings})
+        elif code in ("not_loaded", "overdue") and not situation.has_live_worker:
+            rows.append(_undispatched(list(findings), urls))
+        elif shows_causes:
+            rows += [_with_cause(finding, situation, urls) for finding in findings]
+        else:
+            rows = list(dict.fromkeys([*rows, *(_titled(finding, urls) for finding in findings)]))
     rows += _of_calls(request, messages, situation) if may_view else _counted_calls(situation)
     rows += [*jumps, *_others(situation, urls)]
     if more := rows[MAX_ROWS:]:
         title = gettext("%(count)s more") % {"count": grouped(len(more))}
-        rows[MAX_ROWS:] = [Notice(title, ["manage.py mqlite health"], level=more[0].level)]
+        rows[MAX_ROWS:] = [Notice(title, [HEALTH], level=more[0].level)]
     return rows or [_without_problems(situation.health.recent_dead_letters, urls)]
 
 
@@ -73,6 +83,24 @@ def _without_problems(failed: int, urls: Urls) -> Notice:
     return Notice(text % {"count": failed}, links=[(TITLES[DeadLetter], urls.dead_letters)])
 
 
+def _unserved(reports: Mapping[str, str]) -> Iterator[Notice]:
+    for queues, advice in by_cause(reports):
+        text = ngettext(
+            "no worker serves queue %(names)s", "no worker serves queues %(names)s", len(queues)
+        )
+        yield _named(text, queues)._replace(level=ALARM, advice=with_code(advice))
+
+
+def _undispatched(findings: Sequence[Finding], urls: Urls) -> Notice:
+    """Return one row for the schedules that have stopped because no worker is running."""
+    notice = _titled(findings[0], urls)._replace(advice=with_code(findings[0].details.advice))
+    if len(findings) == 1:
+        return notice
+    names = [printable(finding.details.schedule) for finding in findings]
+    title = _named(gettext("no worker runs the schedules %(names)s"), names).title
+    return notice._replace(title=title)
+
+
 def _titled(finding: Finding, urls: Urls) -> Notice:
     rule, problem, is_problem = finding
     title = capfirst(str(rule.title)) % {"queue": problem.queue, "schedule": problem.schedule}
@@ -82,16 +110,19 @@ def _titled(finding: Finding, urls: Urls) -> Notice:
 
 def _with_cause(finding: Finding, situation: Situation, urls: Urls) -> Notice:
     rule, problem, _is_problem = finding
-    notice = _titled(finding, urls)._replace(details=[problem.text])
+    error = problem.text.partition(": ")[2] if rule.code == "failing" else ""
+    names = problem.task, problem.schedule, error
+    notice = _titled(finding, urls)._replace(details=[with_code(problem.text, names)])
     links = list(notice.links)
     if problem.message:
         links = [(CAUSES.get(rule.code, OPEN), urls.of_message(problem.message))]
     if rule.scope == TASK:
         title, _colon, cause = problem.text.removesuffix(".").partition(": ")
-        notice = notice._replace(title=printable(title), details=[_queue(problem.queue), cause])
+        details = [_queue(problem.queue), with_code(cause, names)]
+        notice = notice._replace(title=printable(title), details=details)
         if situation.count(problem.queue, State.DEAD_LETTERED):
             links.append((TITLES[DeadLetter], urls.of_dead_letters(problem.queue)))
-    advice = "" if problem.message and rule.code in CAUSES else printable(problem.advice)
+    advice = "" if problem.message and rule.code in CAUSES else with_code(problem.advice, names)
     return notice._replace(links=links, advice=advice)
 
 
@@ -108,8 +139,9 @@ def _of_calls(request: HttpRequest, admin: MessagePage, situation: Situation) ->
     visible = set(admin.viewable(request, rows).values_list("pk", flat=True))
     for warning in (warning for warning in warnings if warning.id in visible):
         more = gettext("%(count)s more") % {"count": grouped(warning.calls - 1)}
+        name = warning.task.rpartition(".")[2]
         yield Notice(
-            printable(f"{warning.task.rpartition('.')[2]} {warning.text}"),
+            with_code(f"{name} {warning.text}", [name]),
             [_queue(warning.queue), f"#{warning.id}", more * (sees_all and warning.calls > 1)],
             [(CAUSES.get(warning.code, OPEN), admin.url("change", warning.id))],
         )
@@ -119,7 +151,7 @@ def _of_calls(request: HttpRequest, admin: MessagePage, situation: Situation) ->
 def _counted_calls(situation: Situation) -> Iterator[Notice]:
     if count := sum(warning.calls for warning in situation.health.task_warnings):
         text = ngettext("%(count)s call may be stuck", "%(count)s calls may be stuck", count)
-        yield Notice(text % {"count": grouped(count)}, ["manage.py mqlite health"])
+        yield Notice(text % {"count": grouped(count)}, [HEALTH])
 
 
 def _others(situation: Situation, urls: Urls) -> Iterator[Notice]:
@@ -142,6 +174,6 @@ def _others(situation: Situation, urls: Urls) -> Iterator[Notice]:
         yield Notice(text % {"count": grouped(count)}, links=[(OPEN, urls.schedules)])
 
 
-def _named(text: str, queues: Sequence[str]) -> Notice:
-    names = ", ".join(queues[:MAX_NAMED]) + ", …" * (len(queues) > MAX_NAMED)
+def _named(text: str, items: Sequence[str]) -> Notice:
+    names = ", ".join(items[:MAX_NAMED]) + ", …" * (len(items) > MAX_NAMED)
     return Notice(capfirst(text) % {"names": names})

@@ -84,6 +84,10 @@ class Situation:
         """The findings, without the warnings about calls, which not every user may see."""
         return [finding for finding in self.health.findings if finding.rule.kind != HINT]
 
+    @property
+    def has_live_worker(self) -> bool:
+        return any(worker.worker not in self.health.lost_workers for worker in self.workers)
+
     def count(self, queue: str, state: State) -> int:
         return sum(row.stats.counts[state] for row in self.overviews if row.stats.queue == queue)
 

@@ -5,14 +5,23 @@ from typing import Any
 
 from django import forms
 from django.core.exceptions import ValidationError
+from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from ...limits import read_rate
+from ...models import Queue
 from ...timing import milliseconds
 from ...utils.validation import MAX_INTEGER
 from ..base import validated
+from ..formatting import exact
+
+DURATIONS = (
+    "lock_duration_ms", "backoff_base_ms", "backoff_max_ms", "default_ttl_ms", "dedup_window_ms",
+    "retain_completed_ms",
+)  # fmt: skip
 
 LABELS: Mapping[str, Any] = {
+    **{f.name: capfirst(f.verbose_name) for f in Queue._meta.fields if f.name in DURATIONS},
     "max_delivery_count": _("Maximum attempts"),
     "dead_letter_on_expire": _("Keep expired work as failed"),
     "retain_completed_ms": _("Keep completed work for"),
@@ -20,7 +29,24 @@ LABELS: Mapping[str, Any] = {
     "dlq_max_count": _("Failed work: maximum count"),
     "dlq_max_bytes": _("Failed work: maximum bytes"),
 }
-"""The labels that replace the model's, because they also have to suit tasks."""
+"""The labels that replace the model's, to suit tasks and durations in any unit."""
+
+
+class DurationField(forms.Field):
+    """A duration such as "90 d" or a number of seconds; its value is in milliseconds."""
+
+    def __init__(self, *, min_value: float = 0, **options: Any) -> None:
+        options.pop("max_value", None)  # milliseconds() has the same maximum
+        super().__init__(**options | {"widget": forms.TextInput})
+        self.minimum = round(min_value * 1000)
+
+    def prepare_value(self, value: Any) -> Any:
+        return exact(value) if isinstance(value, int) else value
+
+    def to_python(self, value: Any) -> int | None:
+        if value in self.empty_values:
+            return None
+        return validated(milliseconds, value, str(self.label), minimum=self.minimum)
 
 
 class LimitField(forms.IntegerField):
@@ -58,16 +84,21 @@ class LimitField(forms.IntegerField):
 
 
 class AgeLimitField(LimitField):
-    """A limit in seconds, stored in milliseconds."""
+    """A limit such as "90 d", stored in milliseconds."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options | {"widget": forms.TextInput})
 
     def to_python(self, value: Any) -> Any:
-        return forms.FloatField(required=False).clean(value)
+        return (
+            -1 if str(value).strip() == "-1" else DurationField(label=self.label).to_python(value)
+        )
+
+    def has_changed(self, initial: Any, data: Any) -> bool:
+        return forms.Field.has_changed(self, initial or None, data)
 
     def shown(self, value: int) -> Any:
-        return value / 1000 if value % 1000 else value // 1000
-
-    def checked(self, number: Any) -> int:
-        return validated(milliseconds, number, str(self.label), minimum=1)
+        return exact(value)
 
 
 class RateField(forms.CharField):
@@ -104,6 +135,7 @@ class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
             "retain_completed_ms": _("0 keeps only the results of tasks.")
         }
         field_classes: Mapping[str, type[forms.Field]] = {
+            **dict.fromkeys(DURATIONS, DurationField),
             "dlq_max_age_ms": AgeLimitField,
             "dlq_max_count": LimitField,
             "dlq_max_bytes": LimitField,

@@ -24,7 +24,7 @@ from ...models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ...transactions import write_transaction
 from ...types import QueueConfig, State
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import LazyText
+from ..formatting import LazyText, exact
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
 from ..overview.context import overview_context
@@ -61,10 +61,10 @@ def _readable(column: str, *, zero: "LazyText | None" = None) -> Callable[..., s
 
 
 def _number(column: str, value: int) -> str:
-    """Return the value of an option. Durations are in seconds, as in MQLITE["QUEUES"]."""
+    """Return the value of an option."""
     if value == -1:
         return gettext("unbounded")
-    return f"{value / 1000:,.15g} s" if column.endswith("_ms") else f"{value:,}"
+    return exact(value) if column.endswith("_ms") else f"{value:,}"
 
 
 class QueueAdmin(BaseAdmin):
@@ -124,9 +124,12 @@ class QueueAdmin(BaseAdmin):
         situation = Situation.read(names, restricted=is_restricted)
         tasks, calls, urls = self.admin_of(Task), self.admin_of(Message), self._urls(request)
         jumps = tasks.notices(request, situation) if isinstance(tasks, TaskAdmin) else []
+        rows = notices(request, calls, situation, urls, jumps)
+        is_unserved = any(finding.rule.code == "unserved" for finding in situation.findings)
         return {
             **overview_context(situation, urls, request.GET.dict()),
-            "notices": notices(request, calls, situation, urls, jumps),
+            "notices": rows,
+            "has_advice": is_unserved and any(row.advice for row in rows),
             "workers": worker_rows(request, calls, situation, urls),
             "worker_summary": worker_summary(situation),
             "failed": FAILED,

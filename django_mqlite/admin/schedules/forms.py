@@ -1,6 +1,7 @@
 """The admin's forms that add, change and delete schedules of tasks marked as schedulable."""
 
 import json
+import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
@@ -11,6 +12,7 @@ from django.contrib.admin.models import ADDITION, CHANGE, DELETION
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils import translation
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -22,14 +24,18 @@ from ...message.former_names import current_path
 from ...models import Message, Schedule
 from ...recurrence import CATCH_UP, OVERLAP
 from ...schedules.control import RUNTIME_KEY
+from ...timing import milliseconds
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
+from ...utils.formatting import DAY, HOUR, MINUTE, SECOND, format_duration
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import printable
+from ..formatting import exact, printable, with_code
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
 
 JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
+
+INTERVALS = {MINUTE: _("every minute"), HOUR: _("every hour"), DAY: _("every day")}
 
 
 def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
@@ -128,6 +134,21 @@ def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
     return gettext("hidden") if text is None else printable(" ".join(text.split()))
 
 
+def in_words(definition: str) -> str:
+    """Return "every 3600 s" as "every hour", and other definitions unchanged."""
+    if not (match := re.fullmatch(r"every (\d+) s(?: \+ ([\d.]+) s)?(.*)", definition)):
+        return definition
+    ms = int(match[1]) * SECOND
+    text = gettext("every %(time)s") % {"time": format_duration(ms, units=4)}
+    phase = f" + {exact(milliseconds(match[2], 'phase'))}" if match[2] else ""
+    return f"{INTERVALS.get(ms, text)}{phase}{match[3]}"
+
+
+def _logged(status: ScheduleStatus) -> str:
+    with translation.override(None):
+        return f"{status.target}, {in_words(status.definition)}"
+
+
 class ScheduleFormsAdmin(BaseAdmin):
     """The pages that add, change and delete a schedule."""
 
@@ -159,7 +180,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         try:
             tasks = self.schedulable_tasks(request)
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
-            return self._to_list(request, str(error), messages.ERROR)
+            return self._to_list(request, with_code(str(error)), messages.ERROR)
         if not tasks:
             text = gettext("No task allows schedules: add @task_options(schedulable=True) to one.")
             return self._to_list(request, text, messages.WARNING)
@@ -174,7 +195,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         row = Schedule(key=RUNTIME_KEY + status.name)
         if not self.is_visible(request, row.pk):
             raise ValueError(gettext("A schedule with this name would be hidden from you."))
-        log(request, [row], ADDITION, f"Added: {status.target}, {status.definition}.")
+        log(request, [row], ADDITION, f"Added: {_logged(status)}.")
 
     def change_view(
         self, request: HttpRequest, object_id: str, *args: Any, **options: Any
@@ -186,8 +207,8 @@ class ScheduleFormsAdmin(BaseAdmin):
             return HttpResponseRedirect(self.url("changelist"))
         initial = {"catch_up": CATCH_UP[0], "overlap": OVERLAP[0], **(status.options or {})}
         initial["task"] = current_path(status.target, get_known_tasks())
-        if "every" in initial:
-            initial["every"] = str(initial["every"])
+        with suppress(KeyError, TypeError, ValueError):  # the form can repair a damaged record
+            initial["every"] = exact(milliseconds(initial["every"], "every"))
         data = request.POST if request.method == "POST" else None
         form = ScheduleForm(data, initial=initial, tasks=self.schedulable_tasks(request))
         del form.fields["name"]
@@ -207,7 +228,7 @@ class ScheduleFormsAdmin(BaseAdmin):
     def _change(self, request: HttpRequest, row: Schedule, form: ScheduleForm) -> None:
         status = Schedule.objects.change_schedule(str(row), **form.options())
         fields = ", ".join(form.changed_data) or "nothing"
-        log(request, [row], CHANGE, f"Changed {fields}: {status.target}, {status.definition}.")
+        log(request, [row], CHANGE, f"Changed {fields}: {_logged(status)}.")
 
     def delete_view(
         self, request: HttpRequest, object_id: str, *args: Any, **options: Any

@@ -1,6 +1,5 @@
 """Admin of recurring schedules: next and last runs, pausing, resuming and running now."""
 
-import re
 from itertools import islice
 from typing import Any
 
@@ -10,10 +9,10 @@ from django.contrib.admin.utils import quote
 from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.html import format_html
 from django.utils.http import urlencode
-from django.utils.text import Truncator
+from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext
-from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules
@@ -23,18 +22,15 @@ from ...schedules.control import RUNTIME_KEY, SCHEDULE_ROWS, record_key
 from ...schedules.statuses import schedule_names, statuses_of
 from ...transactions import write_transaction
 from ...types import Explanation, ScheduleStatus
-from ...utils.formatting import DAY, HOUR, MINUTE, SECOND, format_duration
 from ..base import log, nothing_changed
-from ..formatting import age, printable
+from ..formatting import age, printable, with_code
 from ..marks import ALARM, WARNING, mark, state_word
 from ..messages.content import has_masks
 from ..messages.forms import REFUSALS
-from .forms import ScheduleFormsAdmin, has_lost_its_task, is_for_one_of, shown_arguments
+from .forms import ScheduleFormsAdmin, has_lost_its_task, in_words, is_for_one_of, shown_arguments
 
 MAX_ARGUMENTS = 200
 """The most characters of a schedule's arguments in the list."""
-
-INTERVALS = {MINUTE: _("every minute"), HOUR: _("every hour"), DAY: _("every day")}
 
 
 class ScheduleAdmin(ScheduleFormsAdmin):
@@ -83,7 +79,7 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             tasks = self.schedulable_tasks(request) if any(s.options for s in statuses) else set()
             rows = [self._row(request, status, tasks) for status in statuses]
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
-            return {"rows": [], "error": printable(str(error))}
+            return {"rows": [], "error": with_code(str(error))}
         return {
             "rows": rows,
             "pages": {
@@ -125,13 +121,14 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         arguments = shown_arguments(status, permitted=may_view_bodies)
         code = status.explanation.code
         text = gettext("paused") if code == "paused" else text
+        label = format_html("<span>{}</span>", with_code(capfirst(text), [error]))
         shape = ALARM if code == "failing" else WARNING
         return {
             "status": status,
             "target": printable(status.target),
             "arguments": Truncator(arguments).chars(MAX_ARGUMENTS),
-            "definition": _in_words(status.definition),
-            "next": age(status.next_run) if code == "waiting" else mark(shape, printable(text)),
+            "definition": in_words(status.definition),
+            "next": age(status.next_run) if code == "waiting" else mark(shape, label),
             "first": age(status.next_run) if code in ("not_started", "changed") else "",
             "last_state": _became(outcome) if outcome else "",
             "last": age(status.last_run),
@@ -185,7 +182,7 @@ def _run(name: str) -> Done:
     if message is None:
         return "", refused, ""
     text = gettext("#%(id)d enqueued for schedule %%(name)s.") % {"id": message.pk}
-    return text, refused, f"Run now as message #{message.pk}."
+    return text, refused, f"Run now as #{message.pk}."
 
 
 ACTIONS = {
@@ -201,13 +198,4 @@ def _became(outcome: Explanation) -> str:
     state = outcome.facts["state"]
     if outcome.code == "backing_off":
         return mark(RETRYING, gettext("retrying"))
-    return mark(state, state_word(state)) if state else printable(outcome.text)
-
-
-def _in_words(definition: str) -> str:
-    """Return "every 3600 s" as "every hour", and other definitions unchanged."""
-    if not (match := re.fullmatch(r"every (\d+) s(.*)", definition)):
-        return definition
-    ms = int(match[1]) * SECOND
-    text = gettext("every %(time)s") % {"time": format_duration(ms, units=4)}
-    return f"{INTERVALS.get(ms, text)}{match[2]}"
+    return mark(state, state_word(state)) if state else with_code(outcome.text)

@@ -23,6 +23,7 @@ from ...queue.sending.destination import prepare_destination
 from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
 from ..base import log
+from ..formatting import with_code
 from ..messages.forms import REFUSALS, check_visible, report_enqueued
 from .base import BaseTaskAdmin
 from .form_fields import argument_field, shown_default
@@ -111,7 +112,7 @@ def run_view(model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask) 
         try:
             id = _run(model_admin, request, task, form.cleaned_data)
         except REFUSALS as error:
-            form.add_error(None, ValidationError(str(error)))
+            form.add_error(None, with_code(str(error)))
         else:
             return HttpResponseRedirect(_next_url(model_admin, request, task, id))
     note = gettext("The task is enqueued in queue %(queue)s. An empty field uses the default.")

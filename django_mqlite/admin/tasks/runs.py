@@ -21,6 +21,7 @@ from ...monitoring.statistics.task_stats import TaskStats
 from ...timing import moment
 from ...types import State
 from ...utils.formatting import format_precise_duration
+from ...utils.task_terms import name_for_task
 from ..formatting import age, linked, printable
 from ..marks import mark
 from ..messages.attempts import failed_attempts
@@ -44,7 +45,10 @@ def error_classes(
         return {}
     rows = message_admin.get_queryset(request).only("queue", "subject", "error_class")
     messages = _visible(request, message_admin, rows, names)
-    return {names[id]: printable(message.error_class or "") for id, message in messages.items()}
+    return {
+        names[id]: printable(name_for_task(message.error_class or ""))
+        for id, message in messages.items()
+    }
 
 
 def _visible(
@@ -81,7 +85,7 @@ def runs_of(
         context["failure"] = row(failure)
         if message := messages.get(failure.id):
             context["error"] = next(reversed(failed_attempts(message)), None)
-            context["reason"] = printable(message.dead_letter_reason or "")
+            context["reason"] = printable(name_for_task(message.dead_letter_reason or ""))
     return context
 
 

@@ -14,8 +14,8 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
-from ...admin.formatting import printable
-from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, Options, is_permitted
+from ...admin.formatting import printable, with_code
+from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, RETRY, Options, is_permitted
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
 from ...admin.messages.single_actions import act_on_message
@@ -42,7 +42,7 @@ def _cancel(runs: Sequence[Message], options: Options) -> BulkCount:
     return BulkCount(is_stored)
 
 
-RESUME = replace(REDRIVE, label=_("Resume"))
+RESUME = replace(RETRY, label=_("Resume"))
 
 CANCEL_RUN = replace(
     DISCARD,
@@ -161,7 +161,7 @@ def _resume_page(model_admin: MessagePage, request: HttpRequest, run: Message) -
         try:
             _resume(model_admin, request, run, **form.cleaned_data)
         except REFUSALS as error:
-            form.add_error(None, str(error))
+            form.add_error(None, with_code(str(error)))
         else:
             return back
     return model_admin.render(
@@ -204,7 +204,7 @@ def _event_page(model_admin: MessagePage, request: HttpRequest, run: Message) ->
         try:
             _send(model_admin, request, run, **form.cleaned_data)
         except REFUSALS as error:
-            form.add_error(None, str(error))
+            form.add_error(None, with_code(str(error)))
         else:
             return HttpResponseRedirect(model_admin.page_or_list_url(request, run.pk))
     return model_admin.render(

@@ -10,7 +10,7 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...admin.formatting import clock_time, preformatted, printable, time_with_age
+from ...admin.formatting import clock_time, preformatted, printable, time_with_age, with_code
 from ...admin.marks import ALARM, FINE, IDLE, WARNING, mark
 from ...admin.messages.actions import REDRIVE, is_permitted
 from ...admin.messages.attempts import emphasized
@@ -22,6 +22,7 @@ from ...models import Message
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import format_precise_duration
+from ...utils.task_terms import name_for_task
 from ..apps import WorkflowsConfig
 from ..models import Step
 from ..recovery.doubts import doubts_of
@@ -145,7 +146,7 @@ class Panel:
             for step in steps
         ]
         query = only and urlencode({"step": name})
-        warning = printable(timeline.state().warning or "")
+        warning = with_code(timeline.state().warning or "")
         return {"steps": rows, "page": page, "only": query, "warning": warning}
 
     def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
@@ -193,7 +194,8 @@ class Panel:
             text, traceback = (
                 error[key] and content.error(error[key]) for key in ("message", "traceback")
             )
-            row["error"] = printable(": ".join(filter(None, (error["class"], text))))
+            name = name_for_task(error["class"] or "")
+            row["error"] = printable(": ".join(filter(None, (name, text))))
             row["traceback"] = traceback and emphasized(traceback)
         elif value is not None:
             text = content.value(name_of(step), value)

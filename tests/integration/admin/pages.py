@@ -29,6 +29,7 @@ QUEUES = reverse("admin:django_mqlite_queue_changelist")
 MESSAGES = reverse("admin:django_mqlite_message_changelist")
 DEAD_LETTERS = reverse("admin:django_mqlite_deadletter_changelist")
 LISTS = [QUEUES, MESSAGES, DEAD_LETTERS]
+ACROSS = {"select_across": "1", "_selected_action": "0"}
 MAKERS = {
     "active": lambda queue="jobs": Message.objects.enqueue(queue, 1),
     "scheduled": lambda queue="jobs": Message.objects.enqueue(queue, 1, delay=60),
@@ -72,7 +73,7 @@ def text_of(response: Any) -> str:
 
 def texts(html: str) -> str:
     """Return the words of a part of a page, without its tags."""
-    inline = re.sub(r"</?(a|b|span|strong|time|wbr)\b[^>]*>", "", html)
+    inline = re.sub(r"</?(a|b|code|span|strong|time|wbr)\b[^>]*>", "", html)
     return " ".join(unescape(re.sub(r"<[^>]*>", " ", inline)).split())
 
 
@@ -93,9 +94,9 @@ def tabs(response: Any) -> list[str]:
 
 
 def groups(response: Any) -> list[str]:
-    """Return the count and the name of each error above the dead letters."""
-    pattern = r'mqlite-total">(.*?)</td>\s*<th[^>]*><a[^>]*>(.*?)</a>'
-    return list(map(" × ".join, re.findall(pattern, text_of(response))))
+    """Return the count and the cause of each group above the dead letters."""
+    pattern = r'mqlite-total">(.*?)</td>\s*<th.*?(<a.*?)</th>'
+    return [texts(" × ".join(row)) for row in re.findall(pattern, text_of(response))]
 
 
 def calls_in(response: Any) -> list[str]:

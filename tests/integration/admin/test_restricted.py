@@ -91,7 +91,7 @@ def test_page_and_body_of_another_row_are_refused(make_request, letters, mixin, 
         response = admin.change_view(make_request(), str(other.pk)).render()
     except PermissionDenied:
         return
-    assert "is not among the messages that you may view" in response.content.decode()
+    assert "is not among the rows that you may view" in response.content.decode()
     assert "Broken" not in response.content.decode()
 
 
@@ -154,7 +154,7 @@ def test_message_that_would_be_hidden_is_not_enqueued(make_request, letters, mix
     )
 
     assert own.status_code == 302
-    assert "You may not enqueue this message." in other.render().content.decode()
+    assert "You may not enqueue this work." in other.render().content.decode()
     assert [message.queue for message in Message.objects.filter(state="active")] == ["jobs"]
 
 
@@ -170,7 +170,7 @@ def test_hidden_message_is_not_replaced_by_a_debounced_one(make_request, queue):
     response = admins(OwnSubject)[Message].enqueue(make_request("post", **fields, **burst))
 
     assert Message.objects.get().data == "hidden"
-    assert "You may not enqueue this message." in response.render().content.decode()
+    assert "You may not enqueue this work." in response.render().content.decode()
 
 
 def test_dead_letter_is_not_redriven_to_where_it_would_be_hidden(make_request, letters):
@@ -262,7 +262,7 @@ def test_hidden_and_absent_messages_have_the_same_page(make_request, letters, mo
     assert shown(other.pk) == absent
     assert shown(hidden.pk) == absent
     search = admin.changelist_view(make_request(q=str(hidden.pk))).render().content.decode()
-    assert "is not among the messages that you may view" in search
+    assert "is not among the rows that you may view" in search
 
 
 def test_admin_of_messages_hides_a_number_from_that_of_dead_letters(make_request, letters):
@@ -274,7 +274,7 @@ def test_admin_of_messages_hides_a_number_from_that_of_dead_letters(make_request
     response = admin.get_model_admin(DeadLetter).change_view(make_request(), str(hidden.pk))
 
     assert response.status_code == 404
-    assert "is not among the messages that you may view" in response.render().content.decode()
+    assert "is not among the rows that you may view" in response.render().content.decode()
 
 
 # Rows that the user may view but not change

@@ -71,7 +71,7 @@ def test_action_in_another_state_is_refused(operator, queue, action, state):
     [
         ("redrive", "active", CHANGE, "Redriven."),
         ("purge", "gone", DELETION, "Purged."),
-        ("release", "active", CHANGE, "Lease released."),
+        ("release", "active", CHANGE, "Released."),
         ("run_now", "active", CHANGE, "Made due now."),
         ("cancel", "gone", DELETION, "Cancelled."),
         ("activate", "active", CHANGE, "Activated."),

@@ -189,7 +189,7 @@ def test_duplicate_is_reported_and_not_logged(sender, queue):
 
     sender.post(ENQUEUE, JSON | {"target": "queue:jobs", "body": "2", "unique_key": "report"})
 
-    assert f"already has this message as {holder}." in text_after(sender)
+    assert f"already has this work as {holder}." in text_after(sender)
     assert not LogEntry.objects.exists()
 
 

@@ -6,10 +6,16 @@ from django.urls import reverse
 
 from django_mqlite.admin.messages import bulk_actions
 from django_mqlite.models import DeadLetter, Message
-from tests.integration.admin.pages import DEAD_LETTERS, act, confirm, hidden_in, text_after, text_of
+from tests.integration.admin.pages import (
+    ACROSS,
+    DEAD_LETTERS,
+    act,
+    confirm,
+    hidden_in,
+    text_after,
+    text_of,
+)
 from tests.support.operations import claim_one, dead_letter, row_of, state_of
-
-ACROSS = {"select_across": "1", "_selected_action": "0"}
 
 
 def ask(client, action, query=""):
@@ -234,11 +240,21 @@ def test_invalid_option_is_shown_in_the_form(operator, letters, field, value):
 def test_unsuitable_target_queue_is_reported(operator, queue, group_queue):
     dead_letter("jobs")
 
-    answer(operator, ask(operator, "redrive"), into="groups")
+    refusal = answer(operator, ask(operator, "redrive"), into="groups")
 
     assert DeadLetter.objects.count() == 1
-    text = text_after(operator)
-    assert "Stopped by an error: 0 dead letters redriven. 1 were left. Queue" in text
+    assert "Queue groups cannot run" in text_of(refusal)
+    assert not LogEntry.objects.exists()
+
+
+def test_error_of_the_operation_stops_the_action(operator, queue, monkeypatch):
+    dead_letter("jobs")
+    monkeypatch.setattr(bulk_actions, "target_queues", lambda *_: ["deleted"])
+
+    answer(operator, ask(operator, "redrive"), into="deleted")
+
+    assert DeadLetter.objects.count() == 1
+    assert "Stopped by an error: 0 dead letters redriven. 1 were left. " in text_after(operator)
     assert not LogEntry.objects.exists()
 
 

@@ -4,14 +4,18 @@ import html
 import re
 
 import pytest
+from django.contrib.admin.models import LogEntry
 
 from django_mqlite.admin import MessageAdmin
 from django_mqlite.admin.messages import filters
 from django_mqlite.admin.messages import tabs as tabs_module
 from django_mqlite.admin.messages.attempts import emphasized
+from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.statistics import queues
+from django_mqlite.queue.upkeep.sweeps import expire, release_worker
 from tests.integration.admin.pages import (
+    ACROSS,
     DEAD_LETTERS,
     MAKERS,
     MESSAGES,
@@ -21,19 +25,28 @@ from tests.integration.admin.pages import (
     completed,
     groups,
     hidden_in,
+    listed,
     page_of,
     tabs,
     text_of,
     texts,
     words_of,
 )
-from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, state_of
-from tests.support.task_runs import enqueue_call
+from tests.support.operations import (
+    claim_one,
+    dead_letter,
+    enqueue_and_claim,
+    give_back,
+    reap,
+    state_of,
+)
+from tests.support.task_runs import enqueue_call, json_call
 
 pytestmark = pytest.mark.usefixtures("queue")
 
 BROKER_WORDS = re.compile(
-    r".{0,30}(?:message(?! id|s[/\\])|dead.letter|redriv|purge|\blease)", re.IGNORECASE
+    r".{0,30}(?:message(?!s[/\\])|dead.letter|redriv|purge|\blease|deliver|claim|consumer|settle|`)",
+    re.IGNORECASE,
 )
 
 
@@ -65,6 +78,60 @@ def test_no_page_has_the_words_of_a_broker(admin_client, only_tasks):
     pages += [admin_client.post(action_of(failed, "redrive"), follow=True)]
 
     assert BROKER_WORDS.findall(" ".join(map(words_of, pages))) == []
+
+
+ENDINGS = {
+    "expired lease": lambda call, clock: (clock.advance(3_600), reap()),
+    "dead worker": lambda call, clock: release_worker(
+        "default", "w", reason="its worker process is dead", limit=9
+    ),
+    "release": lambda call, clock: Message.objects.release(call.pk, seen=call.lease_fingerprint),
+    "discard": lambda call, clock: Message.objects.discard(call.pk),
+    "expiry": lambda call, clock: (give_back(call), clock.advance(9e5), expire("default", limit=9)),
+}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_failure_without_an_exception_has_the_words_of_tasks(
+    admin_client, only_tasks, make_queue, clock, ending
+):
+    make_queue("default", max_delivery_count=1)
+    options = {"content_type": TASK, "subject": "shop.bill", "message_id": "a", "ttl": "1d"}
+    call = Message.objects.enqueue("default", json_call(), **options)
+    ENDINGS[ending](claim_one("default", worker="w"), clock)
+    assert state_of(call) == "dead_lettered"
+    matching = f"{DEAD_LETTERS}?reason={DeadLetter.objects.get().dead_letter_reason}"
+
+    pages = [admin_client.get(url) for url in (QUEUES, MESSAGES, DEAD_LETTERS, page_of(call))]
+    for url in re.findall('href="([^"]*)">All with', text_of(pages[-1])):
+        assert listed(admin_client.get(url)) == [call.pk]
+    pages += [admin_client.post(matching, {"action": "redrive", **ACROSS})]
+    pages += [admin_client.post(matching, hidden_in(text_of(pages[-1])), follow=True)]
+
+    logged = LogEntry.objects.values_list("object_repr", "change_message").get()
+    assert BROKER_WORDS.findall(" ".join([*map(words_of, pages), *logged])) == []
+
+
+def test_celery_task_counts_its_own_attempts(viewer):
+    body = b'{"args": [], "kwargs": {}, "headers": {"retries": 3}}'
+    call = enqueue_and_claim("jobs", body, content_type=CELERY, subject="shop.bill")
+    call.reject("TaskFailed", error=KeyError())
+
+    words = words_of(viewer.get(page_of(call)))
+
+    assert "Celery did not retry" in words
+    assert "Attempts used 4 Finished" in words
+
+
+def test_commands_are_code_but_the_text_of_an_error_is_not(viewer, clock):
+    head, behind = (Message.objects.enqueue("jobs", 1, group_id="a") for _ in range(2))
+    claim_one("jobs").abandon(delay=60, error=OSError("no `<b>` in `users"))
+    ready = Message.objects.enqueue(Queue.objects.create_queue("other").name, 1)
+
+    for message in (head, behind):
+        facts = text_of(viewer.get(page_of(message))).partition("</section>")[0]
+        assert "no `&lt;b&gt;` in `users" in facts
+    assert "<code>manage.py runworker</code>" in text_of(viewer.get(page_of(ready)))
 
 
 def test_task_is_retried_even_where_messages_are_redriven(admin_client):
@@ -136,9 +203,9 @@ def test_button_retries_exactly_the_calls_of_its_row(
     question = operator.post(url, {"action": "redrive", "select_across": 1, "_selected_action": 0})
     done = operator.post(url, hidden_in(text_of(question)))
 
-    assert "Error class: " in words_of(question)
+    assert "Cause: Queue jobs · Broken" in words_of(question)
     assert done.url == f"{DEAD_LETTERS}?queue=jobs"
-    assert groups(page) == ["2 × KeyError", "1 × Broken"]
+    assert groups(page) == ["2 × Broken · KeyError", "1 × Broken"]
     assert "Retry all 3… Delete all 3…" in words_of(page)
     assert [n for n, call in enumerate(calls) if state_of(call) == "active"] == retried
 
@@ -168,7 +235,7 @@ def test_retry_from_the_failed_task_is_in_its_history(admin_client):
 
     admin_client.post(action_of(call, "redrive", "deadletter"))
 
-    assert "Redriven." in words_of(admin_client.get(action_of(call, "history")))
+    assert "Retried." in words_of(admin_client.get(action_of(call, "history")))
 
 
 def test_task_cannot_be_retried_into_the_mail_queue(operator, make_queue):
@@ -216,10 +283,10 @@ def test_eight_errors_are_shown_with_their_latest_call(viewer, django_assert_max
                 "Broken", error=type(f"E{number}", (OSError,), {})(text)
             )
 
-    with django_assert_max_num_queries(10 + 8):
+    with django_assert_max_num_queries(11):
         page = viewer.get(DEAD_LETTERS)
 
-    assert len(groups(page)) == text_of(page).count("<div>latest</div>") == 8
+    assert len(groups(page)) == text_of(page).count("<span>latest</span>") == 8
 
 
 def test_tabs_count_the_chosen_queue(viewer, only_tasks, make_queue):

@@ -195,9 +195,13 @@ def test_dead_letters_are_counted_and_filtered_by_error_class(viewer, queue, mak
     page, of_queue = viewer.get(DEAD_LETTERS), viewer.get(DEAD_LETTERS, {"queue": "jobs"})
 
     assert "KeyError: 'id'" in words_of(page)
-    assert groups(page) == ["2 × KeyError", "1 × Invalid", "1 × ConnectionRefusedError"]
-    assert groups(of_queue) == ["2 × KeyError", "1 × ConnectionRefusedError"]
-    assert '<a href="?error_class=KeyError&amp;queue=jobs">' in text_of(of_queue)
+    assert groups(page) == [
+        "2 × Broken · KeyError",
+        "1 × Invalid",
+        "1 × Broken · ConnectionRefusedError",
+    ]
+    assert groups(of_queue) == ["2 × Broken · KeyError", "1 × Broken · ConnectionRefusedError"]
+    assert re.search(r'<a href="\?cause=\w+&amp;queue=jobs">', text_of(of_queue))
     filtered = viewer.get(DEAD_LETTERS, {"error_class": "KeyError"})
     assert len(listed(filtered)) == 2
     assert groups(filtered) == []

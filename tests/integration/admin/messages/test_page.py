@@ -173,8 +173,8 @@ def test_queue_options_are_shown_in_the_units_of_the_settings(viewer, make_queue
 
     page = text_of(viewer.get(reverse("admin:django_mqlite_queue_change", args=["mails"])))
 
-    assert "90 s" in page
-    assert "3,600 s" in page
+    assert "1 min 30 s" in page
+    assert ">1 h<" in page
     assert "unlimited" in page
 
 

@@ -241,7 +241,7 @@ def test_page_of_a_queue_deletes_messages_with_a_permission(
     fields = {"action": action, "select_across": "1", "_selected_action": "0"}
     page = text_of(client.post(f"{MESSAGES}?{query}", fields))
     count = {"empty": 4, "prune": 1}[action]
-    assert f"<li>jobs: {count}</li>" in page
+    assert f">jobs: {count}</td>" in page
     client.post(f"{MESSAGES}?{query}", hidden_in(page))
 
     left = set(Message.objects.filter(queue="jobs").values_list("state", flat=True))

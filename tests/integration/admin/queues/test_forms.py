@@ -60,12 +60,24 @@ def test_undeclared_queue_can_be_edited(editor, queue):
     assert (entry.object_id, entry.action_flag) == ("jobs", CHANGE)
 
 
+@pytest.mark.parametrize("column", ["retain_completed_ms", "dlq_max_age_ms"])
+@pytest.mark.parametrize(("text", "ms"), [("90 d", 7_776_000_000), ("1 h 59.999 s", 3_659_999)])
+def test_duration_is_typed_and_shown_with_units(editor, viewer, queue, column, text, ms):
+    for _ in range(2):
+        editor.post(JOBS, OPTIONS | {column: text})
+
+    assert getattr(Queue.objects.get(), column) == ms
+    assert f'type="text" name="{column}" value="{text}"' in text_of(editor.get(JOBS))
+    assert f">{text}<" in text_of(viewer.get(JOBS))
+    assert LogEntry.objects.latest("pk").get_change_message() == "No fields changed."
+
+
 def test_queue_form_shows_the_stored_options(editor, make_queue):
     make_queue("jobs", lock_duration=90, dlq_max_age=None, dlq_max_count=7, rate="1/30s")
 
     page = text_of(editor.get(JOBS))
 
-    assert 'name="lock_duration_ms" value="90.0"' in page
+    assert 'name="lock_duration_ms" value="1 min 30 s"' in page
     assert 'name="dlq_max_age_ms" value="-1"' in page
     assert 'name="dlq_max_count" value="7"' in page
     assert 'name="rate" value="1/30s"' in page

@@ -14,6 +14,7 @@ from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.monitoring.health.project import LARGE_WAL, LOW_DISK
+from django_mqlite.monitoring.inspection import unserved
 from django_mqlite.monitoring.statistics.deaths import record_deaths
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.queue.workers import register, unregister
@@ -431,11 +432,44 @@ def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
     assert notices(page)[0] == "alarm The disk is nearly full"
 
 
+@pytest.mark.parametrize(
+    ("command", "shown"),
+    [
+        ("manage.py runworker", "manage.py runworker"),
+        ("celery worker -Q {}", "celery worker -Q a,b"),
+    ],
+)
+def test_queues_without_a_worker_have_one_row_for_each_cause(
+    viewer, make_queue, project_handlers, clock, monkeypatch, command, shown
+):
+    monkeypatch.setattr(unserved, "commands_for", lambda name: {"command": command.format(name)})
+    project_handlers.update(a=project_handlers["other"], b=project_handlers["other"])
+    for name in ("a", "b", "renamed"):
+        Message.objects.enqueue(make_queue(name).name, 1)
+    clock.advance(3_600)
+
+    page = text_of(viewer.get(QUEUES))
+
+    assert notices(page) == [
+        "alarm No worker serves queues a, b",
+        "alarm No worker serves queue renamed",
+    ]
+    assert page.count(f"<code>{shown}</code>") == 1
+    assert [text for text in ("`", "no live worker") if text in page] == []
+
+
+def test_schedules_without_a_worker_share_a_row(viewer, queue, settings):
+    schedules = {name: {"queue": "jobs", "every": 60} for name in "ab"}
+    settings.MQLITE = {"QUEUES": {"jobs": {}}, "SCHEDULES": schedules}
+
+    assert notices(text_of(viewer.get(QUEUES))) == ["alarm No worker runs the schedules a, b"]
+
+
 def test_empty_overview_explains_what_to_do(viewer, db):
     page = text_of(viewer.get(QUEUES))
 
     assert "declare one in" in page
-    assert "start one with manage.py runworker" in page
+    assert "start one with <code>manage.py runworker</code>" in page
 
 
 def test_worker_texts_are_escaped(viewer, queue):

@@ -62,7 +62,7 @@ def test_schedule_is_added_changed_and_deleted_with_a_history(editor):
     assert "Delete schedule new" in text_of(editor.get(url("delete", key)))
     assert "new deleted." in text_of(editor.post(url("delete", key), follow=True))
 
-    assert f"Changed args, cron, every: {REPORT}, every 300 s." in history
+    assert f"Changed args, cron, every: {REPORT}, every 5 min." in history
     assert "Paused." in history
     entries = LogEntry.objects.order_by("pk").values_list("object_repr", "action_flag")
     assert list(entries) == [("new", 1), ("new", 2), ("new", 2), ("new", 3)]

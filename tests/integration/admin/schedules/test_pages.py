@@ -64,7 +64,7 @@ def test_schedule_is_paused_resumed_and_run(operator):
     assert list(entries) == [
         ("s", "Paused."),
         ("s", "Resumed."),
-        ("s", f"Run now as message #{Message.objects.get().pk}."),
+        ("s", f"Run now as #{Message.objects.get().pk}."),
     ]
 
 

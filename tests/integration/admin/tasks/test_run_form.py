@@ -249,7 +249,7 @@ def test_message_that_would_be_hidden_is_not_enqueued(runner, monkeypatch):
     visible = Message.objects.filter(group_id="own")
     monkeypatch.setattr(MessageAdmin, "get_queryset", lambda self, request: visible.all())
 
-    assert errors_of(runner, "once") == {"__all__": "You may not enqueue this message."}
+    assert errors_of(runner, "once") == {"__all__": "You may not enqueue this work."}
     assert not LogEntry.objects.exists()
 
 

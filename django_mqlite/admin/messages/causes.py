@@ -1,0 +1,109 @@
+"""The names of a task and of the cause of its failure, and the filter that selects both."""
+
+import json
+from typing import NamedTuple
+
+from django.db.models import Q, QuerySet
+from django.http import HttpRequest
+from django.utils.crypto import salted_hmac
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
+
+from ...handlers.vocabulary import worded
+from ...message import CELERY
+from ...message.mail import MAIL
+from ...models import Message
+from ...monitoring.inspection.find import NO_INDEX
+from ...operations.causes import Cause, Group, count_dead_letters
+from ...operations.dead_letters import MAX_COUNTED
+from ...utils.formatting import TASK_TYPES
+from ...utils.task_terms import name_for_task
+from ..formatting import printable
+from ..words import has_task_words
+from .content import content_of
+from .filters import TextFilter
+
+CAUSE = "cause"
+
+BY_ERROR = ("MaxDeliveryCountExceeded", "NotRetried", "TaskFailed", "StepFailed")
+"""The reasons that say less than the error. Any other comes first, such as "Discarded"."""
+
+
+def task_name(cause: Cause) -> str:
+    """Return the whole name, because tasks of different modules can have the same short one."""
+    if cause.kind is None:
+        text = worded(gettext("Queue %(name)s"), gettext("Messages of queue %(name)s"))
+        return text % {"name": cause.name}
+    return gettext("Mail") if cause.kind == MAIL else printable(cause.name or "?")
+
+
+def failure_names(cause: Cause, example: Message | None = None) -> list[str]:
+    """Return the reason and the error class in full, the more specific one first.
+
+    A description can quote the arguments, so it is masked like the errors of the `example`.
+    """
+    names = [cause.reason, None if cause.error_class == "Reject" else cause.error_class]
+    if cause.reason in BY_ERROR:
+        names.reverse()
+    if cause.kind or has_task_words():
+        names = [name and name_for_task(name) for name in names]
+    if cause.description and example:
+        names.append(content_of(example).error(cause.description) or gettext("hidden"))
+    shown = [printable(name) for name in dict.fromkeys(names) if name]
+    return shown or [cause.error_class or gettext("no recorded error")]
+
+
+def key_of(cause: Cause) -> str:
+    """Return the value of the filter. A reason itself may be too long or too private for a URL."""
+    digest = salted_hmac("django_mqlite.admin.cause", json.dumps(cause), algorithm="sha256")
+    return digest.hexdigest()[:20]
+
+
+class CountedCauses(NamedTuple):
+    """The number of dead letters by cause. If `is_partial`, older ones were not counted."""
+
+    groups: list[Group]
+    is_partial: bool
+
+
+def counted_causes(request: HttpRequest) -> CountedCauses:
+    """Count the dead letters that the filters by queue and by cause select, once per request."""
+    if not hasattr(request, "mqlite_causes"):
+        groups = count_dead_letters(Message.objects.database, request.GET.get("queue"))
+        is_partial = sum(group.size for group in groups) >= MAX_COUNTED
+        if key := request.GET.get(CAUSE):
+            groups = [group for group in groups if key_of(group.cause) == key]
+        vars(request)["mqlite_causes"] = CountedCauses(groups, is_partial)
+    counted: CountedCauses = vars(request)["mqlite_causes"]
+    return counted
+
+
+def chosen_cause(request: HttpRequest) -> Cause | None:
+    """Return the cause in the filter, or None if no dead letter has it any more."""
+    return next((group.cause for group in counted_causes(request).groups), None)
+
+
+def with_cause(cause: Cause) -> Q:
+    """Return the condition for exactly the dead letters that are counted under this cause."""
+    failure = Q(error_class=cause.error_class, dead_letter_reason=cause.reason)
+    if cause.kind is None:
+        return failure & Q(queue=cause.name) & ~Q(content_type__in=TASK_TYPES)
+    if (cause.kind, cause.reason) == (CELERY, "Rejected"):
+        failure &= Q(dead_letter_description=cause.description)
+    # The index of the subjects would lead through all results of the task.
+    return failure & Q(content_type=cause.kind) & (Q(subject=cause.name) | NO_INDEX)
+
+
+class CauseFilter(TextFilter):
+    """Filter by one of the rows above the dead letters."""
+
+    title = _("cause")
+    parameter_name = CAUSE
+    input_type = "hidden"
+    is_prominent = True
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        if not self.value():
+            return queryset
+        cause = chosen_cause(request)
+        return queryset.filter(with_cause(cause)) if cause else queryset.none()

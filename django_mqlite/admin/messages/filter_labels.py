@@ -1,0 +1,39 @@
+"""The search and the filters of a list in words, for confirmations, empty lists and the log."""
+
+from typing import Any
+
+from django.contrib.admin.views.main import SEARCH_VAR
+from django.http import HttpRequest
+from django.utils.translation import gettext
+
+from ...monitoring.inspection.runs import RUN_REASONS
+from ..base import BaseAdmin
+from ..formatting import LazyText, printable
+from ..words import shown_name
+from .causes import CAUSE, chosen_cause, failure_names, task_name
+from .tabs import STATE_LABELS
+
+
+def looked_for(model_admin: BaseAdmin, request: HttpRequest) -> list[tuple[LazyText, str]]:
+    """Return label and value of the search and of each filter of the list."""
+    filters: Any = model_admin.get_list_filter(request)
+    labels: dict[str, LazyText] = {SEARCH_VAR: gettext("search")}
+    labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
+    return [
+        (label, _cause(model_admin, request) if name == CAUSE else _value(name, value))
+        for name, label in labels.items()
+        if (value := request.GET.get(name))
+    ]
+
+
+def _value(parameter: str, value: str) -> str:
+    if parameter in ("error_class", "reason"):
+        return shown_name(value)
+    labels: dict[str, Any] = {"runs": RUN_REASONS, "state": STATE_LABELS}
+    return printable(str(labels.get(parameter, {}).get(value, value)))
+
+
+def _cause(model_admin: BaseAdmin, request: HttpRequest) -> str:
+    if model_admin.hides_rows(request) or not (cause := chosen_cause(request)):
+        return gettext("the chosen group")
+    return " · ".join([task_name(cause), *failure_names(cause)])
