@@ -16,15 +16,18 @@ from django.db import connection
 from django.test import Client, RequestFactory
 
 from django_mqlite import timing
+from django_mqlite.admin.messages.causes import key_of
 from django_mqlite.celery.monitoring.backlog import Backlog
 from django_mqlite.http import views
 from django_mqlite.http.rpcs.services import RPCS
 from django_mqlite.message import TASK
 from django_mqlite.models import AccessKey, Message, Queue, Subscription
 from django_mqlite.monitoring.health import lasting_problems
+from django_mqlite.operations.causes import Cause
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep.reaper import Reaper
+from tests.support.operations import overwrite
 
 
 @task()
@@ -90,6 +93,8 @@ class OldSite:
             Message.objects.discard(self.failed)
             charge.enqueue(order)
         self.ready = Message.objects.newest_id()
+        # A retry of all matches skips the discarded ones.
+        overwrite(Message.objects.filter(pk=self.failed), dead_letter_reason="Broken")
 
     def page(self, url: str) -> None:
         response = self.client.get(f"/admin/django_mqlite/{self._filled(url)}")
@@ -122,7 +127,8 @@ class OldSite:
         assert response.status_code == 200, response.content
 
     def _filled(self, text: str) -> str:
-        return text.format(path=PATH, **vars(self))
+        cause = key_of(Cause(TASK, PATH, None, "Broken", None))
+        return text.format(path=PATH, cause=cause, **vars(self))
 
     def operations(self) -> dict[str, Callable[[], object]]:
         """Return the operations by name. Call add_work(), and then run them in this order."""
@@ -188,7 +194,7 @@ PAGES = (
     "message/?task={path}&since=1h", "message/?until=1h", "message/?worker=a", "message/?runs=all",
     "message/?contains=nothing", "message/?contains=nothing&q=tests.", "message/?event=paid",
     "deadletter/", "deadletter/?q=tests.", "deadletter/?q=tests.&since=1h", "deadletter/?q=Error",
-    "deadletter/?task={path}",
+    "deadletter/?task={path}", "deadletter/?cause={cause}",
 )  # fmt: skip
 ACTIONS = (
     "discard message/?queue=default", "discard message/?task={path}", "discard message/?q=tests.",
@@ -196,6 +202,7 @@ ACTIONS = (
     "release message/?state=locked", "run_now message/?state=not_due",
     "empty message/?queue=default", "redrive message/?queue=default", "redrive deadletter/",
     "purge deadletter/?q=tests.", "redrive message/?task={path}", "redrive message/?since=7d",
+    "redrive deadletter/?cause={cause}",
 )  # fmt: skip
 CALLS = (
     "Status", "ListQueues", "ListSubscriptions", "Receive queue=mail", "Peek queue=default",

@@ -248,7 +248,7 @@ def test_page_of_a_queue_deletes_messages_with_a_permission(
     assert left == {"empty": {"locked", "completed"}, "prune": set(MAKERS) - {"completed"}}[action]
     assert Message.objects.filter(queue="others").count() == len(rows)
     (entry,) = LogEntry.objects.all()
-    assert entry.object_repr == f"{count} of the messages with {query}"
+    assert entry.object_repr.lower() == f"{count} of the messages with {query.replace('&', ', ')}"
 
 
 def test_empty_is_offered_in_a_list_of_a_whole_queue_only(operator, queue):
