@@ -107,7 +107,9 @@ class PostgreSQLCauses(PostgreSQL, Causes):
     OF_IDS = Statement(f"""
         SELECT {CAUSE}, queue, count(*), max(m.id)
           FROM unnest(%(ids)s::bigint[]) AS requested (id),
-               LATERAL (SELECT * FROM mqlite_messages WHERE id = requested.id LIMIT 1) AS m
+               LATERAL (SELECT id, queue, state, subject, content_type, error_class,
+                               dead_letter_reason, dead_letter_description
+                          FROM mqlite_messages WHERE id = requested.id LIMIT 1) AS m
          GROUP BY 1, 2, 3, 4, 5, 6
          ORDER BY 8
     """)
