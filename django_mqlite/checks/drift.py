@@ -20,6 +20,7 @@ from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
+from ..utils.formatting import format_exact_duration, format_ticks
 from ..utils.validation import suggestion
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
@@ -83,7 +84,7 @@ def _check_schema(connection: BaseDatabaseWrapper) -> list[CheckMessage]:
         f"`manage.py sqlmigrate {label} 0001`" for label in ("django_mqlite", *optional_apps())
     )
     hint = (
-        "Messages may be stored and never delivered. Restore a backup, or create what is missing "
+        "Work may be stored and never run. Restore a backup, or create what is missing "
         f"in `manage.py dbshell`; {' or '.join(commands)} prints the statements, and 0007 "
         "has those for limit keys and turns"
     )
@@ -187,10 +188,10 @@ def _check_queue(
         yield _missing(connection, name, "MQLITE['QUEUES']")
     elif _cannot_change_order(connection, name, stored, config):
         yield Error(
-            f"Queue {name!r} is {stored.ordering_mode} and has messages, but "
+            f"Queue {name!r} is {stored.ordering_mode} and not empty, but "
             f"MQLITE['QUEUES'] declares {config.ordering_mode}: `migrate` fails.",
             hint=f"Declare {stored.ordering_mode} until the queue is empty. Let workers finish "
-            "its messages and redrive or purge its dead letters, or delete both with "
+            "its work and retry or purge what has failed, or delete both with "
             f"`manage.py mqlite empty {name}`. Alternatively, declare a new queue with the other "
             "mode.",
             id="mqlite.E013",
@@ -228,7 +229,7 @@ def _differences(stored: QueueConfig, config: QueueConfig) -> list[str]:
     """Return a text for each option that differs, with the value of the database first."""
     before, after = _options(stored), _options(config)
     return [
-        f"{name} is {before[name]} instead of {after[name]}"
+        f"{name.replace('dlq_', 'failed_')} is {before[name]} instead of {after[name]}"
         for name in before
         if before[name] != after[name]
     ]
@@ -252,7 +253,7 @@ def _text(name: str, value: Any) -> str:
         return str(value or None)
     if name in ("dead_letter_on_expire", "fair"):
         return str(bool(value))
-    return f"{value / 1000:g} s" if name.endswith("_ms") else str(value)
+    return format_exact_duration(value) if name.endswith("_ms") else str(value)
 
 
 def _check_schedules(alias: str) -> Iterator[CheckMessage]:
@@ -283,5 +284,6 @@ def _schedule_differences(stored: Mapping[str, str], current: Mapping[str, str])
         elif name not in current:
             texts.append(f"{name!r} was removed")
         elif stored[name] != current[name]:
-            texts.append(f"{name!r} is {stored[name]} instead of {current[name]}")
+            before, after = format_ticks(stored[name]), format_ticks(current[name])
+            texts.append(f"{name!r} is {before} instead of {after}")
     return texts

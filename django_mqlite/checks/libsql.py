@@ -25,7 +25,7 @@ def check_durability(connection: BaseDatabaseWrapper, synchronous: int) -> Itera
     if synchronous < SYNCHRONOUS_FULL:
         yield Warning(
             f"The libSQL server of database {connection.alias!r} commits without waiting for its "
-            "disk: a power failure there can lose acknowledged messages.",
+            "disk: a power failure there can lose committed work.",
             hint="Set the database's durability_mode to 'strong' through sqld's admin API, after "
             "each start of the server. If your provider makes commits durable in another way, "
             "add 'mqlite.W008' to SILENCED_SYSTEM_CHECKS.",

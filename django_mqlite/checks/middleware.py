@@ -29,7 +29,7 @@ def check_middleware(**_: Any) -> list[CheckMessage]:
     if LOCALE in (settings.MIDDLEWARE or ()):
         errors.append(
             Error(
-                f"{LOCALE!r} is in MIDDLEWARE, but it wraps tasks and handlers, not requests.",
+                f"{LOCALE!r} is in MIDDLEWARE, but it wraps queued work, not requests.",
                 hint="Move it to MQLITE['MIDDLEWARE'].",
                 id="mqlite.E020",
             )

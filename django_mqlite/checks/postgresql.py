@@ -104,7 +104,7 @@ def _check_pooler(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
         return
     yield Warning(
         f"Database {connection.alias!r} seems to be behind a transaction pooler ({reason}): "
-        "notifications do not pass through it, so workers find new messages only when they poll.",
+        "notifications do not pass through it, so workers find new work only when they poll.",
         hint="Set MQLITE['LISTEN'] to the address of the server itself, such as "
         "{'HOST': 'db.internal', 'PORT': 5432}, or to False. If there is no such pooler, add "
         "'mqlite.W019' to SILENCED_SYSTEM_CHECKS.",
@@ -136,7 +136,7 @@ def _check_encoding(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     if encoding != "UTF8":
         yield Warning(
             f"Database {connection.alias!r} has the encoding {encoding}: it rejects some "
-            "characters in a message's text fields and properties, and workers escape them in "
+            "characters in the queue's text fields and properties, and workers escape them in "
             "stored errors.",
             hint="Dump the database and restore it into one created with ENCODING 'UTF8'.",
             id="mqlite.W024",
@@ -181,7 +181,7 @@ def _check_isolation(connection: "DatabaseWrapper", facts: ServerFacts) -> Itera
             "waited for another transaction do not see what it wrote, and fail or act on old rows.",
             hint="Use the isolation level read committed, PostgreSQL's default: remove "
             "OPTIONS['isolation_level'] and the server's default_transaction_isolation. A "
-            "transaction that neither enqueues nor settles messages can still choose a stricter "
+            "transaction that does not change the queues can still choose a stricter "
             "level with SET TRANSACTION.",
             id="mqlite.E016",
         )
@@ -191,14 +191,14 @@ def _check_durability(alias: str, facts: ServerFacts) -> Iterator[CheckMessage]:
     if not facts.fsync:
         yield Warning(
             f"The server of database {alias!r} runs with fsync=off: a power failure can lose "
-            "acknowledged messages and corrupt the database.",
+            "committed work and corrupt the database.",
             hint="Set fsync to on in the server's postgresql.conf.",
             id="mqlite.W008",
         )
     elif facts.synchronous_commit == "off":
         yield Warning(
             f"Database {alias!r} runs with synchronous_commit=off: a crash of the server can lose "
-            "acknowledged messages.",
+            "committed work.",
             hint="Set synchronous_commit to on, at least for this project's database role.",
             id="mqlite.W008",
         )

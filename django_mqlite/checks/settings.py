@@ -54,7 +54,7 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
                 f"{connection.vendor}.",
                 hint="Add a SQLite or PostgreSQL database to DATABASES, set MQLITE['DATABASE'] to "
                 "its alias, and add 'django_mqlite.routers.MqliteRouter' to DATABASE_ROUTERS. "
-                "Messages are then not part of the transactions that write your own rows.",
+                "Enqueueing is then not part of the transactions that write your own rows.",
                 id="mqlite.E002",
             )
         ]
@@ -179,7 +179,7 @@ def check_handlers(**_: Any) -> list[CheckMessage]:
             hint=f"TASKS is not set, so only the queue 'default' is valid: {SET_TASKS}."
             if type(module.error).__name__.startswith("InvalidTask")
             and not settings.is_overridden("TASKS")  # type: ignore[misc]  # a method, not a setting
-            else "Workers run without the tasks, handlers and schedules of this module. Correct "
+            else "Workers run without the code and the schedules of this module. Correct "
             f"the error and restart them. If they do not need it, add {name!r} to "
             "MQLITE['EXCLUDE_MODULES'].",
             id="mqlite.W013",

@@ -19,6 +19,7 @@ from ..sqlite3.options import asks_for_wal
 from ..store.database.storage import SQLiteStorage
 from ..transactions.notifier import database_path
 from ..utils.engines import engine_of
+from ..utils.formatting import format_exact_duration
 from ..utils.platforms import system
 from . import checked_connection, libsql, queried_connection
 from .settings import imported_handlers
@@ -98,7 +99,7 @@ def check_synchronous(databases: Sequence[str] | None = None, **_: Any) -> list[
     return [
         Warning(
             f"Database {connection.alias!r} runs with synchronous=OFF: a power failure can lose "
-            "acknowledged messages and corrupt the file.",
+            "committed work and corrupt the file.",
             hint="Set synchronous to FULL in the database's OPTIONS, or to NORMAL if you "
             "can afford to lose the last commits in a power failure.",
             id="mqlite.W008",
@@ -186,9 +187,9 @@ def _check_atomic_handlers() -> Iterator[CheckMessage]:
         timeout_ms = handler.timeout_ms
         if handler.atomic and lock_ms and timeout_ms and timeout_ms >= lock_ms:
             yield Warning(
-                f"{handler.path} is atomic and may run for {timeout_ms / 1000:g} s, at least as "
-                f"long as a lease of queue {queue!r} ({lock_ms / 1000:g} s): it holds the write "
-                "lock all that time, so the site's other writes wait or fail.",
+                f"{handler.path} is atomic and may run for {format_exact_duration(timeout_ms)}, at "
+                f"least as long as a lease of queue {queue!r} ({format_exact_duration(lock_ms)}): "
+                "it holds the write lock all that time, so the site's other writes wait or fail.",
                 hint="Make the handler's timeout much shorter than the queue's lock_duration, or "
                 "move the slow part out of the atomic handler.",
                 id="mqlite.W011",

@@ -9,7 +9,7 @@ from ..monitoring.inspection.explain.context import ExplainContext, worker_hint
 from ..recurrence import Schedule
 from ..timing import iso
 from ..types import Explanation, ScheduleRecord
-from ..utils.formatting import format_time, state_label
+from ..utils.formatting import format_ticks, format_time, state_label
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +34,7 @@ def explain_schedule(
     next_ms = _next_ms(schedule, record, context.now)
     facts = _facts(schedule, record, context, next_ms)
     words = {
+        "stored": record and format_ticks(record.definition),
         "next": _time(next_ms, context),
         "position": _time(record.position if record else None, context),
         "skipped": _time(record.skipped_tick if record else None, context),

@@ -14,6 +14,7 @@ from ..message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ..message.mail import MAIL
 from ..timing import EPOCH, epoch_ms, moment
 from ..types import State
+from .task_terms import name_for_task, text_for_task
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -32,6 +33,7 @@ TASK_TYPES = (TASK, CELERY, MAIL)
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
 
+SECONDS = re.compile(r"(?<= )([0-9]{2,12}(?:\.[0-9]+)?) s\b")
 BIDI_CONTROLS = re.compile("[\u202a-\u202e\u2066-\u2069]")
 BIDI_MARKS = re.compile("[\u061c\u200e\u200f]")
 RIGHT_TO_LEFT = re.compile("[\u05d0-\u05f2\u0620-\u08ff\ufb1d-\ufdff\ufe70-\ufefc]")
@@ -92,6 +94,20 @@ def format_duration(ms: int, *, units: int = 2) -> str:
 def format_precise_duration(ms: int) -> str:
     """Return a duration, in milliseconds if it is below a second."""
     return _("%(count)s ms") % {"count": ms} if ms < SECOND else format_duration(ms)
+
+
+def format_exact_duration(ms: int) -> str:
+    """Return the duration of an option, without rounding: 90 d, 1 h 30 min 5 s, 1 s 500 ms."""
+    rest = ms % SECOND
+    whole = [format_duration(ms - rest, units=4)] if ms >= SECOND or not rest else []
+    return " ".join([*whole, format_precise_duration(rest)] if rest else whole)
+
+
+def format_ticks(definition: str) -> str:
+    """Return the stored definition of a schedule with larger units: `every 1 d + 3 h`."""
+    if not definition.startswith("every "):
+        return definition
+    return SECONDS.sub(lambda n: format_exact_duration(round(float(n[1]) * SECOND)), definition)
 
 
 def format_estimate(ms: int) -> str:
@@ -161,6 +177,16 @@ def format_rate(bucket: Bucket, *, now: int) -> str:
 def short_error(error_class: str | None, message: str | None) -> str | None:
     """Return an error in one line, such as `KeyError: 'id'`; None if there is none."""
     return ": ".join(filter(None, (error_class, message))) or None
+
+
+def format_cause(name: object, text: object = None, *, is_task: bool = True) -> str:
+    """Return a stored error or reason with its text in one line, for a task in its own terms."""
+    name, text = str(name or ""), str(text or "")
+    if not is_task:
+        return short_error(name, text) or ""
+    shown = name_for_task(name)
+    adds_nothing = shown != name and (text == shown or name.endswith("LeaseExpired"))
+    return short_error(shown, None if adds_nothing else text_for_task(text)) or ""
 
 
 def format_progress(progress: object) -> str | None:

@@ -44,7 +44,7 @@ def stopped_messages(survey: Survey) -> Iterator[Symptom]:
     advice: dict[str, str] = {
         State.ACTIVE: _("Start `%(command)s`."),
         State.SCHEDULED: _("If the work is due, run `manage.py mqlite run-now %(ids)s`."),
-        State.LOCKED: _("If its consumer is gone, run `manage.py mqlite release %(ids)s`."),
+        State.LOCKED: _("If its worker is gone, run `manage.py mqlite release %(ids)s`."),
     }
     stopped: dict[str, list[FutureMessage]] = defaultdict(list)
     for message in survey.future_messages:

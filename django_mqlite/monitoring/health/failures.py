@@ -17,6 +17,8 @@ from ...queue.workers import parse_object
 from ...recurrence import schedule_of
 from ...store.base.rules import MAX_ERRORS
 from ...types import State
+from ...utils.formatting import TASK_TYPES
+from ...utils.task_terms import NAMES
 from ..inspection.explain.message import explain
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
@@ -260,6 +262,8 @@ def _last_death(survey: Survey, id: int) -> str:
 def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Symptom:
     """Return the symptom of `count` messages that fail, of which `call` is an example."""
     error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
+    if error in NAMES and call.content_type in TASK_TYPES:
+        error = f"“{NAMES[error]}”"
     text = ngettext(
         "%(subject)s has not succeeded for %(time)s: at least %(count)d failed attempt, "
         "#%(id)d with %(error)s.",

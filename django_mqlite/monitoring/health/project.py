@@ -54,7 +54,7 @@ def copied_database(survey: Survey) -> Iterator[Symptom]:
 
 def sequence_behind(survey: Survey) -> Iterator[Symptom]:
     if lag := ids.find_lag(survey.connection, thorough=survey.database is not None):
-        text = _("New messages get ids that are too low: %(lag)s.")
+        text = _("New work gets ids that are too low: %(lag)s.")
         yield Symptom(text % {"lag": lag}, ids.ADVICE)
 
 
@@ -80,7 +80,7 @@ def large_wal(survey: Survey) -> Iterator[Symptom]:
 def long_transaction(survey: Survey) -> Iterator[Symptom]:
     if (age := oldest_transaction(survey.using) or 0) > LONG_TRANSACTION:
         text = _(
-            "A transaction has been open for %(time)s: vacuum cannot remove messages that were "
+            "A transaction has been open for %(time)s: vacuum cannot remove rows that were "
             "deleted since."
         )
         advice = _("Find it in pg_stat_activity by xact_start, or in pg_prepared_xacts; end it.")
@@ -103,7 +103,7 @@ def no_alert_mail(survey: Survey) -> Iterator[Symptom]:
     levels = [handler.level for handler in mail_handlers(logger.name)]
     has_handler = min(levels) <= logging.ERROR if levels else mail_handlers("django")
     if not has_handler or logger.getEffectiveLevel() > logging.ERROR:
-        advice = f"Give the logger {logger.name!r} that handler, and let both accept ERROR."
+        advice = f"Give the logger {logger.name!r} such a log handler, and let both accept ERROR."
         yield Symptom(f"{text} LOGGING passes them to no AdminEmailHandler.", advice)
 
 
@@ -125,7 +125,7 @@ def small_disk(survey: Survey) -> Iterator[Symptom]:
 
 def no_autovacuum(survey: Survey) -> Iterator[Symptom]:
     if isinstance(survey.database, DatabaseServer) and not survey.database.facts.autovacuum:
-        text = "The server runs without autovacuum: the space of deleted messages is not reused."
+        text = "The server runs without autovacuum: the space of deleted rows is not reused."
         yield Symptom(text, "Turn autovacuum on, or run VACUUM mqlite_messages every few minutes.")
 
 
@@ -135,7 +135,7 @@ def dead_rows(survey: Survey) -> Iterator[Symptom]:
     if server.facts.dead_rows > MANY_DEAD_ROWS and server.dead_ratio > DEAD_ROWS_RATIO:
         yield Symptom(
             f"{server.dead_ratio:.0%} of the rows of mqlite_messages are dead "
-            f"({server.facts.dead_rows:,}), so claims read more pages than they need.",
+            f"({server.facts.dead_rows:,}), so workers read more pages than they need.",
             "Look for long transactions and for autovacuum in the server's log; "
             "`VACUUM mqlite_messages` removes dead rows now.",
         )

@@ -55,7 +55,7 @@ def unswept(survey: Survey) -> Iterator[Symptom]:
     advice = _("Start `manage.py runreaper`, or a worker without `--no-reaper`.")
     if any(worker.reaps for worker in survey.live):
         cause = _("the reaper has not made it available")
-        advice = _("Read the workers' log, and look for a transaction that locks the message.")
+        advice = _("Read the workers' log, and look for a transaction that locks its row.")
     for name, queue in survey.queues.items():
         if survey.is_old(queue.unswept_since, name) and survey.has_consumer(name):
             yield survey.symptom(_late(cause), advice, queue.unswept_since, queue=name)
@@ -87,7 +87,7 @@ def unclaimed(survey: Survey) -> Iterator[Symptom]:
     for name, queue, slots in waiting_queues(survey):
         if not (slots.free and queue.limits.free_leases):
             continue
-        cause = _("its workers do not claim it, although %(free)d of %(slots)d slots are free")
+        cause = _("its workers do not start it, although %(free)d of %(slots)d slots are free")
         advice = _("Read their log: they may be frozen, or wait for a lock or a connection.")
         words = {"queue": name, "free": slots.free, "slots": slots.total}
         deaths = [death for death in recent_deaths(survey.using) if not survey.is_old(death.at)]
@@ -102,8 +102,8 @@ def unclaimed(survey: Survey) -> Iterator[Symptom]:
             words["count"] = min(receivers, slots.free)
             cause = _("signal receivers or log handlers block %(count)d of %(slots)d slots")
             advice = _(
-                "Check that log handlers and the receivers of `task_finished` and "
-                "`message_dead_lettered` have timeouts. Then restart the worker."
+                "Check that log handlers and the receivers of signals such as `task_finished` "
+                "have timeouts. Then restart the worker."
             )
         yield survey.symptom(_late(cause), advice, queue.claimable_since, **words)
 
@@ -148,7 +148,7 @@ def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
 def backlog(survey: Survey) -> Iterator[Symptom]:
     for name, queue, slots in waiting_queues(survey):
         since, limits, calls = _backlog_since(survey, name, slots), queue.limits, slots.calls
-        cause = _("its consumers do not keep up")
+        cause = _("it is not processed fast enough")
         advice = _("Add workers or slots, or give slow work its own queue.")
         if not survey.has_consumer(name):
             cause = _("no live worker serves it")

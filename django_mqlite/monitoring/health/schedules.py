@@ -16,6 +16,7 @@ from ...schedules.runtime import read_entry
 from ...schedules.store import schedules_store
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
+from ...utils.formatting import format_ticks
 from ..inspection.explain.context import commands_for
 from ..store.explain import explain_store
 from ..store.health import FailedMessage
@@ -90,7 +91,8 @@ def not_loaded(survey: Survey) -> Iterator[Symptom]:
                     "Schedule %(schedule)s is not dispatched as %(ticks)s: the last worker to "
                     "start has %(stored)s."
                 )
-            words = {"ticks": schedule.ticks.text, "stored": other and other.definition}
+            stored = other and format_ticks(other.definition)
+            words = {"ticks": format_ticks(schedule.ticks.text), "stored": stored}
             yield survey.symptom(text, _start_advice(), None, schedule=name, **words)
 
 

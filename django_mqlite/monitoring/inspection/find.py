@@ -368,7 +368,7 @@ class FindOperations(Operations[M]):
 
 def _explain_unknown() -> Explanation:
     """Explain a message id that no message has; nothing records whether one ever had it."""
-    text = gettext("is not stored: it was deleted, or no message has had this message id")
+    text = gettext("is not stored: it was deleted, or nothing has had this id")
     facts = dict.fromkeys(("id", "queue", "state", "enqueued_after", "enqueued_before"))
     return Explanation(code="gone", text=text, facts=facts)
 

@@ -7,8 +7,10 @@ from django.utils.translation import gettext as _
 
 from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
 from ...handlers import get_handlers
+from ...queue.support.base import get_model
 from ...queue.workers import live_workers
-from ...types import WorkerRecord
+from ...types import State, WorkerRecord
+from ...utils.formatting import TASK_TYPES
 from .explain.context import commands_for
 from .explain.message import has_handler
 
@@ -16,6 +18,11 @@ from .explain.message import has_handler
 def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str:
     """Return the step that gives the queue a consumer."""
     if not has_handler(using, queue):
+        if _holds_tasks(using, queue):
+            return _(
+                "If you have renamed or removed it, keep the old name in MQLITE['QUEUES'] until it "
+                "is empty, and restart the workers."
+            )
         return _(
             "If you have renamed it, keep the old name in MQLITE['QUEUES'] and in any `@handler` "
             "until it is empty, and restart the workers. Otherwise, start the program that "
@@ -25,6 +32,15 @@ def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str
     if any(worker.queues for worker in live):
         advice = _("Add it to the `%(flag)s` of a worker, or restart the workers if it is new.")
     return advice % commands_for(queue)
+
+
+def _holds_tasks(using: str, queue: str) -> bool:
+    """Return whether the queue's waiting work consists of tasks, judging by one message."""
+    messages = get_model("Message").objects.using(using).filter(queue=queue).order_by()
+    for state in (State.ACTIVE, State.SCHEDULED, State.LOCKED, State.DEFERRED):  # each has an index
+        if sample := messages.filter(state=state).values_list("content_type", flat=True)[:1]:
+            return sample[0] in TASK_TYPES
+    return False
 
 
 def unserved_warnings(using: str, queues: Iterable[str]) -> Iterator[str]:

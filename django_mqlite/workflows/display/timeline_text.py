@@ -10,7 +10,7 @@ from ...management.terminal.output import cell, shortened
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import State
-from ...utils.error_text import format_error
+from ...utils.formatting import format_cause
 from ..models import Step
 from ..recovery.doubts import doubts_of
 from ..runs import is_run
@@ -101,6 +101,7 @@ def _lines(step: dict[str, Any]) -> Iterator[str]:
 
 def _text(step: dict[str, Any]) -> str:
     value = None if step["value"] is None else json.dumps(step["value"], ensure_ascii=False)
-    detail = shortened(format_error(step["error"]) if step["error"] else value, 200)
+    error = step["error"]
+    detail = shortened(format_cause(error["class"], error["message"]) if error else value, 200)
     at = f" at {cell(step['finished_at'])}" if step["finished_at"] else ""
     return f"{step['status'].replace('_', ' ')}{at}" + (f", {cell(detail)}" if detail else "")

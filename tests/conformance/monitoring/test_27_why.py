@@ -129,7 +129,7 @@ def test_fair_queue_states_no_count_of_all_messages_ahead(make_queue):
     for explanation in (why(newcomer), why(without_key)):
         assert (explanation.code, explanation.facts["ahead"]) == ("claimable", None)
         assert explanation.text == (
-            "can be claimed in its turn; the keys of queue jobs take turns; "
+            "can start in its turn; the keys of queue jobs take turns; "
             "of the earlier ones, most have the same key"
         )
     assert (why(ids[-1]).code, why(ids[-1]).facts["key_ahead"]) == ("key_turn", 49)

@@ -76,10 +76,10 @@ def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
     assert id == "mqlite.W016"
     assert "Queue 'emails' in database 'default' differs from MQLITE['QUEUES']: " in text
     assert text.partition("]: ")[2] == (
-        "ordering_mode is standard instead of strict_fifo, lock_duration is 30 s instead of 90.5 "
-        "s, dead_letter_on_expire is True instead of False, dlq_max_age is None instead of "
-        "'inherit', dlq_max_count is 'inherit' instead of 7, max_in_flight is None instead of 3, "
-        "max_attempts is 10 instead of 4, rate is 10/s instead of None."
+        "ordering_mode is standard instead of strict_fifo, lock_duration is 30 s instead of 1 min "
+        "30 s 500 ms, dead_letter_on_expire is True instead of False, failed_max_age is None "
+        "instead of 'inherit', failed_max_count is 'inherit' instead of 7, max_in_flight is None "
+        "instead of 3, max_attempts is 10 instead of 4, rate is 10/s instead of None."
     )
     assert "`manage.py migrate` applies the settings" in hint
     migrate()
@@ -161,7 +161,7 @@ def test_order_of_a_queue_with_messages_is_an_error(declare, make_queue, before,
     ((id, text, hint),) = found()
 
     assert id == "mqlite.E013"
-    assert f"Queue 'emails' is {before} and has messages" in text
+    assert f"Queue 'emails' is {before} and not empty" in text
     assert f"MQLITE['QUEUES'] declares {after}: `migrate` fails" in text
     # The ways out:
     assert f"Declare {before} until the queue is empty" in hint
@@ -206,7 +206,7 @@ def test_schedules_of_running_workers_that_differ_are_reported(settings, queue, 
     ((id, text, hint),) = found()
     assert id == "mqlite.W017"
     assert text.endswith(
-        "'changed' is every 60 s instead of every 90 s, 'new' is new, 'removed' was removed."
+        "'changed' is every 1 min instead of every 1 min 30 s, 'new' is new, 'removed' was removed."
     )
     assert hint.startswith("Restart the workers")
     clock.advance(3_600)  # the worker is gone

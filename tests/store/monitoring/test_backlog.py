@@ -269,6 +269,6 @@ def test_why_counts_a_limited_number_of_messages(monkeypatch):
     at_limit = enqueue_calls("shop.resize", 13)
     beyond = enqueue_calls("shop.mail", 30)
 
-    assert why(connection, at_limit.pk).text.startswith("can be claimed after 12 other")
-    assert why(connection, beyond.pk).text.startswith("can be claimed after more than 12 other")
+    assert why(connection, at_limit.pk).text.startswith("can start after 12 other")
+    assert why(connection, beyond.pk).text.startswith("can start after more than 12 other")
     assert why(connection, beyond.pk).facts["ahead_task"] == "shop.resize"

@@ -329,7 +329,7 @@ def test_claimable_message_has_its_place_and_workers(queue):
 
     assert why.code == "claimable"
     assert (why.facts["ahead"], why.facts["workers"], why.facts["slots"]) == (2, 2, 8)
-    assert why.text == "can be claimed after 2 others; workers have 8 slots for its queue"
+    assert why.text == "can start after 2 others; workers have 8 slots for its queue"
     queue.pause()
     why = message.explain()
     assert (why.code, why.text) == ("paused", "its queue jobs is paused")

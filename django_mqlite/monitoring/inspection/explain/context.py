@@ -12,7 +12,7 @@ from ....message import CELERY
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
-from ....utils.formatting import TASK_TYPES, short_error
+from ....utils.formatting import TASK_TYPES, format_cause, short_error
 from ...statistics.backlog import Majority
 from .limit_keys import Reason
 
@@ -73,10 +73,9 @@ def reaper_text(reaper_runs: bool) -> dict[str, Any]:
 
 
 def last_error(message: MessageStatus) -> str:
-    text = message.error_message
-    if message.error_class == "LeaseExpired" and message.content_type in TASK_TYPES:
-        text = _("its worker has died or stopped responding")
-    return short_error(message.error_class, text) or _("no recorded error")
+    is_task = message.content_type in TASK_TYPES
+    error = format_cause(message.error_class, message.error_message, is_task=is_task)
+    return error or _("no recorded error")
 
 
 def explanation_of(

@@ -34,14 +34,14 @@ def explain_deleted(connection: BaseDatabaseWrapper, id: int, *, now: int) -> Ex
     else:
         code = "gone"
         text = _(
-            "was deleted: cancelled, purged, expired, claimed with claim_and_delete(), or "
-            "completed more than %(life)s ago; it was enqueued %(enqueued)s"
+            "was deleted: for example cancelled, purged, expired, or completed more than %(life)s "
+            "ago; it was enqueued %(enqueued)s"
         )
         if store.IDS_HAVE_GAPS:
             text = _(
-                "is not stored: deleted (cancelled, purged, expired, claimed with "
-                "claim_and_delete(), or completed more than %(life)s ago), or its transaction was "
-                "rolled back or has not ended; its number was assigned %(enqueued)s"
+                "is not stored: deleted (for example cancelled, purged, expired, or completed more "
+                "than %(life)s ago), or its transaction was rolled back or has not ended; its "
+                "number was assigned %(enqueued)s"
             )
         after, before = store.neighbours(id)
         facts |= {"enqueued_after": iso(after), "enqueued_before": iso(before)}

@@ -8,6 +8,7 @@ from ....store.base.rows import MessageStatus
 from ....timing import iso
 from ....types import Explanation, State
 from ....utils.formatting import TASK_TYPES, format_duration, format_time
+from ....utils.task_terms import name_for_task, text_for_task
 from .context import ExplainContext, explanation_of, last_error, reaper_text, worker_hint
 from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
 
@@ -27,6 +28,8 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
         return explain_expired(message, context)
     if message.state == State.DEFERRED:
         text = _("was deferred, and waits until it is activated or claimed with claim_deferred()")
+        if message.content_type in TASK_TYPES:
+            text = _("was deferred, and waits until it is activated")
         return explanation_of(message, "deferred", text)
     return explain_scheduled(message, context)
 
@@ -68,15 +71,17 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
 
 def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
     words: dict[str, Any] = {"at": format_time(message.finished_at, now=now)}
+    reason = message.dead_letter_reason or "?"
+    description = message.dead_letter_description or _("without a description")
     text = _("became a dead letter at %(at)s: %(reason)s, %(description)s")
     if is_task := message.content_type in TASK_TYPES:
         text = _("failed at %(at)s: %(reason)s, %(description)s")
-    if message.dead_letter_reason == "MaxDeliveryCountExceeded" and message.error_class:
+        words |= {"reason": name_for_task(reason), "description": text_for_task(description)}
+    if reason == "MaxDeliveryCountExceeded" and message.error_class:
         # The description is the text of the last error, without its class.
         words["description"] = last_error(message)
         text = _("failed at %(at)s in its last attempt: %(description)s") if is_task else text
-    facts = {"reason": message.dead_letter_reason or "?", "finished_at": iso(message.finished_at)}
-    facts["description"] = message.dead_letter_description or _("without a description")
+    facts = {"reason": reason, "finished_at": iso(message.finished_at), "description": description}
     return explanation_of(message, "dead_lettered", text, words, **facts)
 
 

@@ -146,6 +146,8 @@ def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
     else:
         code = "no_handler"
         text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
+        if message.content_type in TASK_TYPES:
+            text = _("no live worker serves queue %(queue)s, and the settings do not declare it")
     words = commands_for(message.queue)
     return explanation_of(message, code, text + _ahead_text(context), words, ahead=context.ahead)
 
@@ -178,12 +180,12 @@ def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.key:
         return _at_limit(message, context, context.key)
     text = ngettext(
-        "can be claimed after %(before)s others; workers have %(slots)d slot for its queue",
-        "can be claimed after %(before)s others; workers have %(slots)d slots for its queue",
+        "can start after %(before)s others; workers have %(slots)d slot for its queue",
+        "can start after %(before)s others; workers have %(slots)d slots for its queue",
         slots,
     )
     if context.ahead is None:
-        text = _("can be claimed in its turn; the keys of queue %(queue)s take turns")
+        text = _("can start in its turn; the keys of queue %(queue)s take turns")
     return explanation_of(message, "claimable", text, {"before": _format_ahead(context)}, **facts)
 
 
