@@ -207,7 +207,7 @@ def test_entry_is_listed_paused_and_run_like_any_schedule(declare, tick, admin_c
     url, out = reverse("admin:django_mqlite_schedule_changelist"), StringIO()
 
     call_command("mqlite", "schedules", stdout=out)
-    assert re.search(r"sum .* every 60 s +add", out.getvalue())
+    assert re.search(r"sum .* every 1 min +add", out.getvalue())
     assert "every minute" in admin_client.get(url).text
 
     admin_client.post(url, {"schedule": "sum", "action": "pause"})

@@ -14,6 +14,7 @@ from tests.support.source import PACKAGE, ROOT
 
 PAGE = (ROOT / "docs" / "reference/commands.md").read_text(encoding="utf-8")
 MENTIONED = re.compile(r"`manage\.py (runworker|runreaper|mqlite)\b([^`]*)`")
+LISTED = sorted(SUBCOMMANDS.keys() - {"redrive"})  # an alias, which the end of the help names
 OPTION = re.compile(r"--[a-z-]+")
 CODE = re.compile(r'(?:explanation_of\(\s*\w+,\s*|code ?= ?|code, text = )"(\w+)"')
 
@@ -86,7 +87,7 @@ def test_subcommand_and_its_arguments_have_a_help_text(name):
 
 
 def test_each_subcommand_is_in_one_group_of_the_help():
-    assert sorted(name for names in GROUPS.values() for name in names) == sorted(SUBCOMMANDS)
+    assert sorted(name for names in GROUPS.values() for name in names) == LISTED
 
 
 def test_help_lists_the_commands_by_group(monkeypatch):
@@ -96,7 +97,7 @@ def test_help_lists_the_commands_by_group(monkeypatch):
         lines = parser.description.splitlines()
 
         assert [line for line in GROUPS if f"{line}:" not in lines] == []
-        assert [name for name in SUBCOMMANDS if not has_line(lines, f"  {name} ")] == []
+        assert [name for name in LISTED if not has_line(lines, f"  {name} ")] == []
         assert max(map(len, lines)) <= columns
         assert parser.description in parser.format_help()
 

@@ -32,13 +32,14 @@ SUBCOMMANDS = {command.name: command for module in MODULES for command in module
 GROUPS = {
     "Everyday": ("stats", "list", "errors", "show", "why", "retry", "tasks", "schedules", "health"),
     "Remove work (deleting is permanent)": ("cancel", "discard", "purge", "prune", "empty"),
-    "Inspect": ("queues", "workers", "subscriptions", "peek", "tail"),
-    "Act on tasks and messages": (
-        "run-now", "release", "activate", "enqueue", "publish", "redrive", "export", "import",
-        "send-event", "cancel-run", "resume-run",
+    "Inspect": ("queues", "workers", "peek", "tail"),
+    "Control tasks and queues": (
+        "run-now", "release", "pause", "resume", "export", "import", "worker",
     ),
-    "Configure queues, topics and access": ("pause", "resume", "subscribe", "unsubscribe", "keys"),
+    "Workflows": ("send-event", "cancel-run", "resume-run"),
     "Maintain the database": ("doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy"),
-    "Run": ("worker",),
+    "Exchange data with other programs": (
+        "enqueue", "activate", "publish", "subscriptions", "subscribe", "unsubscribe", "keys",
+    ),
 }  # fmt: skip
-"""The names of the subcommands, under the headings of `manage.py mqlite --help`."""
+"""The subcommands under the headings of `mqlite --help`. BROKER_TERMS names the alias `redrive`."""

@@ -31,8 +31,8 @@ def _add_arguments(parser: ArgumentParser) -> None:
     add("name", nargs="?", metavar="NAME", help="name of the key to create or revoke")
     for right, text in (
         ("send", "send to these queues and topics; may be repeated"),
-        ("listen", "receive from these queues and settle their messages"),
-        ("manage", "configure, pause, redrive, purge and delete these queues"),
+        ("listen", "receive from these queues and report the outcomes"),
+        ("manage", "configure, pause, retry, purge and delete these queues"),
         ("tasks", "with --send, also send tasks, which the workers of these queues run"),
         ("monitor", "read the counts of these queues; with '*' also the status and the metrics"),
         ("call", "call these tasks by name and read their results, such as 'shop.tasks.*'"),

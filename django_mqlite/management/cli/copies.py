@@ -35,14 +35,14 @@ def _clear(options: Options, output: Output) -> None:
         return
     check_clearable(using, force=options["force"])
     question = (
-        f"Delete {plural(count, 'message')}, all access keys and all schedules created at run time "
-        f"from {cell(address)}? This is permanent."
+        f"Delete {plural(count, output.noun)}, all access keys and all schedules created at run "
+        f"time from {cell(address)}? This is permanent."
     )
     output.confirm(question, options)
     deleted = clear_copy(using, force=options["force"])
     output.answer(
         {"location": address, "deleted": deleted},
-        f"{plural(deleted, 'message')} deleted from {cell(address)}. Workers can start.",
+        f"{plural(deleted, output.noun)} deleted from {cell(address)}. Workers can start.",
     )
 
 
@@ -52,7 +52,7 @@ def _adopt(options: Options, output: Output) -> None:
     if is_copy:
         count = sum(stats.counts[state] for stats in bounded_stats(using) for state in UNFINISHED)
         question = (
-            f"Let workers run {plural(count, 'unfinished message')} and the schedules in "
+            f"Let workers run {plural(count, f'unfinished {output.noun}')} and the schedules in "
             f"{cell(address)}? They run twice if the original is still in use."
         )
         output.confirm(question, options)

@@ -26,6 +26,7 @@ from ..terminal.arguments import (
     of_task,
     rate,
     sequence_numbers,
+    stored_name,
     with_task_path,
 )
 from ..terminal.output import Output, plural, require_terminal
@@ -127,7 +128,18 @@ def _check_purge_selection(options: Options, noun: str) -> None:
 
 def _filters(options: Options) -> dict[str, Any]:
     """Return the options that select dead letters by their facts."""
-    return {name: options[name] for name in ("older_than", "reason", "error_class", "task")}
+    filters = {name: options[name] for name in ("older_than", "error_class", "task")}
+    return {**filters, "reason": _stored_reason(options)}
+
+
+def _stored_reason(options: Options) -> str | None:
+    """Return the stored name of --reason, unless the project itself has used that very text."""
+    reason: str | None = options["reason"]
+    if reason is None or stored_name(reason) == reason:
+        return reason
+    letters = DeadLetter.objects.db_manager(options["database"])
+    is_own = letters.using(letters.database).filter(dead_letter_reason=reason).exists()
+    return reason if is_own else stored_name(reason)
 
 
 def selected(options: Options, queue: str | None) -> QuerySet[DeadLetter]:
@@ -171,7 +183,7 @@ def kept_lines(count: BulkCount) -> str:
     reasons = {
         "other tables refer to them": count.referenced,
         f"their run has moved on ({len(count.moved_on):,}; see --force)": count.moved_on,
-        "an unfinished or newer message has their unique key": count.duplicates,
+        "unfinished or newer work has their unique key": count.duplicates,
     }
     return "".join(
         f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids
@@ -182,10 +194,10 @@ def kept_lines(count: BulkCount) -> str:
 SUBCOMMANDS = (
     Subcommand("retry", "Run failed tasks again: by queue, task, error or id.",
         _redrive, _add_redrive_arguments, "mqlite retry --error-class ConnectionError"),
-    Subcommand("redrive", "Requeue dead letters; the same as `retry`.",
+    Subcommand("redrive", "Run failed tasks again; the same as `retry`.",
         _redrive, _add_redrive_arguments,
-        "mqlite redrive orders --reason MaxDeliveryCountExceeded --rate 10"),
-    Subcommand("purge", "Delete the failed tasks (dead letters) of a queue.",
+        "mqlite redrive orders --older-than 1h --rate 10"),
+    Subcommand("purge", "Delete the failed tasks of a queue.",
         _purge, _add_purge_arguments, "mqlite purge orders --older-than 30d"),
 )
 # fmt: on

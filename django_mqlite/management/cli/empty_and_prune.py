@@ -11,7 +11,7 @@ from django_mqlite.operations.confirmed import prepare_empty, prepare_prune
 from django_mqlite.types import State
 
 from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
-from ..terminal.output import Output, plural, require_terminal
+from ..terminal.output import Output, plural, require_terminal, task_lines
 from .dead_letters import kept_lines
 
 DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
@@ -36,7 +36,7 @@ def _empty(options: Options, output: Output) -> None:
     locked = _counts_of_queue(queue, options)[State.LOCKED]
     text = f"{plural(deleted, output.noun)} of queue {queue} deleted."
     if locked:
-        text += f"\nKept because they are being handled: {plural(locked, output.noun)}"
+        text += f"\nKept because they are running: {plural(locked, output.noun)}"
     output.answer(
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
         text + kept_lines(deleted),
@@ -56,7 +56,7 @@ def _add_prune_arguments(parser: ArgumentParser) -> None:
     text = "completed at least this long ago, such as 7d"
     add("--older-than", type=duration, metavar="DURATION", help=text)
     add("--limit", type=count, metavar="N", help="at most N, the oldest of each queue first")
-    add("--all", action="store_true", help="all completed messages")
+    add("--all", action="store_true", help="all completed tasks")
     add("--dry-run", action="store_true", help="delete nothing, only count")
     add_yes(parser)
 
@@ -66,23 +66,26 @@ def _prune(options: Options, output: Output) -> None:
     selected = any(selection.values())
     if options["all"] and selected:
         raise CommandError(
-            "--all selects every completed message: do not combine it with another selection."
+            "--all selects all completed work: do not combine it with another selection."
         )
     if not (options["all"] or selected):
         raise CommandError("Nothing is selected: pass --older-than, --limit or --all.")
     queue, messages = options["queue"], Message.objects.db_manager(options["database"])
     where = f"queue {queue}" if queue else "all queues"
+    until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
+    pending = prepare_prune(messages, queue, until=until, limit=options["limit"])
+    by_task = []
     if options["dry_run"]:
         done = "would be deleted"
         pruned = messages.prune_completed(queue, **selection, everything=True, dry_run=True)
+        by_task = [] if output.as_json else task_lines(pending.using, pending.ids)
     else:
         done = "deleted"
-        until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
-        pending = prepare_prune(messages, queue, until=until, limit=options["limit"])
         require_terminal(options)
         counted = plural(len(pending.ids), f"completed {output.noun}")
         question = f"Delete {counted} of {where}? This is permanent."
         pruned = output.apply_confirmed(pending, question, f"{output.noun}s", options)
+    summary = f"{plural(pruned, f'completed {output.noun}')} of {where} {done}."
     output.answer(
         {
             "queue": queue,
@@ -91,7 +94,7 @@ def _prune(options: Options, output: Output) -> None:
             "dry_run": options["dry_run"],
             "kept": list(pruned.kept),
         },
-        f"{plural(pruned, f'completed {output.noun}')} of {where} {done}.{kept_lines(pruned)}",
+        "\n".join([summary, *by_task]) + kept_lines(pruned),
     )
 
 

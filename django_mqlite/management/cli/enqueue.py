@@ -48,17 +48,17 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
     add("--text", action="store_true", help="DATA is text, not JSON")
     add("--lines", action="store_true", help="each line of DATA is a message, as in JSON Lines")
     add_encoding(parser)
-    add("--delay", type=duration, metavar="DURATION", help="deliver after this long, such as 15m")
+    add("--delay", type=duration, metavar="DURATION", help="due after this long, such as 15m")
     add("--ttl", type=duration, metavar="DURATION", help="expire after this long, such as 2d")
     add(
         "--priority",
         type=int,
         default=0,
         metavar="N",
-        help="higher priorities are delivered first (default: 0)",
+        help="higher priorities come first (default: 0)",
     )
     add(
-        "--group", dest="group_id", metavar="ID", help="deliver the messages of this group in order"
+        "--group", dest="group_id", metavar="ID", help="process the messages of this group in order"
     )
     add("--subject", metavar="TEXT", help="short text about the message, shown in lists")
     add("--message-id", metavar="ID", help="id of your own, also for deduplication")
@@ -71,7 +71,7 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
         "--debounce",
         type=duration,
         metavar="DURATION",
-        help="deliver after this long; until then, a repeat with its --unique-key replaces it",
+        help="due after this long; until then, a repeat with its --unique-key replaces it",
     )
     add("--debounce-max", type=duration, metavar="DURATION", help="longest delay through repeats")
     add("--limit-key", metavar="KEY", help="key for the queue's limits per key and fairness")
@@ -227,9 +227,9 @@ def _data_of_lines(options: Options) -> list[object]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("enqueue", "Enqueue a message, or one for each line.",
+    Subcommand("enqueue", "Enqueue JSON or text, whole or line by line.",
         _enqueue, _add_enqueue_arguments, "mqlite enqueue orders '{\"order\": 17}' --delay 15m"),
-    Subcommand("publish", "Enqueue a copy of a message for each matching subscription of a topic.",
+    Subcommand("publish", "Enqueue JSON or text for each matching subscription of a topic.",
         _publish, _add_publish_arguments, "mqlite publish prices '{\"article\": 7}'"),
 )
 # fmt: on

@@ -33,14 +33,14 @@ def _export(options: Options, output: Output) -> None:
         json_lines.line(document, "")
         count += 1
     # Choosing the project's words imports its modules, which may print into the export.
-    output.note(f"{plural(count, 'dead letter')} of queue {queue} exported.")
+    output.note(f"{plural(count, 'failure')} of queue {queue} exported.")
 
 
 def _add_import_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("file", metavar="FILE", help="output of `mqlite export`; - reads stdin")
     add("--into", metavar="QUEUE", help="import into this queue (default: the queue of each line)")
-    add("--reset-age", action="store_true", help="restart their age, for dlq_max_age")
+    add("--reset-age", action="store_true", help="restart their age, for FAILED_MAX_AGE")
     text = "accept Celery tasks in formats such as pickle, which can run code when retried"
     add("--allow-opaque", action="store_true", help=text)
     add_encoding(parser)
@@ -83,9 +83,9 @@ def _store(importing: Import, text: TextIO, output: Output) -> None:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("export", "Print the failed tasks (dead letters) of a queue as JSON Lines.",
+    Subcommand("export", "Print the failed tasks of a queue as JSON Lines.",
         _export, add_selection, "mqlite export orders --error-class KeyError"),
     Subcommand("import", "Import failed tasks from an export.",
-        _import, _add_import_arguments, "mqlite import dead.jsonl --into orders"),
+        _import, _add_import_arguments, "mqlite import failed.jsonl --into orders"),
 )
 # fmt: on

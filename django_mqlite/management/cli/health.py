@@ -1,7 +1,7 @@
 """Commands that check the queues and their database: health and doctor."""
 
 from argparse import ArgumentParser
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 
 from django_mqlite.checks.doctor import Diagnosis, diagnose, facts, wal_reset_bug
@@ -53,11 +53,11 @@ def _health(options: Options, output: Output) -> None:
         "task_jumps": [{"task": name, **jump_document(jump)} for name, jump in jumps],
         "task_warnings": [warning._asdict() for warning in result.task_warnings],
     }
-    noun = output.worded("task", "message")
+    noun, silent = output.worded("task", "message"), result.silent_subscriptions
     verdict = ("healthy, with warnings", WARNING) if result.findings else ("healthy", SUCCESS)
     text = [
         *([] if problems else [output.colored(*verdict)]),
-        *(finding_text(finding, output) for finding in result.findings),
+        *finding_lines(result.findings, output),
         *(output.colored(f"{label}: {printable(jump)}", level) for jump in jumped),
         f"oldest due {noun}: {_ago(result.oldest_due_age)}",
         f"last poll of a worker: {_ago(result.last_poll_age)}",
@@ -66,7 +66,7 @@ def _health(options: Options, output: Output) -> None:
         f"paused queues: {_some(result.paused_queues)}",
         f"paused schedules: {_some(result.paused_schedules)}",
         f"workers that are gone: {printable(_some(result.lost_workers))}",
-        f"silent subscriptions: {_some(result.silent_subscriptions)}",
+        *([f"silent subscriptions: {_some(silent)}"] if silent else []),
         f"retrying {noun}s: {result.retrying:,}",
         f"{output.dead_letter}s in the last hour: {result.recent_dead_letters:,}",
         *([] if result.disk_free is None else [f"free disk space: {result.disk_free:,} bytes"]),
@@ -79,10 +79,26 @@ def _health(options: Options, output: Output) -> None:
     output.answer(document, "\n".join(text), failed=bool(problems))
 
 
-def finding_text(finding: Finding, output: Output) -> str:
-    label, level = ("PROBLEM", ERROR) if finding.is_problem else ("WARNING", WARNING)
-    text, advice = printable(finding.details.text), printable(finding.details.advice)
-    return output.colored(f"{label}: {text}", level) + f"\n    {advice}"
+def finding_lines(findings: Iterable[Finding], output: Output) -> list[str]:
+    """Return the problems and warnings with their advice."""
+    entries = []
+    for _, details, is_problem in findings:
+        label, level = ("PROBLEM", ERROR) if is_problem else ("WARNING", WARNING)
+        entries.append((level, label, printable(details.text), printable(details.advice)))
+    return list(_grouped_by_advice(entries, output))
+
+
+def _grouped_by_advice(
+    entries: Iterable[tuple[str, str, str, str]], output: Output
+) -> Iterator[str]:
+    """Yield the texts that have the same label and advice together, and then that advice once."""
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    for level, label, text, advice in entries:
+        groups.setdefault((level, label, advice), []).append(text)
+    for (level, label, advice), texts in groups.items():
+        yield from (output.colored(f"{label}: {text}", level) for text in texts)
+        if advice:
+            yield f"    {advice}"
 
 
 def _some(names: tuple[str, ...]) -> str:
@@ -124,11 +140,12 @@ def _doctor(options: Options, output: Output) -> None:
 
 
 def _findings(diagnosis: Diagnosis, output: Output) -> Iterator[str]:
+    entries = []
     for finding in diagnosis.findings:
         level = ERROR if finding.level == "error" else WARNING
-        yield output.colored(f"{level} ({finding.id}): {lines(finding.text)}", level)
-        if finding.advice:
-            yield f"    {lines(finding.advice)}"
+        label = f"{level} ({finding.id})"
+        entries.append((level, label, lines(finding.text), lines(finding.advice)))
+    yield from _grouped_by_advice(entries, output)
     if not diagnosis.findings:
         yield output.colored("No problems found.", SUCCESS)
 
@@ -171,8 +188,8 @@ def _server_facts(server: DatabaseServer) -> Iterator[str]:
         "tables and indexes"
     )
     yield (
-        f"messages: {facts.live_rows:,} live and {facts.dead_rows:,} dead rows (estimated), last "
-        f"vacuum: {vacuumed}"
+        f"queue table: {facts.live_rows:,} live and {facts.dead_rows:,} dead rows (estimated), "
+        f"last vacuum: {vacuumed}"
     )
     yield f"autovacuum: {'on' if facts.autovacuum else 'off'}"
     yield (

@@ -86,7 +86,7 @@ SUBCOMMANDS = (
         _backup, _add_backup_arguments, "mqlite backup queue-backup.sqlite3", needs_migrate=False),
     Subcommand("vacuum", "Return free pages of a SQLite file to the disk, or rewrite it.",
         _vacuum, _add_vacuum_arguments, "mqlite vacuum --full"),
-    Subcommand("move", "Copy all queues and messages from SQLite to PostgreSQL, and verify them.",
+    Subcommand("move", "Copy all queues and their work from SQLite to PostgreSQL, and verify them.",
         _move, _add_move_arguments, "mqlite move --from default --to postgres",
         needs_migrate=False),
 )

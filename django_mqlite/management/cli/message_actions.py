@@ -75,7 +75,8 @@ class Action:
         ids = sequence_numbers(messages, options["ids"])
         act = self.operation(messages, {**options, "ids": ids})
         if self.confirm:
-            output.confirm(self.confirm.format(count=plural(len(ids), output.noun)), options)
+            question = self.confirm.format(count=plural(len(ids), output.noun))
+            output.confirm_change(messages.database, ids, question, options)
         waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
         results = {id: act(id) for id in ids}
         refused = {id: messages.explain(id) for id, acted in results.items() if not acted}
@@ -124,7 +125,9 @@ class InQueue:
         template = action.confirm or action.name.capitalize() + " {count}?"
         question = template.format(count=f"{selected} of queue {name}")
         if options.get("state") == State.SCHEDULED:
-            question += " This includes retrying messages, and runs that wait until a deadline."
+            question += (
+                f" This includes retrying {output.noun}s, and runs that wait until a deadline."
+            )
         changed = output.apply_confirmed(pending, question, f"{output.noun}s", options)
         text = f"{plural(changed, output.noun)} of queue {name} {action.done}."
         output.answer({"queue": name, action.done: changed}, text)
@@ -154,14 +157,14 @@ def _not_cancelled(explanation: Explanation) -> str:
 
 
 def _add_release_options(parser: ArgumentParser) -> None:
-    text = "recorded in the errors of the message"
+    text = "recorded as the error of the attempt"
     parser.add_argument("--reason", default="released manually", metavar="TEXT", help=text)
 
 
 def _release_refused(explanation: Explanation) -> str:
     if explanation.facts["state"] == "locked":
-        return "it was claimed again in the meantime"
-    return f"{_state(explanation)}, so it has no lease"
+        return "another attempt has started in the meantime"
+    return f"{_state(explanation)}, so it has no running attempt"
 
 
 def _release(messages: MessageManager[Message], options: Options) -> Callable[[int], bool]:
@@ -183,13 +186,12 @@ ACTIONS = (
     ),
     Action(
         name="release",
-        help="End the leases of messages, so that they can be claimed again.",
+        help="Take running tasks from their workers, so that they can run again.",
         example="mqlite release 5 --reason 'worker hangs'",
         operation=_release,
         done="released",
         refused=_release_refused,
-        confirm="End the lease of {count}? Running attempts do not stop, so their work may be "
-        "done twice.",
+        confirm="Release {count}? Running attempts do not stop, so their work may be done twice.",
         add_options=_add_release_options,
     ),
     Action(
@@ -215,7 +217,7 @@ ACTIONS = (
     ),
     Action(
         name="activate",
-        help="Make deferred messages ready again.",
+        help="Make deferred work ready again.",
         example="mqlite activate 5 6",
         operation=lambda messages, options: messages.activate,
         done="activated",

@@ -23,10 +23,11 @@ from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
 from django_mqlite.utils.formatting import (
+    TASK_TYPES,
+    format_cause,
     is_debounced,
     is_retrying,
     listed_state_label,
-    short_error,
 )
 
 from ..terminal.output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
@@ -84,6 +85,8 @@ def _error(stored: dict[str, Any]) -> dict[str, Any]:
 
 GENERAL_REASONS = ("MaxDeliveryCountExceeded", "NotRetried")
 """Reasons for which the last error says more."""
+LATER_REASONS = (*GENERAL_REASONS, "Discarded", "TTLExpired")
+"""Reasons that do not come from a Reject, even if that is the last error."""
 
 
 Value = Callable[[Message], object]
@@ -98,11 +101,14 @@ def _marked_state(message: Message) -> Marked:
     return Marked(listed_state_label(message), level)
 
 
-def _cause(message: Message, description: str | None, error: str | None) -> str:
+def _cause(message: Message, description: str | None = None, text: object = None) -> str:
     """Return why a message died or failed: its reason, unless the error says more."""
-    reason = message.dead_letter_reason
-    death = ": ".join(filter(None, (reason, description)))
-    if error and (reason in GENERAL_REASONS or error.endswith(f": {death}")):
+    reason, is_task = message.dead_letter_reason, message.content_type in TASK_TYPES
+    death = format_cause(reason, description, is_task=is_task)
+    error = format_cause(message.error_class, text, is_task=is_task)
+    if death and message.error_class == "Reject" and not text and reason not in LATER_REASONS:
+        return f"{error}: {death}"
+    if error and (reason in GENERAL_REASONS or error == death or error.endswith(f": {death}")):
         return error
     return ", ".join(filter(None, (death, error)))
 
@@ -110,8 +116,7 @@ def _cause(message: Message, description: str | None, error: str | None) -> str:
 def _full_cause(message: Message) -> str | None:
     recorded = stored_failures(message.errors)
     text = recorded[-1].get("message") if recorded else None
-    error = short_error(message.error_class, text)
-    return shortened(_cause(message, message.dead_letter_description, error), MAX_CAUSE)
+    return shortened(_cause(message, message.dead_letter_description, text), MAX_CAUSE)
 
 
 def recipients_or_subject(message: Message) -> str | None:
@@ -155,7 +160,7 @@ TEXTS: dict[str, Value] = {
     "limit key": lambda message: shortened(message.limit_key),
     "subject": _call_or_subject,
     "waits for": lambda message: message.run_wait and shortened(message.run_wait.text),
-    "error": lambda message: shortened(_cause(message, None, message.error_class)),
+    "error": lambda message: shortened(_cause(message)),
     "last error": _full_cause,
     "body": body_preview,
 }

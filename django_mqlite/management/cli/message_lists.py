@@ -16,12 +16,23 @@ from django_mqlite.monitoring.inspection.plain_states import (
 from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
 from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
+from django_mqlite.operations.causes import Cause, count_dead_letters
+from django_mqlite.queue.support.base import require_queue
 from django_mqlite.types import Page, State
+from django_mqlite.utils.formatting import format_cause
 from django_mqlite.utils.validation import optional_error_class
 
-from ..terminal.arguments import LISTED_STATES, TASK, Options, Subcommand, count, state
-from ..terminal.output import Output, shortened
-from ..terminal.table import text_column
+from ..terminal.arguments import (
+    ERROR_CLASS,
+    LISTED_STATES,
+    TASK,
+    Options,
+    Subcommand,
+    count,
+    state,
+    stored_name,
+)
+from ..terminal.output import Output
 from .message_formats import SUMMARY, columns, document, row
 
 LIST_COLUMNS = (
@@ -43,11 +54,11 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     add("--task", metavar="NAME", help=TASK)
     text = f"only workflow runs: {', '.join(RUN_REASONS)}"
     add("--runs", choices=list(RUN_REASONS), metavar="WHICH", help=text)
-    add("--error-class", metavar="CLASS", help="only if the last error is of this class")
+    add("--error-class", type=stored_name, metavar="CLASS", help=ERROR_CLASS)
     add(
         "--search",
         metavar="TEXT",
-        help="sequence number, message id, correlation id, task name, beginning of the subject, "
+        help="sequence number, id, correlation id, task name, beginning of the subject, "
         "or address of a mail's recipient",
     )
     add("--limit", type=count, default=50, metavar="N", help="rows per page (default: 50)")
@@ -118,18 +129,34 @@ def _add_errors_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--limit", type=count, default=20, metavar="N", help="rows (default: 20)")
 
 
-def _errors_by_class(options: Options, output: Output) -> None:
+def _errors(options: Options, output: Output) -> None:
     letters = DeadLetter.objects.db_manager(options["database"])
-    counts = letters.count_by_error(options["queue"], limit=options["limit"])
+    queue, limit = options["queue"], options["limit"]
+    if output.as_json:
+        counts = letters.count_by_error(queue, limit=limit)
+        output.answer({"errors": [count._asdict() for count in counts]}, "")
+        return
+    if queue is not None:
+        require_queue(letters.connection, queue)
+    groups = count_dead_letters(letters.database, queue)
     output.answer_table(
-        {"errors": [count._asdict() for count in counts]},
-        (f"{output.dead_letter}s", text_column("error"), text_column("reason")),
-        [
-            (count.dead_letters, shortened(count.error_class), shortened(count.reason))
-            for count in counts
-        ],
-        empty=f"There are no {output.dead_letter}s{' in this queue' * bool(options['queue'])}.",
+        None,
+        (f"{output.dead_letter}s", "task", "queue", "error", "reason", "description"),
+        [[group.size, *_cause_cells(group.cause)] for group in groups[:limit]],
+        empty=f"There are no {output.dead_letter}s{' in this queue' * bool(queue)}.",
     )
+    if len(groups) > limit:
+        output.note(
+            f"Showing {limit:,} of {len(groups):,} rows; for all, add --limit {len(groups)}"
+        )
+
+
+def _cause_cells(cause: Cause) -> list[str | None]:
+    """Return the task or else the queue, and the failure. Nothing is shortened: filters need it."""
+    if cause.kind is None:
+        return [None, cause.name, cause.error_class, cause.reason, None]
+    names = map(format_cause, (cause.error_class, cause.reason))
+    return [cause.name, None, *names, cause.description]
 
 
 PEEK_COLUMNS = (
@@ -148,7 +175,9 @@ DEAD_COLUMNS = ("id", "failed ago", "attempts", "group", "subject", "last error"
 
 def _add_peek_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", metavar="QUEUE", help="name of the queue")
-    parser.add_argument("--dead", "--failed", action="store_true", help="failed ones, oldest first")
+    parser.add_argument(
+        "--failed", "--dead", dest="dead", action="store_true", help="failed ones, oldest first"
+    )
     parser.add_argument("--limit", type=count, default=10, metavar="N", help="rows (default: 10)")
 
 
@@ -157,20 +186,21 @@ def _peek(options: Options, output: Output) -> None:
     model: type[Message] = DeadLetter if dead else Message
     messages = model.objects.db_manager(options["database"]).peek(queue, limit=options["limit"])
     names = DEAD_COLUMNS if dead else PEEK_COLUMNS
+    noun = output.dead_letter if dead else f"ready {output.noun}"
     output.answer_table(
         {"queue": queue, "messages": [document(message) for message in messages]},
         columns(names),
         [row(message, names) for message in messages],
-        empty=f"Queue {queue} has no {f'{output.dead_letter}s' if dead else 'messages to claim'}.",
+        empty=f"Queue {queue} has no {noun}s.",
     )
 
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("list", "Find tasks or messages, for example with --state failed.",
+    Subcommand("list", "Find tasks, for example with --state failed.",
         _list, _add_list_arguments, "mqlite list --state failed"),
-    Subcommand("errors", "Count the failed tasks by their last error.",
-        _errors_by_class, _add_errors_arguments, "mqlite errors orders"),
+    Subcommand("errors", "Count the failed tasks by task, last error and reason.",
+        _errors, _add_errors_arguments, "mqlite errors orders"),
     Subcommand("peek", "Show what runs next in a queue, or what has failed.",
         _peek, _add_peek_arguments, "mqlite peek orders --limit 3"),
 )

@@ -10,13 +10,13 @@ from django.core.management.base import CommandError
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import QueueConfig, State
-from django_mqlite.utils.formatting import format_duration, format_limits
+from django_mqlite.utils.formatting import format_exact_duration, format_limits
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import NO_QUEUES, WARNING, Marked, Output, cell, plural, require_terminal
 
 QUEUE_COLUMNS = {
-    "queue": "name", "kind": "kind", "order": "ordering_mode", "lease": "lock_duration_ms",
+    "queue": "name", "kind": "kind", "order": "ordering_mode", "lock duration": "lock_duration_ms",
     "attempts": "max_delivery_count", "in flight": "max_in_flight", "rate": "rate",
     "in flight per key": "max_in_flight_per_key", "rate per key": "rate_per_key", "fair": "fair",
     "paused": "paused",
@@ -35,7 +35,7 @@ ZERO = {
 def _add_queues_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("queue", nargs="?", metavar="QUEUE", help="show the configuration of this queue")
-    add("--delete", action="store_true", help="delete the queue with all its messages")
+    add("--delete", action="store_true", help="delete the queue with everything in it")
     add_yes(parser)
 
 
@@ -47,7 +47,7 @@ def _queues(options: Options, output: Output) -> None:
         queue = queues.named(options["queue"])
         configuration = _configuration(queue)
         limits = queues.limits(queue.name)
-        lines = [f"{_label(name)}: {_shown(queue, name)}" for name in configuration]
+        lines = [f"{_label(name, output)}: {_shown(queue, name)}" for name in configuration]
         lines += [f"now: {text}" for text in format_limits(limits, now=timing.now_ms())]
         text = "\n  ".join((queue.name, *lines))
         output.answer({"queue": queue.name, **configuration, "limits": limits.facts}, text)
@@ -77,7 +77,8 @@ def _value(queue: Queue, name: str) -> object:
             return _shown(queue, name)
 
 
-def _label(name: str) -> str:
+def _label(name: str, output: Output) -> str:
+    name = output.worded(name.replace("dlq", "failed").replace("dead_letter", "fail"), name)
     return name.removesuffix("_ms").replace("delivery_count", "attempts").replace("_", " ")
 
 
@@ -89,7 +90,7 @@ def _shown(queue: Queue, name: str) -> str:
         return "unlimited"
     if value == 0 and name in ZERO:
         return ZERO[name]
-    return format_duration(value) if name.endswith("_ms") else cell(value)
+    return format_exact_duration(value) if name.endswith("_ms") else cell(value)
 
 
 def _delete_queue(options: Options, output: Output) -> None:
@@ -114,12 +115,12 @@ def confirm_deletion(subject: str, queue: str, options: Options, output: Output)
     first, *others = (ids.filter(state=state).order_by() for state in State)  # each has an index
     ids = first.union(*others, all=True)
     counted = set(ids.all())
-    question = f"Delete {subject} with {plural(len(counted), 'message')}? This is permanent."
-    output.confirm(question, options)
+    question = f"Delete {subject} with {plural(len(counted), output.noun)}? This is permanent."
+    output.confirm_change(messages.database, list(counted), question, options)
     if not counted.issuperset(ids.all()):
         raise CommandError(
-            f"Queue {queue} has received new messages, so nothing was deleted. Run the command "
-            "again, or pass --yes to delete the queue with all its messages."
+            f"Queue {queue} has received new work, so nothing was deleted. Run the command "
+            "again, or pass --yes to delete the queue with everything in it."
         )
 
 
@@ -149,9 +150,9 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
 SUBCOMMANDS = (
     Subcommand("queues", "List the queues, show the configuration of one, or delete it.",
         _queues, _add_queues_arguments, "mqlite queues orders"),
-    Subcommand("pause", "Stop claims from queues. Enqueueing and running tasks continue.",
+    Subcommand("pause", "Stop starting the tasks of queues. Enqueueing and running tasks continue.",
         partial(_set_paused, paused=True), _add_queues, "mqlite pause orders emails"),
-    Subcommand("resume", "Resume claims from paused queues.",
+    Subcommand("resume", "Let the tasks of paused queues start again.",
         partial(_set_paused, paused=False), _add_queues, "mqlite resume orders"),
 )
 # fmt: on

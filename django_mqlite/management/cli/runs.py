@@ -131,7 +131,7 @@ def _find_run(options: Options) -> tuple[CommandHooks, Message]:
     id = sequence_number(messages, options["id"])
     run = messages.using(messages.database).filter(pk=id).first()
     if run is None:
-        raise CommandError(f"There is no message #{id}.")
+        raise CommandError(f"There is no run #{id}.")
     if not isinstance(run.properties, dict) or run.properties.get(WORKFLOW_ROLE) not in (
         "run",
         "batch",

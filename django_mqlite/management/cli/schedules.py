@@ -10,7 +10,7 @@ from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
 from django_mqlite.types import ScheduleStatus
-from django_mqlite.utils.formatting import printable
+from django_mqlite.utils.formatting import format_ticks, printable
 
 from ..terminal.arguments import Options, Subcommand, count
 from ..terminal.output import ERROR, WARNING, Marked, Output, age, ago, as_command_error, cell
@@ -22,7 +22,7 @@ NO_SCHEDULES = (
 )
 PAGE = 100
 COLUMNS = (
-    "schedule", "status", "next run", "last run", text_column("last message"),
+    "schedule", "status", "next run", "last run", text_column("last outcome"),
     text_column("ticks"), text_column("enqueues"),
 )  # fmt: skip
 
@@ -89,7 +89,7 @@ def _row(status: ScheduleStatus, output: Output) -> list[object]:
         age(status.next_run),
         ago(status.last_run),
         last,
-        status.definition,
+        format_ticks(status.definition),
         status.target,
     ]
 
@@ -113,7 +113,7 @@ def document(status: ScheduleStatus) -> dict[str, Any]:
 
 def _show(status: ScheduleStatus, output: Output) -> None:
     facts = {
-        "ticks": status.definition,
+        "ticks": format_ticks(status.definition),
         "enqueues": status.target,
         "catch up": status.explanation.facts["catch_up"],
         "overlap": status.explanation.facts["overlap"],
@@ -136,7 +136,7 @@ def _run(schedules: ScheduleManager[Schedule], name: str, output: Output) -> Non
     if message is None:
         facts = schedules.status(name).explanation.facts
         reason = 'its overlap is "skip"' if facts["overlap"] == "skip" else "its task is unique"
-        unfinished = f"message #{facts['last_message']} is unfinished"
+        unfinished = f"#{facts['last_message']} is unfinished"
         raise CommandError(f"Schedule {name} not run: {unfinished}, and {reason}.")
     output.answer(
         {"schedule": name, "id": message.pk, "queue": message.queue},

@@ -25,22 +25,24 @@ from django_mqlite.routers import queue_alias
 from django_mqlite.task_facts import shown_result
 from django_mqlite.timing import iso, now_ms
 from django_mqlite.types import Explanation, ScheduleStatus, State
-from django_mqlite.utils.error_text import format_error, is_interruption, stored_failures
+from django_mqlite.utils.error_text import is_interruption, stored_failures
 from django_mqlite.utils.formatting import (
     TASK_TYPES,
     debounce_limit,
+    format_cause,
     format_progress,
     format_time,
     is_debounced,
     listed_state_label,
     printable,
 )
+from django_mqlite.utils.task_terms import name_for_task, text_for_task
 from django_mqlite.utils.validation import MAX_TEXT, checked_id
 
 from ..terminal.arguments import Options, Subcommand, add_id, sequence_number
 from ..terminal.output import Output, cell, lines
 from . import schedules
-from .health import finding_text
+from .health import finding_lines
 from .hooks import command_hooks
 from .message_formats import document, explanation_document
 
@@ -70,7 +72,7 @@ def _show(options: Options, output: Output) -> None:
 
 
 def _add_why_arguments(parser: ArgumentParser) -> None:
-    text = "sequence number, message id, or name of a recurring schedule"
+    text = "sequence number, id such as that of a task's result, or name of a recurring schedule"
     parser.add_argument("id", metavar="ID", help=text)
 
 
@@ -112,7 +114,7 @@ def _findings(
         "problems": [asdict(finding.details) for finding in findings if finding.is_problem],
         "warnings": [asdict(finding.details) for finding in findings if not finding.is_problem],
     }
-    return document, [finding_text(finding, output) for finding in findings]
+    return document, finding_lines(findings, output)
 
 
 def _import_errors() -> list[str]:
@@ -162,7 +164,7 @@ def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
     if message.result is not None:
         yield from _block("result", describe_result(message) or _pretty(shown_result(message)))
     for error in stored_failures(message.errors):
-        yield from _failure(error)
+        yield from _failure(error, is_task=message.content_type in TASK_TYPES)
 
 
 def _fact(name: str, message: Message) -> object:
@@ -174,6 +176,10 @@ def _fact(name: str, message: Message) -> object:
             return format_progress(value)
         case "debounce_until":
             return (debounce_limit(message) or "no limit") if is_debounced(message) else None
+        case "dead_letter_reason" if value and message.content_type in TASK_TYPES:
+            return name_for_task(value)
+        case "dead_letter_description" if value and message.content_type in TASK_TYPES:
+            return text_for_task(value)
         case _:
             return value
 
@@ -183,7 +189,7 @@ def _fact_label(name: str, message: Message) -> str:
     if name == "locked_by" and message.state == State.COMPLETED:
         return "completed by"
     if message.content_type in TASK_TYPES:
-        name = name.replace("dead_letter", "failure")
+        name = name.replace("dead_letter", "failure").replace("message_id", "task_id")
     return "attempts" if name == "delivery_count" else name.replace("_", " ")
 
 
@@ -202,10 +208,11 @@ def _pretty(value: object) -> str:
     return json.dumps(value, indent=2, ensure_ascii=False, allow_nan=True)
 
 
-def _failure(error: Mapping[str, Any]) -> Iterator[str]:
+def _failure(error: Mapping[str, Any], *, is_task: bool) -> Iterator[str]:
     worker = error.get("worker") or "an unnamed worker"
     ended = "was interrupted" if is_interruption(error) else "failed"
-    heading = f"attempt {error.get('delivery', '?')} {ended}, {worker}: {format_error(error)}"
+    cause = format_cause(error.get("class"), error.get("message"), is_task=is_task)
+    heading = f"attempt {error.get('delivery', '?')} {ended}, {worker}: {cause}"
     yield from _block(cell(heading), str(error.get("traceback") or ""))
 
 
@@ -217,7 +224,7 @@ def _block(heading: str, text: str) -> Iterator[str]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("show", "Show one task or message, with its arguments and tracebacks.",
+    Subcommand("show", "Show one task, with its arguments and tracebacks.",
         _show, add_id, "mqlite show 17"),
     Subcommand("why", "Explain why a task or a schedule has not run.",
         _why, _add_why_arguments, "mqlite why 17"),

@@ -90,7 +90,7 @@ SUBCOMMANDS = (
     Subcommand("subscribe", "Subscribe a queue to a topic, or change the filter of a subscription.",
         _subscribe, _add_subscribe_arguments,
         "mqlite subscribe prices stock --filter 'subject == \"changed\"'"),
-    Subcommand("unsubscribe", "Delete a subscription and its queue with all messages.",
+    Subcommand("unsubscribe", "Delete a subscription and its queue with everything in it.",
         _unsubscribe, _add_unsubscribe_arguments, "mqlite unsubscribe stock"),
 )
 # fmt: on

@@ -7,6 +7,7 @@ from contextlib import suppress
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.types import State
+from django_mqlite.utils.formatting import TASK_TYPES, format_cause
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import Output, cell, repeat, shortened
@@ -19,7 +20,9 @@ PAGE = 100
 
 def _add_tail_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    parser.add_argument("--dead", "--failed", action="store_true", help="only those that fail")
+    parser.add_argument(
+        "--failed", "--dead", dest="dead", action="store_true", help="only those that fail"
+    )
 
 
 def _tail(options: Options, output: Output) -> None:
@@ -40,7 +43,8 @@ def _tail(options: Options, output: Output) -> None:
 
 
 def _tail_line(message: Message, state: str) -> str:
-    at, text = message.finished_at or message.enqueued_at, message.dead_letter_reason
+    at = message.finished_at or message.enqueued_at
+    text = format_cause(message.dead_letter_reason, is_task=message.content_type in TASK_TYPES)
     facts = (message.queue, state, shortened(message.group_id), recipients_or_subject(message))
     parts = (at, f"#{message.pk}", *facts, text or body_preview(message))
     return "  ".join(map(cell, parts))
@@ -96,6 +100,6 @@ class NewDeadLetters:
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("tail", "Show tasks as they are enqueued or fail, until Ctrl-C.",
-        _tail, _add_tail_arguments, "mqlite tail --dead"),
+        _tail, _add_tail_arguments, "mqlite tail --failed"),
 )
 # fmt: on

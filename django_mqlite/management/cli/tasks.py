@@ -14,7 +14,7 @@ from django_mqlite.monitoring.statistics.task_stats import TaskStats, defined_ta
 from django_mqlite.monitoring.statistics.unfinished_calls import CallCounts, call_counts
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
-from django_mqlite.utils.formatting import format_estimate, format_share, short_error
+from django_mqlite.utils.formatting import format_cause, format_estimate, format_share, short_error
 
 from ..terminal.arguments import Options, Subcommand
 from ..terminal.output import ERROR, Marked, Output, ago, shortened
@@ -24,6 +24,8 @@ COLUMNS: tuple[Column | str, ...] = (
     "task", Column("runs", is_kept=True), "failed attempts", "run", "run p95", "wait", "wait p95",
     "last run", "running", "queued", text_column("jump"), text_column("last error"),
 )  # fmt: skip
+Error = tuple[str | None, str | None]
+"""The class and the text of a stored error."""
 
 
 def _add_arguments(parser: ArgumentParser) -> None:
@@ -61,12 +63,12 @@ def _tasks(options: Options, output: Output) -> None:
     )
 
 
-def _last_errors(using: str, tasks: Iterable[TaskStats]) -> dict[str, str | None]:
+def _last_errors(using: str, tasks: Iterable[TaskStats]) -> dict[str, Error]:
     """Return the last error of each task whose message still exists."""
     names = {run.id: task.name for task in tasks if (run := task.counts.last_failure)}
     messages = Message.objects.using(using).filter(pk__in=names).annotate(text=LastErrorText())
     rows = messages.values_list("pk", "subject", "error_class", "text")
-    return {name: short_error(kind, text) for id, name, kind, text in rows if name == names[id]}
+    return {name: (kind, text) for id, name, kind, text in rows if name == names[id]}
 
 
 def _calls(task: TaskStats, calls: CallCounts) -> dict[str, int]:
@@ -74,7 +76,7 @@ def _calls(task: TaskStats, calls: CallCounts) -> dict[str, int]:
     return {"running": running, "queued": queued, "may_have_more": is_partial}
 
 
-def _row(task: TaskStats, error: str | None, total: Period, calls: CallCounts) -> list[object]:
+def _row(task: TaskStats, error: Error | None, total: Period, calls: CallCounts) -> list[object]:
     running, queued, is_partial = calls.of(task.name, task.queues)
     rate = total.failure_rate
     return [
@@ -87,7 +89,7 @@ def _row(task: TaskStats, error: str | None, total: Period, calls: CallCounts) -
         running or None,
         f"{queued:,}+" if is_partial else queued or None,
         Marked("; ".join(map(str, task.jumps)), ERROR),
-        shortened(error),
+        error and shortened(format_cause(*error)),
     ]
 
 
@@ -95,14 +97,15 @@ def _cells(times: DeliveryTimes | None) -> list[object]:
     return [times and format_estimate(times.median_ms), times and format_estimate(times.p95_ms)]
 
 
-def _document(task: TaskStats, error: str | None, window: Window, *, now: int) -> dict[str, Any]:
+def _document(task: TaskStats, error: Error | None, window: Window, *, now: int) -> dict[str, Any]:
     failure = task.counts.last_failure
     return {
         "task": task.name,
         "queues": task.queues,
         **_period_document(task.counts.total(window, now=now)),
         "jumps": list(map(jump_document, task.jumps)),
-        "last_failure": failure and {**_run_document(failure), "error": error},
+        "last_failure": failure
+        and {**_run_document(failure), "error": error and short_error(*error)},
         "last_runs": list(map(_run_document, task.counts.last_runs)),
         "trend": [
             _period_document(period) for period in task.counts.trend(window, now=now) if period.runs

@@ -14,8 +14,9 @@ from django.core.management.base import (
 )
 from django.db import connections
 
+from django_mqlite.handlers.vocabulary import worded_lazy
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
-from django_mqlite.management.cli.help_texts import DETAILS
+from django_mqlite.management.cli.help_texts import BROKER_TERMS, DETAILS
 from django_mqlite.management.terminal.abbreviations import keep_abbreviations
 from django_mqlite.management.terminal.arguments import add_database, check_text
 from django_mqlite.management.terminal.output import as_command_error, lines
@@ -26,6 +27,10 @@ from django_mqlite.transactions.schema_check import check_migrated
 
 class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):
     """Django's order of the options, and a description of several paragraphs."""
+
+    def add_text(self, text: str | None) -> None:
+        """Also accept a lazy text."""
+        super().add_text(str(text or "") or None)
 
 
 class SubcommandParser(CommandParser):
@@ -50,6 +55,8 @@ class Command(ShellCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.formatter_class = HelpFormatter
         parser.usage, parser.description = "%(prog)s COMMAND [options]", _description()
+        # Lazy, because the choice imports the project's modules, which may print into JSON.
+        parser.epilog = worded_lazy("", _wrapped(BROKER_TERMS))
         # Python 3.14 suggests the most similar word, even `empty`, `delete` or `revoke`.
         parser.suggest_on_error = False  # type: ignore[attr-defined]
         subparsers = parser.add_subparsers(

@@ -5,6 +5,7 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django_mqlite.checks import checking
+from django_mqlite.handlers.vocabulary import worded
 from django_mqlite.logs import configure_default_logging
 from django_mqlite.management.metrics_port import add_metrics, check_metrics_extra, serve_metrics
 from django_mqlite.management.terminal.arguments import add_database, add_skip_checks
@@ -16,11 +17,19 @@ from django_mqlite.worker.claiming.startup import check_writable
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper, run_all
 
+TASK_LABELS = {
+    "leases released": "tasks of lost workers recovered",
+    "messages expired": "tasks expired",
+    "completed messages pruned": "completed tasks pruned",
+    "dead letters pruned": "failed tasks pruned",
+}
+"""The names of the sweeps in a project that has only tasks."""
+
 
 class Command(ShellCommand):
     help = (
-        "Dispatch recurring schedules, release expired leases, activate scheduled messages that "
-        "are due, and delete messages whose retention period has ended. Workers also do this, "
+        "Dispatch recurring schedules, recover the work of dead workers, activate scheduled work "
+        "that is due, and delete rows whose retention period has ended. Workers also do this, "
         "unless they are started with --no-reaper. Several reapers can run at the same time."
     )
     # handle() runs the checks after acquiring the write lock, because they report wrong errors on a
@@ -48,7 +57,8 @@ class Command(ShellCommand):
             if options["once"]:
                 dispatcher.dispatch_all()
                 counts = run_all(using)
-                text = "\n".join(f"{name}: {count}" for name, count in counts.items())
+                labels = worded(TASK_LABELS, {})
+                text = "\n".join(f"{labels.get(name, name)}: {counts[name]}" for name in counts)
                 self.output(options).answer(counts, text)
             else:
                 serve_metrics(using, options)

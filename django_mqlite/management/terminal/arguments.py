@@ -20,6 +20,7 @@ from django_mqlite.queue.support.task_names import task_path
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
 from django_mqlite.types import UNFINISHED, State
 from django_mqlite.utils.formatting import printable
+from django_mqlite.utils.task_terms import NAMES
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 
 from .output import Output
@@ -100,8 +101,7 @@ def rate(text: str) -> float:
         value = math.nan
     if not 0 < value < math.inf:
         raise ArgumentTypeError(
-            f"Invalid rate {text!r}: use a positive number of messages per second, or a rate "
-            "such as 100/min."
+            f"Invalid rate {text!r}: use a positive number per second, or a rate such as 100/min."
         )
     return value
 
@@ -112,6 +112,11 @@ def message_property(text: str) -> tuple[str, str]:
     if not (name and equals):
         raise ArgumentTypeError(f"Invalid property {text!r}: use NAME=VALUE.")
     return name, value
+
+
+def stored_name(text: str) -> str:
+    """Return the stored name of an error or a reason, which a task may show in other words."""
+    return next((stored for stored, shown in NAMES.items() if shown == text), text)
 
 
 STATE_NAMES = {
@@ -137,7 +142,7 @@ def unfinished_state(text: str) -> State:
     """Return the state of unfinished messages with this name."""
     if text.lower() == "waiting":
         raise ArgumentTypeError(
-            "Waiting messages have two stored states: use `deferred` for those without a deadline, "
+            "Waiting calls have two stored states: use `deferred` for those without a deadline, "
             "or pass the ids from `mqlite list --state waiting`."
         )
     if text.lower() == "retrying":
@@ -148,7 +153,7 @@ def unfinished_state(text: str) -> State:
     known = "ready, running, scheduled, deferred"
     if (found := state(text, known)) not in UNFINISHED:
         raise ArgumentTypeError(
-            f"Invalid state {text!r}: use one of {known}, because other messages have ended."
+            f"Invalid state {text!r}: use one of {known}, because work in other states has ended."
         )
     return found
 
@@ -183,9 +188,8 @@ def add_yes(parser: ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
 
 
-IDS = "sequence numbers, or message ids such as the id of a task's result"
-
-
+IDS = "sequence numbers, or ids such as that of a task's result"
+ERROR_CLASS = "only if the last error is of this class"
 TASK = "only of this task: its path, or its short name if no other task has it"
 
 
@@ -198,11 +202,10 @@ def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
     """Add [ID …], and the options that select messages of a queue instead."""
     add = parser.add_argument
     add("ids", nargs="*", metavar="ID", help=IDS)
-    add("--queue", metavar="QUEUE", help="messages of this queue instead")
+    add("--queue", metavar="QUEUE", help="select in this queue instead")
     if any_state:
         add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
-        text = "only if the last error is of this class, with --queue"
-        add("--error-class", metavar="CLASS", help=text)
+        add("--error-class", type=stored_name, metavar="CLASS", help=f"{ERROR_CLASS}, with --queue")
         add("--task", metavar="NAME", help=f"{TASK}; with --queue")
     add("--limit", type=count, metavar="N", help="at most N, with --queue")
 
@@ -216,12 +219,13 @@ def check_ids_or_queue(options: Options) -> None:
     for name in ("state", "error_class", "task", "limit"):
         if options["ids"] and options.get(name):
             option = "--" + name.replace("_", "-")
-            raise CommandError(f"{option} selects messages of a queue: pass --queue with it.")
+            raise CommandError(f"{option} selects within a queue: pass --queue with it.")
 
 
 def add_id(parser: ArgumentParser) -> None:
     """Add ID, which may be a message id."""
-    parser.add_argument("id", metavar="ID", help="sequence number, or message id")
+    text = "sequence number, or an id such as that of a task's result"
+    parser.add_argument("id", metavar="ID", help=text)
 
 
 def add_selection(parser: ArgumentParser, *, needs_queue: bool = True) -> None:
@@ -232,7 +236,7 @@ def add_selection(parser: ArgumentParser, *, needs_queue: bool = True) -> None:
     add("--limit", type=count, metavar="N", help="at most N, oldest first")
     add("--older-than", type=duration, metavar="DURATION", help="failed at least this long ago")
     add("--reason", metavar="NAME", help="only with this reason")
-    add("--error-class", metavar="CLASS", help="only if the last error is of this class")
+    add("--error-class", type=stored_name, metavar="CLASS", help=ERROR_CLASS)
     add("--task", metavar="NAME", help=TASK)
 
 
@@ -271,8 +275,8 @@ def sequence_number(messages: MessageManager[Message], given: str, *, other_name
     if re.fullmatch(r"#[0-9]+", given):
         return sequence_number(messages, given[1:])
     raise CommandError(
-        f"No message has the message id {given!r}{other_names}. A deleted message can only be "
-        "found by its sequence number."
+        f"Nothing has the id {given!r}{other_names}. Deleted work can only be found by its "
+        "sequence number."
     )
 
 

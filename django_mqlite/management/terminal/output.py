@@ -3,6 +3,7 @@
 import json
 import shutil
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -19,6 +20,7 @@ from django.utils.timezone import localtime
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.handlers.vocabulary import worded
+from django_mqlite.operations.causes import count_messages
 from django_mqlite.operations.confirmed import PendingChange
 from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.database_advice import advice
@@ -56,7 +58,7 @@ class Output:
 
     def worded(self, for_tasks: str, for_messages: str) -> str:
         """Return the project's word. JSON skips importing its modules, which may print."""
-        return for_messages if self.as_json else worded(for_tasks, for_messages)
+        return for_tasks if self.as_json else worded(for_tasks, for_messages)
 
     @property
     def noun(self) -> str:
@@ -144,13 +146,20 @@ class Output:
         if reply.strip().lower() not in ("y", "yes"):
             raise CommandError("Nothing was done.")
 
+    def confirm_change(
+        self, using: str, ids: Sequence[int], question: str, options: Mapping[str, Any]
+    ) -> None:
+        """Confirm a question about these messages, below their numbers by task."""
+        if not options["yes"]:
+            self.confirm("\n".join([*task_lines(using, ids), question]), options)
+
     def apply_confirmed(
         self, pending: PendingChange, question: str, noun: str, options: Mapping[str, Any]
     ) -> BulkCount:
         """Confirm the question, and change the selected messages with a progress report."""
         if not pending.ids:
             return BulkCount(referenced=pending.referenced)
-        self.confirm(question, options)
+        self.confirm_change(pending.using, pending.ids, question, options)
         with self.progress(noun, len(pending.ids[: pending.limit or None])) as progress:
             return pending.apply(progress)
 
@@ -184,6 +193,18 @@ class Output:
             ellipsis="…" if has_ellipsis else "...",
             paint=self.colored,
         )
+
+
+def task_lines(using: str, ids: Sequence[int]) -> list[str]:
+    """Return a line with the number of each task among these messages; none without tasks."""
+    tasks = Counter[str]()
+    for group in count_messages(using, ids):
+        tasks[(group.cause.kind and group.cause.name) or ""] += group.messages
+    if not any(tasks):
+        return []
+    counts = tasks.most_common()
+    width = len(f"{counts[0][1]:,}")
+    return [f"  {count:{width},}  {printable(task or '(other)')}" for task, count in counts]
 
 
 def require_terminal(options: Mapping[str, Any]) -> None:

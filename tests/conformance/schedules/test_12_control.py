@@ -342,7 +342,7 @@ def test_explanation_of_a_schedule_names_the_reason(declare, clock, settings):
     assert code() == "paused"
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 90, "queue": "jobs"}}}
     assert code() == "changed"
-    assert text() == ("has changed: the running workers still have “every 60 s”, so restart them")
+    assert text() == ("has changed: the running workers still have “every 1 min”, so restart them")
     MetaEntry.objects.filter(key="schedule:s").delete()
     assert code() == "not_started"
 
@@ -377,11 +377,12 @@ def test_command_lists_and_shows_schedules(declare, clock):
         "in 1 min",
         "0 s ago",
         f"#{last_id()} ready",
-        "every 60 s",
+        "every 1 min",
         "jobs",
     ]
     (listed,) = answer("schedules")["schedules"]
     assert (listed["schedule"], listed["last_message"]) == ("s", last_id())
+    assert listed["definition"] == "every 60 s"
     assert "schedule s: runs next at 18:02:00 (in 1 min)" in mqlite("schedules", "s")
     assert answer("schedules", "s")["why"]["code"] == "waiting"
 
@@ -403,9 +404,7 @@ def test_command_pauses_resumes_and_runs(declare):
     assert mqlite("schedules", "s", "resume") == "Schedule s was not paused.\n"
     ran = mqlite("schedules", "s", "run")
     assert ran == f"#{last_id()} enqueued in queue jobs for schedule s.\n"
-    with pytest.raises(
-        CommandError, match=r"Schedule s not run: message #\d+ is unfinished, and its ov"
-    ):
+    with pytest.raises(CommandError, match=r"Schedule s not run: #\d+ is unfinished, and its ov"):
         mqlite("schedules", "s", "run")
     with pytest.raises(CommandError, match="There is no schedule 'x'"):
         mqlite("schedules", "x", "run")

@@ -232,8 +232,8 @@ def test_health_fails_for_schedules_that_nobody_dispatches():
     assert problems() == [
         "Schedule added is not dispatched: no worker has loaded it.",
         (
-            "Schedule changed is not dispatched as every 60 s: the last worker to start "
-            "has every 3600 s."
+            "Schedule changed is not dispatched as every 1 min: the last worker to start "
+            "has every 1 h."
         ),
     ]
     assert "PROBLEM: Schedule added is not dispatched" in failed("health")

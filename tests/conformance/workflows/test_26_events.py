@@ -127,7 +127,7 @@ def test_command_sends_events():
         (0, ["a", json.dumps("x" * 2**20)], "cannot be stored"),
         (0, [":cancel"], "must not start with ':'"),
         (1, ["a"], "neither a workflow's run nor a batch"),
-        (2, ["a"], "There is no message"),
+        (2, ["a"], "There is no run"),
     ],
     ids=range(6),
 )

@@ -8,10 +8,13 @@ from functools import cache
 from typing import Any
 
 import pytest
-from django.core.management import call_command
+from django.core.management import call_command, load_command_class
 from django.db import connections
 
 from django_mqlite.management.commands import mqlite as module
+from django_mqlite.message import TASK
+from django_mqlite.models import Message
+from tests.support.operations import claim_one
 
 SLEEP = "django_mqlite.management.terminal.output.sleep"
 """The pause between two polls of the commands that run until Ctrl-C."""
@@ -51,6 +54,17 @@ def mqlite(
 def answer(*arguments: Any) -> Any:
     """Run the command with --json and return the document."""
     return json.loads(mqlite(*arguments, "--json"))
+
+
+def start(queue, name, **options):
+    """Enqueue a call of the task shop.NAME, and claim it."""
+    call = {"args": [], "kwargs": {}}
+    Message.objects.enqueue(queue, call, content_type=TASK, subject=f"shop.{name}", **options)
+    return claim_one(queue)
+
+
+def parser_of(command):
+    return load_command_class("django_mqlite", command).create_parser("manage.py", command)
 
 
 def failed(*arguments: Any) -> str:

@@ -77,7 +77,7 @@ def test_queue_that_receives_a_message_during_the_question_is_kept(queue, reply,
     Subscription.objects.subscribe("prices", "stock")
     reply("y\n", meanwhile=send)
 
-    with pytest.raises(CommandError, match="has received new messages"):
+    with pytest.raises(CommandError, match="has received new work"):
         mqlite(*command)
 
     assert Message.objects.count() == 2
@@ -136,7 +136,7 @@ def test_queue_is_kept_if_an_older_message_commits_during_the_question(queue, re
     Message.objects.enqueue("jobs", 2)
     reply("y\n", meanwhile=sender.commit)
 
-    with pytest.raises(CommandError, match="has received new messages"):
+    with pytest.raises(CommandError, match="has received new work"):
         mqlite("queues", "jobs", "--delete")
 
     assert Message.objects.count() == 2

@@ -146,7 +146,7 @@ def test_purge_asks_on_stderr_with_count_and_queue(letters, reply, text):
 
     mqlite("purge", "jobs", "--limit=2", "--json", stdout=stdout, stderr=stderr)
 
-    question = "Delete 2 dead letters of queue jobs? This is permanent. [y/N] "
+    question = "Delete 2 failed tasks of queue jobs? This is permanent. [y/N] "
     assert stderr.getvalue() == question
     assert json.loads(stdout.getvalue())["purged"] == 2
 

@@ -77,7 +77,7 @@ def test_example_runs(shop, reply, monkeypatch, name):
         deliver()
     if name in ("export", "import"):
         claim_one("orders").reject("Broken", error=KeyError("id"))
-        Path("dead.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
+        Path("failed.jsonl").write_text(mqlite("export", "orders"), encoding="utf-8")
     if name in ("clear-copy", "adopt-copy"):
         fingerprint = Fingerprint(location=Location("production", ["elsewhere"]))
         MetaEntry.objects.create(key="home", value=fingerprint.to_json())

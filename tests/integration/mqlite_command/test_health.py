@@ -97,7 +97,7 @@ def test_problem_of_a_queue_ends_the_command_with_code_1(queue, clock):
         (61, [["more-jobs"]], UNSERVED),
         (61, [[]], UNSERVED),
         (60, [["jobs"]], None),
-        (61, [["jobs"]], f"{LATE}its workers do not claim it, although 1 of 1 slots are free."),
+        (61, [["jobs"]], f"{LATE}its workers do not start it, although 1 of 1 slots are free."),
     ],
 )
 @pytest.mark.usefixtures("has_handler")

@@ -115,7 +115,7 @@ REFUSALS = [
     (("cancel", "--yes"), active, "not cancelled: it is ready."),
     (("cancel", "--yes"), retrying, "not cancelled: it is retrying."),
     (("cancel", "--yes"), dead, "not cancelled: it has failed."),
-    (("release", "--yes"), active, "not released: it is ready, so it has no lease."),
+    (("release", "--yes"), active, "not released: it is ready, so it has no running attempt."),
     (("run-now",), active, "not made due: it is ready."),
     (("discard", "--yes"), dead, "not discarded: it has failed."),
     (("activate",), active, "not activated: it is ready."),
@@ -184,7 +184,7 @@ def test_release_leaves_a_lease_that_began_after_the_question(queue, reply):
     reply("y\n", meanwhile=lambda: (message.abandon(delay=0), claim_one("jobs")))
 
     assert failed("release", message.pk) == (
-        f"#{message.pk} not released: it was claimed again in the meantime.\n"
+        f"#{message.pk} not released: another attempt has started in the meantime.\n"
     )
     assert state_of(message) == "locked"
 
@@ -224,7 +224,7 @@ def test_retrying_messages_are_discarded_by_error_class(queue, reply):
     }  # fmt: skip
     assert mqlite("discard", *selection, "--yes") == "1 call of queue jobs discarded.\n"
     assert mqlite("discard", *selection, "--yes") == "0 calls of queue jobs discarded.\n"
-    with pytest.raises(CommandError, match="--error-class selects messages of a queue"):
+    with pytest.raises(CommandError, match="--error-class selects within a queue"):
         mqlite("discard", 1, "--error-class", "ValueError")
 
     assert Message.objects.filter(state="scheduled").count() == 1
@@ -291,7 +291,7 @@ def test_dead_letter_is_selected_by_message_id(queue, command):
 def test_action_with_an_unknown_message_id_does_nothing(queue, ids):
     message = Message.objects.enqueue("jobs", 1, delay=60)
 
-    with pytest.raises(CommandError, match="No message has the message id 'nope'"):
+    with pytest.raises(CommandError, match="Nothing has the id 'nope'"):
         mqlite("cancel", *ids, "--yes")
 
     assert state_of(message) == "scheduled"

@@ -129,8 +129,8 @@ def test_error_of_a_command_is_escaped(queue, monkeypatch):
 @pytest.mark.parametrize(
     ("command", "unit"),
     [
-        (("redrive", "jobs", "--yes"), "dead letters"),
-        (("purge", "jobs", "--all", "--yes"), "dead letters"),
+        (("redrive", "jobs", "--yes"), "failed tasks"),
+        (("purge", "jobs", "--all", "--yes"), "failed tasks"),
         pytest.param(
             *(("backup", "copy.sqlite3"), "bytes"),
             marks=pytest.mark.sqlite_only("a database of PostgreSQL is not a file"),

@@ -30,7 +30,7 @@ def test_peek_shows_messages_in_claim_order_and_changes_none(queue):
 
 @pytest.mark.usefixtures("message_words")
 def test_peek_without_messages_is_a_sentence(queue):
-    assert mqlite("peek", "jobs") == "Queue jobs has no messages to claim.\n"
+    assert mqlite("peek", "jobs") == "Queue jobs has no ready messages.\n"
     assert mqlite("peek", "jobs", "--dead") == "Queue jobs has no dead letters.\n"
 
 

@@ -90,7 +90,7 @@ def test_discard_spares_calls_that_arrive_during_the_question(mails, reply):
         *((command, "Several tasks are named 'send_mail'") for command in COMMANDS.values()),
         (("purge", "default", "--all"), "do not combine"),
         (("redrive", "default", "--id", "1"), "--id and --task cannot be combined"),
-        (("discard", "1"), "--task selects messages of a queue"),
+        (("discard", "1"), "--task selects within a queue"),
     ],
 )
 def test_unclear_selection_is_refused(mails, arguments, text):

@@ -4,19 +4,12 @@ import io
 import re
 
 import pytest
-from django.core.management import CommandError, call_command, load_command_class
+from django.core.management import CommandError, call_command
 
-from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
-from tests.support.operations import claim_one, reap
+from tests.support.operations import reap
 
-from .calls import answer, mqlite
-
-
-def start(queue, name, **options):
-    call = {"args": [], "kwargs": {}}
-    Message.objects.enqueue(queue, call, content_type=TASK, subject=f"shop.{name}", **options)
-    return claim_one(queue)
+from .calls import answer, mqlite, parser_of, start
 
 
 @pytest.fixture
@@ -134,17 +127,13 @@ def test_why_explains_an_expired_lease_as_a_lost_worker(failed, clock):
     clock.advance(3_600)
     reap()
 
-    assert "last attempt: LeaseExpired: its worker has died" in mqlite("why", call.pk)
+    assert "last attempt: worker not responding" in mqlite("why", call.pk)
 
 
 @pytest.mark.parametrize("typo", ["emtpy", "purg", "schedules nightly delet", "keys revok ci"])
 def test_typo_gets_no_suggestion_that_deletes(typo):
     with pytest.raises(CommandError, match=r"invalid choice: '\w+' \(choose from"):
         mqlite(*typo.split())
-
-
-def parser_of(command):
-    return load_command_class("django_mqlite", command).create_parser("manage.py", command)
 
 
 def test_help_starts_with_the_everyday_commands_and_those_that_remove_work():

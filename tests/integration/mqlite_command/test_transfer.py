@@ -140,7 +140,7 @@ def test_export_selects_as_purge_does_and_changes_nothing(queue, clock):
         return [json.loads(line)["data"] for line in lines]
 
     assert exported() == [0, 1, 2]
-    assert stderr.getvalue() == "3 dead letters of queue jobs exported.\n"
+    assert stderr.getvalue() == "3 failures of queue jobs exported.\n"
     assert exported("--error-class", "KeyError", "--limit", 1) == [1]
     assert exported("--older-than", "2m") == [0, 1]
     assert exported("--id", "#3") == [2]
@@ -191,7 +191,7 @@ def test_failed_import_can_be_repeated(queue, load, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(export_import, "write_transaction", fail_after_a_batch)
-        with pytest.raises(CommandError, match=r"2 of 5 dead letters were imported\. Run the"):
+        with pytest.raises(CommandError, match=r"2 of 5 failed tasks were imported\. Run the"):
             load(exported)
 
     assert load(exported) == {"imported": 3, "skipped": 2}

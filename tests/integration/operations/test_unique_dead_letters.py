@@ -13,7 +13,7 @@ from tests.support.operations import dead_letter
 
 pytestmark = pytest.mark.django_db
 
-SENTENCE = "Kept because an unfinished or newer message has their unique key: #{}"
+SENTENCE = "Kept because unfinished or newer work has their unique key: #{}"
 
 
 @pytest.fixture

@@ -223,7 +223,7 @@ def test_runreaper_once_reports_its_sweeps(queue, clock):
     call_command("runreaper", "--once", stdout=output)
 
     lines = output.getvalue().splitlines()
-    assert lines[:2] == ["leases released: 2", "schedules activated: 1"]
+    assert lines[:2] == ["tasks of lost workers recovered: 2", "schedules activated: 1"]
 
 
 @pytest.mark.parametrize(
