@@ -74,8 +74,8 @@ class GroupRequired(MqliteError):
         super().__init__(
             f"Queue {queue!r} is group_fifo: pass group_id=…."
             if dead_letter is None
-            else f"Queue {queue!r} is group_fifo, and dead letter #{dead_letter} has no group_id: "
-            "redrive it into another queue, or exclude it."
+            else f"Queue {queue!r} is group_fifo, and #{dead_letter} has no group_id: "
+            "retry it in another queue, or exclude it."
         )
 
 
@@ -210,10 +210,10 @@ class RedriveRefused(MqliteError, ValueError):
     def __init__(self, id: int, redriven: int = 0) -> None:
         self.id = id
         self.redriven = redriven
-        before = f" Other dead letters redriven before this: {redriven:,}." if redriven else ""
+        before = f" Others retried before this: {redriven:,}." if redriven else ""
         super().__init__(
             f"#{id} is a workflow run or a batch, whose steps are stored under its id: "
-            f"redrive it in its own queue and with its own body.{before}"
+            f"retry it in its own queue and with its own arguments.{before}"
         )
 
 
@@ -273,8 +273,7 @@ class UniqueKeyTaken(MqliteError):
         self.unique_key = unique_key
         self.holder = holder
         super().__init__(
-            f"Dead letter #{id} was not redriven: the unfinished message #{holder} has its "
-            f"unique_key {unique_key!r}."
+            f"#{id} was not retried: #{holder} is unfinished and has its unique_key {unique_key!r}."
         )
 
 

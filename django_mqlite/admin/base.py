@@ -25,7 +25,7 @@ from ..utils.validation import clamped
 from .formatting import with_code
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
-from .words import TITLES, app_name
+from .words import TITLES
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -216,7 +216,7 @@ class BaseAdmin(RestrictedAdmin):
         opts = self.opts
         named = SimpleNamespace(
             app_label=opts.app_label,
-            app_config=SimpleNamespace(verbose_name=app_name(opts.app_config.verbose_name)),
+            app_config=opts.app_config,
             model_name=opts.model_name,
             verbose_name_plural=TITLES.get(self.model, capfirst(opts.verbose_name_plural)),
         )

@@ -12,7 +12,7 @@ from django.http import HttpRequest
 from django.utils.text import capfirst
 
 from ..models import AccessKey, Queue, Subscription
-from .words import TITLES, app_name
+from .words import TITLES
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,6 @@ class OrderedAppList:
         apps = self.original(*args, **options)
         for app in apps:
             if app.get("app_label") == Queue._meta.app_label:
-                app["name"] = app_name(app["name"])
                 _arrange(app["models"])
         return apps
 

@@ -7,7 +7,6 @@ from django.db.models import Model
 from django.utils import translation
 from django.utils.translation import gettext_lazy as _
 
-from ..apps import MqliteConfig
 from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..utils.formatting import TASK_TYPES
@@ -26,11 +25,6 @@ TITLES: Mapping[type[Model], object] = {
 """The title of each list, in the order of the menu."""
 
 FAILED = worded_lazy(_("Failed"), _("Dead letters"))
-
-
-def app_name(name: object) -> object:
-    """Return the name of the app in the words of the project, unless the project has renamed it."""
-    return worded(_("Task queue"), name) if name == MqliteConfig.verbose_name else name
 
 
 def has_task_words(message: Message | None = None) -> bool:

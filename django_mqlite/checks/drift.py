@@ -229,7 +229,8 @@ def _differences(stored: QueueConfig, config: QueueConfig) -> list[str]:
     """Return a text for each option that differs, with the value of the database first."""
     before, after = _options(stored), _options(config)
     return [
-        f"{name.replace('dlq_', 'failed_')} is {before[name]} instead of {after[name]}"
+        f"{name.replace('dlq_', 'failed_').replace('dead_letter_', 'fail_')} "
+        f"is {before[name]} instead of {after[name]}"
         for name in before
         if before[name] != after[name]
     ]

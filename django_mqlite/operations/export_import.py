@@ -83,15 +83,15 @@ class _Destination:
         name, age = self.queue.name, timing.now_ms() - columns["finished_at"]
         if 0 < (max_age := self._limit("dlq_max_age_ms")) <= age:
             raise ValueError(
-                f"the message has been dead for {format_duration(age)}, and queue {name!r} deletes "
-                f"dead letters after {format_duration(max_age)}: pass --reset-age, or raise "
-                "dlq_max_age"
+                f"it failed {format_duration(age)} ago, and queue {name!r} deletes "
+                f"failed work after {format_duration(max_age)}: pass --reset-age, or raise "
+                "failed_max_age"
             )
-        for option, total in (("dlq_max_count", self.count), ("dlq_max_bytes", self.size)):
-            if 0 < (limit := self._limit(option)) < total:
+        for option, total in (("max_count", self.count), ("max_bytes", self.size)):
+            if 0 < (limit := self._limit(f"dlq_{option}")) < total:
                 raise ValueError(
-                    f"queue {name!r} would exceed its {option} of {limit:,} and delete dead "
-                    "letters: raise the limit, or pass --into"
+                    f"queue {name!r} would exceed its failed_{option} of {limit:,} and delete "
+                    "failed work: raise the limit, or pass --into"
                 )
 
     def _limit(self, option: str) -> int:

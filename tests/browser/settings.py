@@ -5,4 +5,3 @@ from example_project.settings import MQLITE
 
 MQLITE["HANDLERS"] = ["tests.browser.handlers"]
 MQLITE["QUEUES"]["order-events"]["retain_completed"] = 3_600
-del MQLITE["QUEUES"]["order-events"]["dedup_window"]  # the tests repeat their bodies

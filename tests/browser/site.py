@@ -9,6 +9,7 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Any
 from unittest.mock import patch
+from uuid import uuid4
 
 from django.contrib.auth.hashers import PBKDF2PasswordHasher
 from django.contrib.auth.models import Permission, User
@@ -84,6 +85,7 @@ class Site:
     def enqueue(self, data: Any = None, **options: Any) -> Message:
         body = {"order": UNKNOWN_ORDER} if data is None else data
         options.setdefault("group_id", "customer-7")
+        options.setdefault("message_id", str(uuid4()))  # or the queue would drop a repeated body
         return Message.objects.db_manager(ALIAS).enqueue(QUEUE, body, **options)
 
     def dead_letters(self, count: int, **options: Any) -> list[Message]:

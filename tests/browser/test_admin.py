@@ -36,7 +36,7 @@ def clerk(site, log_in) -> None:
 
 
 def order_with_declined_card(page, site) -> None:
-    """Place an order whose message becomes a dead letter after three deliveries."""
+    """Place an order whose task fails after three attempts."""
     page.goto(site.url)
     page.get_by_label("Card").select_option("declined")
     page.get_by_role("button", name="Order a teapot").click()
@@ -183,7 +183,7 @@ def test_pages_work_under_a_strict_content_security_policy(page, site, boss, sto
     assert refused == []
 
 
-def test_dead_letter_is_read_and_redriven(page, site, boss):
+def test_failed_task_is_read_and_retried(page, site, boss):
     with site.worker():
         order_with_declined_card(page, site)
         letter = site.wait_dead()
@@ -196,8 +196,8 @@ def test_dead_letter_is_read_and_redriven(page, site, boss):
         site.correct_cards()
         page.get_by_role("button", name="Retry", exact=True).click()
 
-        assert f"#{letter.pk} of {QUEUE} was redriven." in messages_of(page)
-        wait_until(lambda: site.state(letter) == "completed", "the redriven message to be done")
+        assert f"#{letter.pk} of {QUEUE} was retried." in messages_of(page)
+        wait_until(lambda: site.state(letter) == "completed", "the retried task to be done")
 
 
 def test_all_matching_dead_letters_are_redriven_when_confirmed(page, site, boss):

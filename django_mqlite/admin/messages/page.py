@@ -261,7 +261,7 @@ def _stack_of(message: Message) -> dict[str, str]:
     if stack is None:
         return {"text": gettext("Workers record the stack every 15 s. Reload the page.")}
     if (text := content_of(message).stack(stack.text)) is None:
-        return {"text": gettext("Hidden: you do not have the permission “view_body”.")}
+        return {"text": gettext("Hidden: you may not view arguments, results and errors.")}
     return {"text": emphasized(text), "time": time_with_age(moment(stack.sampled_at))}
 
 

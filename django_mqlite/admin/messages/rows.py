@@ -105,7 +105,7 @@ class MessageRows(BaseAdmin):
     def shown_body(self, message: Message) -> str:
         text = content_of(message).body()
         if text is None:
-            return gettext("Hidden: you do not have the permission “view_body”.")
+            return gettext("Hidden: you may not view arguments, results and errors.")
         return format_html(
             '<div>{}<p><a href="{}" download>{}</a></p></div>',
             preformatted(text),

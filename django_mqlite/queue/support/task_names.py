@@ -116,7 +116,7 @@ def task_path(connection: BaseDatabaseWrapper, task: AnyTask | str | None) -> st
     if not paths:
         similar = suggestion_sentence(name, {path.rpartition(".")[2] for path in get_known_tasks()})
         raise ValueError(
-            f"No task is named {name!r}, in the task modules or in a stored message.{similar}"
+            f"No task is named {name!r}, in the task modules or in a stored call.{similar}"
         )
     return paths[0]
 
@@ -129,7 +129,7 @@ def _refuse_misspelled_path(connection: BaseDatabaseWrapper, path: str) -> None:
     if path not in known and (similar := suggestion_sentence(name, siblings)):
         messages = get_model("Message").objects.using(connection.alias)
         if not messages.filter(subject=path).exists():
-            raise ValueError(f"There is no task {path!r}, and no message for it.{similar}")
+            raise ValueError(f"There is no task {path!r}, and no call of it.{similar}")
 
 
 def of_task(path: str) -> models.Q:

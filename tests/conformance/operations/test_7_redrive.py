@@ -84,7 +84,7 @@ def test_group_fifo_queue_takes_all_moved_messages_or_none(clock, queue, group_q
     grouped = dead_letter("jobs", group_id="g")
     loose = dead_letter("jobs")
 
-    with pytest.raises(GroupRequired, match=rf"dead letter #{loose.pk} has no group_id") as refused:
+    with pytest.raises(GroupRequired, match=rf"and #{loose.pk} has no group_id") as refused:
         DeadLetter.objects.redrive([grouped.pk, loose.pk], into="groups")
 
     assert (refused.value.queue, refused.value.dead_letter) == ("groups", loose.pk)

@@ -220,7 +220,7 @@ def test_copy_without_work_is_adopted_with_a_warning(production, move, settings,
     production.enqueue("jobs")
 
     assert not is_refused()
-    assert "dead letters and access keys" in caplog.text
+    assert "failed work and access keys" in caplog.text
 
 
 @pytest.mark.any_database

@@ -514,7 +514,7 @@ def test_redrive_that_would_change_the_id_is_refused(make_queue, kind):
     run = start(lambda flow: None) if kind == "run" else batch([])
     run.discard()
 
-    with pytest.raises(RedriveRefused, match="redrive it in its own queue"):
+    with pytest.raises(RedriveRefused, match="retry it in its own queue"):
         DeadLetter.objects.redrive([run.id], into="other")
     with pytest.raises(RedriveRefused):
         DeadLetter.objects.redrive_with(run.id, {"args": [], "kwargs": {}})

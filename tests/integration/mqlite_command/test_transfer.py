@@ -268,7 +268,7 @@ def test_dead_letter_that_the_reaper_would_delete_needs_a_new_age(queue, clock, 
     exported = export_and_purge()
     clock.advance(2 * 86_400)
 
-    with pytest.raises(CommandError, match=r"dead for 2 d, .* after 1 d: pass --reset-age"):
+    with pytest.raises(CommandError, match=r"failed 2 d ago, .* after 1 d: pass --reset-age"):
         load(exported)
     load(exported, "--reset-age")
 
@@ -276,7 +276,7 @@ def test_dead_letter_that_the_reaper_would_delete_needs_a_new_age(queue, clock, 
     assert load(exported, "--reset-age")["skipped"] == 1
 
 
-@pytest.mark.parametrize(("option", "limit"), [("dlq_max_count", 2), ("dlq_max_bytes", 8)])
+@pytest.mark.parametrize(("option", "limit"), [("failed_max_count", 2), ("failed_max_bytes", 8)])
 def test_import_that_would_displace_dead_letters_is_refused(queue, make_queue, load, option, limit):
     make_queue("small", **{option: limit})
     for name in ("small", "jobs", "jobs"):

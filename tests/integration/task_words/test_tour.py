@@ -15,7 +15,7 @@ BROKER_WORDS = re.compile(
 LANDMARKS = {
     "demo": "failed tasks are retried",
     "worker": "has failed: no attempts left: CardDeclined",
-    "mqlite failed": "charge_card",
+    "mqlite list --state failed": "charge_card",
     "mqlite --help": "retry",
     "mqlite retry reports --yes": "retried",
     "assert_enqueued": "thumbnail",

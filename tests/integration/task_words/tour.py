@@ -29,7 +29,7 @@ from tests.support.waiting import wait_until
 from . import tasks
 
 APP = "/admin/django_mqlite/"
-REPORTS = ("queues", "failed", "list", "errors", "stats", "tasks", "workers", "schedules", "health")
+REPORTS = ("queues", "list", "errors", "stats", "tasks", "workers", "schedules", "health")
 OTHERS = ("show", "why", "doctor", "retry", "cancel", "discard", "purge", "prune", "empty", "pause")
 texts: dict[str, str] = {}
 
@@ -131,6 +131,7 @@ def main(path):
     with Processes(path.parent) as processes:
         work(processes, client)
     manage(*(f"mqlite {name}" for name in REPORTS), "mqlite doctor", "mqlite queues reports")
+    manage("mqlite list --state failed")
     manage(*(f"mqlite {name} --help" for name in (*REPORTS, *OTHERS)))
     manage("mqlite --help", "runworker --help", "rundev --help")
     for call in Message.objects.all():
