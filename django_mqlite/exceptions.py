@@ -235,8 +235,8 @@ class LockLost(MqliteError):
         self.id = id
         self.verb = verb
         super().__init__(
-            f"Cannot {verb} message #{id} of queue {queue!r}: this lease has ended. Another worker "
-            "may have the message."
+            f"Cannot {verb} #{id} of queue {queue!r}: this attempt has ended. Another worker may "
+            "have taken over."
         )
 
     @property

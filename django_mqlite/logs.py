@@ -20,7 +20,7 @@ from .message.mail import is_mail_queue
 from .utils.error_text import ErrorTooLarge, formattable, storable
 from .utils.expansion import ValueTooLarge
 from .utils.formatting import printable
-from .utils.tracebacks import task_traceback
+from .utils.tracebacks import format_task_error, task_exc_info
 
 if TYPE_CHECKING:
     from .models import Message
@@ -114,7 +114,7 @@ def _lower_expected_failure(record: logging.LogRecord) -> bool:
 def _begin_at_task(record: logging.LogRecord) -> bool:
     with suppress(Exception):  # as in _escape_traceback()
         if record.exc_info and (error := record.exc_info[1]) is not None:
-            record.exc_info = type(error), error, task_traceback(error)
+            record.exc_info = task_exc_info(error)
     return True
 
 
@@ -133,7 +133,7 @@ def _escape_arguments(record: logging.LogRecord) -> bool:
 
 
 def _escape_traceback(record: logging.LogRecord) -> bool:
-    """Format the traceback in advance if the text of an error needs escaping.
+    """Format the traceback in advance if it needs escaping, or a cause begins in the worker.
 
     `extra={"mqlite_traceback": …}` passes one as text, for an exception of another process.
     """
@@ -142,7 +142,9 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
     elif record.exc_info and not _replace_if_too_large(record):
         with suppress(Exception):  # errors are foreign code; the log handler reports it
             parts = format_exception(*record.exc_info)
-            if (escaped := escaped_traceback(parts)) != "".join(parts).rstrip():
+            error = record.exc_info[1] if record.name in TASK_LOGGERS else None
+            shown = parts if error is None else format_task_error(error)
+            if (escaped := escaped_traceback(shown)) != "".join(parts).rstrip():
                 record.exc_text = escaped
     return True
 

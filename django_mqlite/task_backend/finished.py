@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 logger = get_logger("django_mqlite.tasks")
 
 
-class TaskFailed(DeadLettered):
+class NotCompleted(DeadLettered):
     """The error that the framework logs for a task that has failed without raising one."""
 
 
@@ -43,7 +43,7 @@ def report_failure(failed: FailedTask) -> bool:
         return False
     exception = failed.exception
     if exception is None:  # a log that expects an exception would report "NoneType: None"
-        kind = Discarded if failed.reason == "Discarded" else TaskFailed
+        kind = Discarded if failed.reason == "Discarded" else NotCompleted
         cause = signalled_text_for_task(failed.description, letter.delivery_count)
         exception = kind(f"{name_for_task(failed.reason or '')}: {cause}")
     send = partial(_send, letter, exception, is_expected=failed.is_expected)

@@ -24,6 +24,7 @@ from ..timing import EPOCH, MILLISECOND, clock_in_use, epoch_ms
 from ..transactions import in_callers_transaction
 from ..types import UNFINISHED, State
 from ..utils.foreign_code import get_logger, safe_repr
+from ..utils.tracebacks import task_traceback
 from ..utils.validation import checked_integer
 from ..worker.inline.connections import worker_connections
 from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
@@ -114,7 +115,7 @@ def drain(
                 deliveries.append(message)
                 error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:
-                    raise error
+                    raise error.with_traceback(task_traceback(error))
     _warn_about_real_times(queues or (*served, *open_queues()), manager.database)
     _warn_about_undeclared_queues(queues, manager.database)
     return deliveries

@@ -1,7 +1,6 @@
 """The text of an error that is stored with a failed delivery."""
 
 import json
-import traceback
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
@@ -11,7 +10,7 @@ from ..exceptions import Interrupted, Retry
 from .blame import EXPECTED, JudgedError, is_expected
 from .expansion import expands_as_text
 from .foreign_code import call_guarded
-from .tracebacks import task_traceback
+from .tracebacks import format_task_error
 
 MAX_TEXT = 1_000
 MAX_TRACEBACK = 8_000
@@ -135,11 +134,6 @@ def _failure(error: Any) -> Mapping[str, Any]:
     }
 
 
-def format_error(error: Mapping[str, Any]) -> str:
-    """Return the class path and message of a stored error, if it has them."""
-    return ": ".join(str(error[key]) for key in ("class", "message") if error.get(key))
-
-
 def is_interruption(error: Mapping[str, Any]) -> bool:
     """Return whether the worker interrupted the delivery, so that it did not fail."""
     return error.get("class") == _class_path(Interrupted)
@@ -218,8 +212,7 @@ def _plain_str(text: str) -> str:
 
 def _parts_of(error: BaseException) -> list[str]:
     """Format the traceback with each message truncated, so that the frames remain."""
-    shown = formattable(error)
-    lines = traceback.format_exception(type(shown), shown, task_traceback(error))
+    lines = format_task_error(formattable(error))
     return [_truncate_line(_plain_str(line)) for line in lines]
 
 

@@ -1,4 +1,4 @@
-"""Show the causes that the package stores in the terms of messages in the terms of tasks.
+"""The wording of stored failure causes for tasks.
 
 Only text for people changes: rows, signals and JSON keep the stored values. Like the errors beside
 them, these texts are not translated.

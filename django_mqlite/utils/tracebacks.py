@@ -1,5 +1,6 @@
 """Begin a traceback at the task, instead of at the worker that called it."""
 
+from traceback import TracebackException, walk_tb
 from types import TracebackType
 
 CALLERS = frozenset({"asgiref", "asyncio", "celery", "concurrent", "contextlib", "django_mqlite"})
@@ -7,17 +8,41 @@ CALLERS = frozenset({"asgiref", "asyncio", "celery", "concurrent", "contextlib",
 
 
 def task_traceback(error: BaseException) -> TracebackType | None:
-    """Return the traceback from its first frame outside the worker.
+    """Return the traceback from its first frame outside the worker, unless the worker is broken."""
+    return error.__traceback__ if _may_be_worker_bug(error) else _outside_worker(error)
 
-    Without such a frame, the package's own errors keep only the frame that raised them, because
-    their text explains them. Any other error may be a bug in the worker, and keeps all frames.
-    """
+
+def task_exc_info(
+    error: BaseException,
+) -> tuple[type[BaseException], BaseException, TracebackType | None]:
+    """Return the `exc_info` for a log record."""
+    return type(error), error, task_traceback(error)
+
+
+def format_task_error(error: BaseException) -> list[str]:
+    """Format the error like format_exception(), but begin it and each cause at the task."""
+    summary = TracebackException(*task_exc_info(error), compact=True)
+    link: BaseException | None = None if _may_be_worker_bug(error) else error
+    shown: TracebackException | None = summary
+    while link is not None and shown is not None:
+        kept = sum(1 for _ in walk_tb(_outside_worker(link)))
+        del shown.stack[: max(0, len(shown.stack) - kept)]
+        link = link.__cause__ if shown.__cause__ else link.__context__
+        shown = shown.__cause__ or shown.__context__
+    return list(summary.format())
+
+
+def _outside_worker(error: BaseException) -> TracebackType | None:
     entry = error.__traceback__
     while entry and _is_caller(entry.tb_frame.f_globals.get("__name__")):
-        if entry.tb_next is None:
-            return entry if _is_caller(type(error).__module__) else error.__traceback__
         entry = entry.tb_next
     return entry
+
+
+def _may_be_worker_bug(error: BaseException) -> bool:
+    """Return whether only the worker's frames can explain the error."""
+    is_deliberate = type(error) is TimeoutError or _is_caller(type(error).__module__)
+    return not is_deliberate and _outside_worker(error) is None
 
 
 def _is_caller(module: object) -> bool:

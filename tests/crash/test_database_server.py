@@ -144,7 +144,7 @@ def test_worker_behind_a_hanging_proxy_loses_no_settle(database, proxy, lost):
 
     assert database.handled() == [first.pk, second.pk]
     assert "the connection was silent" in worker.output
-    assert "the claim on" not in worker.output
+    assert "was taken from this worker" not in worker.output
 
 
 @pytest.mark.rule("25.2")

@@ -26,7 +26,7 @@ from ...utils.error_text import describe_error, formattable, is_error, is_too_la
 from ...utils.expansion import MAX_STORABLE
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
-from ...utils.tracebacks import task_traceback
+from ...utils.tracebacks import task_exc_info
 from ...worker.stop_signals import interrupt_if_stopped
 from ..backend import ResultBackend
 from ..exceptions import NotSupported
@@ -177,7 +177,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
                 "%s will be retried: %s",
                 log_name(run.message),
                 printable(describe_error(error).short),
-                exc_info=None if req.retries else (type(error), error, task_traceback(error)),
+                exc_info=None if req.retries else task_exc_info(error),
             )
         return info
 

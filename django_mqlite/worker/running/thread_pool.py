@@ -8,7 +8,7 @@ from typing import Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ...logs import CurrentMessage, queue_and_task
+from ...logs import CurrentMessage, log_name
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
@@ -16,6 +16,7 @@ from ...types import Completion
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
+from ...utils.tracebacks import task_exc_info
 from .event_loop import EventLoop
 from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
@@ -273,7 +274,7 @@ class ThreadPool(Pool):
         if finished.error is not None or delivery.ending.retry_cause is not None:
             self._check_open_files()
         if finished.error is not None and finished.settled:
-            _log_failed_after_settle(finished)
+            _log_failed_after_settle(finished, finished.error)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
         if has_receivers := may_have_receivers(settlement):
             self.signals.divert(settlement)
@@ -287,14 +288,13 @@ class ThreadPool(Pool):
         self._report(settlement)
 
 
-def _log_failed_after_settle(finished: DeliveryResult) -> None:
+def _log_failed_after_settle(finished: DeliveryResult, error: BaseException) -> None:
     message = finished.message
     if message.delivery.is_settled and finished.returned is not None:  # the settle has recorded it
         return
     logger.error(
-        "the handler of message #%s of %s failed after settling the message; it remains settled",
-        message.pk,
-        queue_and_task(message),
-        exc_info=finished.error,
+        "%s raised an error after its attempt had ended; the outcome does not change",
+        log_name(message),
+        exc_info=task_exc_info(error),
         extra=CurrentMessage.of(message)._asdict(),
     )

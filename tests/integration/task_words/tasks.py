@@ -48,8 +48,17 @@ async def time_out(number):
     await asyncio.Event().wait()
 
 
+@task(queue_name="reports", max_attempts=1, timeout=0.05, takes_context=True)
+def stop_late(context, number):
+    while not context.should_stop:
+        time.sleep(0.01)
+
+
 @task(queue_name="reports", takes_context=True)
 def run_until_stopped(context):
     while True:
         context.set_progress(0.5)
         time.sleep(0.05)
+
+
+FAILING = (thumbnail, upload, book, publish, charge_card, return_object, time_out, stop_late)

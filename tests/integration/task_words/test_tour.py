@@ -33,7 +33,7 @@ def test_task_user_reads_no_broker_words(subprocesses, tmp_path):
     }
     path = tmp_path / "texts.json"
 
-    code, demo = run_demo("--orders", "50")
+    code, demo = run_demo("--orders", "120")
     tour = start_module(
         f"{__package__}.tour", str(path), env=environment, stdout=PIPE, stderr=STDOUT, text=True
     )

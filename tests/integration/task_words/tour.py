@@ -98,14 +98,14 @@ def fail_outside_a_worker():
 def work(processes, client):
     order = Order.objects.create(customer_id=1, article_id=1, card="declined")
     result = accept.using(group_id="customer-1").enqueue(order.pk)
-    for name in "thumbnail upload book publish charge_card return_object time_out".split():  # noqa: SIM905
-        getattr(tasks, name).enqueue(9002)
+    for failing in tasks.FAILING:
+        failing.enqueue(9002)
     tasks.thumbnail.using(max_attempts=2, backoff="1h").enqueue(3)
     endless = [tasks.run_until_stopped.enqueue().id for _ in range(2)]
     worker = processes.start(
         "worker", "example_project.manage", "runworker", "--shutdown-timeout=0.2"
     )
-    wait_until(lambda: DeadLetter.objects.count() == 12, "the tasks to fail")
+    wait_until(lambda: DeadLetter.objects.count() == len(tasks.FAILING) + 5, "the tasks to fail")
     manage(*(f"mqlite {name}" for name in REPORTS), f"mqlite discard {endless[0]} --yes")
 
     Order.objects.update(card="valid")

@@ -212,6 +212,6 @@ def test_new_project_logs_first_and_last_traceback_in_one_format(site, debug, op
     assert re.findall(r"WARNING task .* retried after attempt (.): KeyError", output) == ["1", "2"]
     records = [line for line in lines if not re.match(r" |Traceback|KeyError|django_mq", line)]
     assert [line for line in records if not re.match(r"[\d-]+ [\d:,]+ [A-Z]+ ", line)] == []
-    assert output.count("the claim on") == 1
+    assert output.count("was taken from this worker") == 1
     assert ("does not reload" in output) == debug
     assert "secret" not in output

@@ -15,7 +15,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
-from django_mqlite.task_backend.finished import TaskFailed
+from django_mqlite.task_backend.finished import NotCompleted
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.types import Completion, Rejection
 from django_mqlite.worker.running.executor import Executor
@@ -233,7 +233,7 @@ def test_framework_logs_the_reason_of_a_task_that_did_not_run(tasks_queue, caplo
 
     records = [record for record in caplog.records if record.name == FRAMEWORK_LOGGER]
     assert [(record.exc_info[0], str(record.exc_info[1])) for record in records] == [
-        (Discarded, "Discarded: while it was active"),
-        (TaskFailed, "TTLExpired: its time to live was over"),
+        (Discarded, "Discarded: while it was ready"),
+        (NotCompleted, "TTLExpired: its time to live was over"),
     ]
     assert f"id={expired.id}" in records[1].getMessage()

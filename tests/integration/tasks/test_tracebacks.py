@@ -7,6 +7,7 @@ import pytest
 from django_mqlite import task
 from django_mqlite.models import Message
 from django_mqlite.task_backend import runner
+from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -30,6 +31,18 @@ def atomic():
     look_up()
 
 
+@task(takes_context=True, timeout=60, max_attempts=1)
+def late(context, raises):
+    context.message.delivery.timer.restart(-1)
+    if raises:
+        look_up()
+
+
+@task
+def return_object():
+    return object()
+
+
 def functions(traceback):
     return re.findall(r'File ".*", line \d+, in (\w+)', traceback)
 
@@ -43,6 +56,31 @@ def test_traceback_begins_at_the_task(tasks_queue, run_all, caplog, failing, att
 
     assert functions(Message.objects.get().errors[0]["traceback"]) == [failing.name, "look_up"]
     assert functions(caplog.text) == [failing.name, "look_up"] * attempts
+
+
+@pytest.mark.parametrize(
+    ("failing", "args", "expected"),
+    [(late, [True], ["late", "look_up"]), (late, [False], []), (return_object, [], [])],
+    ids=["raises late", "returns late", "returns an object"],
+)
+def test_refusal_by_the_worker_has_only_frames_of_the_task(
+    tasks_queue, run_all, caplog, failing, args, expected
+):
+    failing.enqueue(*args)
+
+    run_all()
+
+    assert functions(Message.objects.get().errors[0]["traceback"]) == expected
+    assert functions(caplog.text) == expected
+
+
+def test_error_from_drain_continues_at_the_task(tasks_queue):
+    plain.enqueue()
+
+    with pytest.raises(KeyError) as caught:
+        drain(raise_errors=True)
+
+    assert [entry.name for entry in caught.traceback[1:]] == ["drain", "plain", "look_up"]
 
 
 def test_bug_in_the_worker_keeps_its_frames(tasks_queue, run_all, monkeypatch):

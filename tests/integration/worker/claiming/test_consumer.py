@@ -316,7 +316,7 @@ def test_result_of_a_lost_lease_is_ignored(start_one, pool, shutdown, queue, clo
     consumer.poll(claim=False)
 
     assert row_of(message) == before
-    assert [record.id for record in caplog.records if "lost" in record.message] == [message.pk]
+    assert [record.id for record in caplog.records if "taken" in record.message] == [message.pk]
 
 
 def test_settle_that_cannot_be_written_is_retried_and_logged_once(start_one, pool, caplog):

@@ -203,7 +203,7 @@ def test_delivery_that_leaves_a_transaction_open_fails(jobs, flavour, begin_tran
     assert letter.errors[-1]["class"] == "django_mqlite.exceptions.TransactionLeftOpen"
     assert [group.name for group in Group.objects.all()] == ["committed"]
     assert not Message.objects.filter(pk=following, state="active").exists()
-    assert "remains settled" not in caplog.text
+    assert "after its attempt had ended" not in caplog.text
 
 
 @variations(flavour=HANDLER_FLAVOURS, end=["returns", "raises", "leaves open", "commits"])

@@ -85,6 +85,6 @@ def test_processes_started_by_handlers_behave_as_anywhere(database, start, flavo
     database.wait_empty()
     worker.terminate()
     assert worker.exit_code() == 0, worker.output
-    assert "the claim on" not in worker.output
+    assert "was taken from this worker" not in worker.output
     assert database.dead_letters() == []
     assert database.is_sound()
