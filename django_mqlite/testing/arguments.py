@@ -1,7 +1,7 @@
 """Compare the arguments of a stored call with those that a test expects."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from inspect import Parameter
 from itertools import takewhile
 from typing import Any
@@ -11,6 +11,7 @@ from ..message import encode_json
 from ..models import Message
 from ..monitoring.inspection.shown_calls import parameters_of
 from ..utils.signatures import VARIADIC
+from ..utils.validation import suggestion
 
 ANYTHING: Any = object()
 """The default of an argument that is not compared."""
@@ -38,12 +39,25 @@ def has_arguments(
         expected.update(kwargs.items())
         leading = takewhile(lambda key: key not in expected, by_position)
         ignored = set(leading) if args is ANYTHING else set()
+    if expected.keys().isdisjoint({*by_position, *by_name}):
+        return False  # defaults alone would match nearly every call
     compared = {*by_position, *by_name, *expected} - ignored
     defaults = {key: p.default for key, p in _keyed(parameters).items() if p.default is not p.empty}
     actual, expected = defaults | by_position | by_name, defaults | expected
     return all(
         key in actual and key in expected and equals(actual[key], expected[key]) for key in compared
     )
+
+
+def check_names(content_type: str, task: str, names: Iterable[str]) -> None:
+    """Raise TypeError for a keyword that the task is known not to take."""
+    parameters = [p for found in parameters_of(task, content_type, 0) for p in found]
+    if not parameters or any(p.kind == p.VAR_KEYWORD for p in parameters):
+        return
+    known = [p.name for p in parameters]
+    for name in names:
+        if name not in known:
+            raise TypeError(f"{task} has no parameter {name!r}{suggestion(name, known)}")
 
 
 def equals(stored: object, expected: object) -> bool:

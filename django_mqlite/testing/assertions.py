@@ -12,7 +12,8 @@ from ..models import Message, Queue
 from ..monitoring.inspection.shown_calls import format_call, is_call
 from ..types import State
 from ..utils.foreign_code import safe_repr
-from .arguments import ANYTHING, equals, has_arguments
+from ..utils.formatting import listed_state_label
+from .arguments import ANYTHING, check_names, equals, has_arguments
 
 P = ParamSpec("P")
 
@@ -78,6 +79,8 @@ def assert_enqueued(
         args = args if args is ANYTHING else list(args)
         kwargs = kwargs if kwargs is ANYTHING else dict(kwargs)
         matching = [message for message in matching if _is_call(message, task, args, kwargs)]
+    if count == 0 and not matching and kwargs is not ANYTHING and (named := type_and_name_of(task)):
+        check_names(*named, kwargs)
     if len(matching) == count if count is not None else matching:
         return matching
     expected = "at least 1" if count is None else f"{count}"
@@ -124,7 +127,7 @@ def _is_call(
 
 
 def _listing(waiting: Sequence[Message], noun: str) -> str:
-    lines = [f"#{m.pk} {m.state} {_describe(m)}" for m in waiting[:MAX_LISTED]]
+    lines = [f"#{m.pk} {listed_state_label(m)} {_describe(m)}" for m in waiting[:MAX_LISTED]]
     if len(waiting) > MAX_LISTED:
         lines.append(f"and {len(waiting) - MAX_LISTED} more")
     return "\n".join([f"Waiting {noun}:", *lines]) if lines else f"No {noun} are waiting."

@@ -162,11 +162,19 @@ def test_arguments_match_every_spelling_of_a_call(make_queue, assert_enqueued):
         (4, {"kwargs": {"photo_id": 1}}),
         (4, {"args": [], "kwargs": {"photo_id": 1, "size": "small", "crop": (0, 0)}}),
         (0, {"kwargs": {"photo_id": 2}}),
-        (0, {"kwargs": {"photo": ANY}}),
+        (1, {"kwargs": {"crop": (0, 0)}}),
         (0, {"args": [1, "large"]}),
         (0, {"args": [2], "kwargs": {"photo_id": 1}}),
     ):
         assert_enqueued(thumbnail, **arguments, count=count)
+
+
+def test_misspelled_parameter_is_refused(make_queue, assert_enqueued):
+    make_queue("default")
+
+    with pytest.raises(TypeError, match=r"no parameter 'photo'.*'photo_id'"):
+        assert_enqueued(thumbnail, kwargs={"photo": 1}, count=0)
+    assert_enqueued(variadic, kwargs={"photo": 1}, count=0)
 
 
 def test_part_of_the_arguments_does_not_match(make_queue, assert_enqueued):
