@@ -98,8 +98,8 @@ class PermissionsField(ModelMultipleChoiceField):  # type: ignore[type-arg]
     def get_bound_field(self, form: BaseForm, field_name: str) -> BoundField:
         """Keep the selected permissions, because saving the form would otherwise revoke them."""
         field = super().get_bound_field(form, field_name)
-        if self.queryset is None:
-            return field
+        if self.queryset is None or self.queryset.query.combinator or self.queryset.query.is_sliced:
+            return field  # the project's own choices cannot be filtered
         value, declared = field.value(), _declared_names()
         selected = set(map(str, value if isinstance(value, list) else [value]))
         unused = self.queryset.filter(

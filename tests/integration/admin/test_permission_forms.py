@@ -9,6 +9,7 @@ from django.contrib.auth.management import create_permissions
 from django.contrib.auth.models import Group, Permission, User
 from django.core.management import call_command
 from django.core.management.sql import emit_post_migrate_signal
+from django.forms import modelform_factory
 from django.urls import get_resolver, reverse
 
 from django_mqlite.models import AccessKey, DeadLetter, Message, Schedule, Subscription
@@ -157,3 +158,12 @@ def test_urlconf_may_read_verbose_names(settings, tmp_path, monkeypatch):
     settings.ROOT_URLCONF = "naming_urls"
 
     assert get_resolver().url_patterns == sys.modules.pop("naming_urls").urlpatterns
+
+
+def test_choices_that_cannot_be_filtered_are_kept(db):
+    rows = own().order_by()
+    for choices in (rows[:3], rows.union(rows).order_by("pk")):
+        form = modelform_factory(Group, fields=["permissions"])()
+        form.fields["permissions"].queryset = choices
+
+        assert str(form).count("<option") == len(choices)
