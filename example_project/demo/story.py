@@ -11,6 +11,7 @@ from time import monotonic
 import psutil
 from django.core.management import call_command
 from django.db import connections, transaction
+from django.template.defaultfilters import pluralize
 
 from django_mqlite.models import DeadLetter
 from django_mqlite.workflows import cancel, send
@@ -125,8 +126,8 @@ class Day:
         self.processes.forget(victim)
         done = sum(task.is_handled for task in held)
         self.screen.say(
-            f"{victim.name.capitalize()} is killed. Tasks that it was running: {len(held)}, "
-            f"including {done} that had already saved their work."
+            f"{victim.name.capitalize()} is killed. It was running {len(held)} "
+            f"task{pluralize(held)}; {done} had already written to the database."
         )
         return held
 

@@ -116,7 +116,7 @@ def test_taken_unique_key_leaves_the_dead_letter(queue):
     holder = Message.objects.enqueue("jobs", 2, unique_key="report")
     before = row_of(letter)
 
-    with pytest.raises(UniqueKeyTaken, match=f"#{holder.pk} has its unique_key 'report'"):
+    with pytest.raises(UniqueKeyTaken, match=f"#{holder.pk} .* has its unique_key 'report'"):
         DeadLetter.objects.redrive_with(letter.pk, 3)
 
     assert row_of(letter) == before

@@ -77,7 +77,7 @@ def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
     assert "Queue 'emails' in database 'default' differs from MQLITE['QUEUES']: " in text
     assert text.partition("]: ")[2] == (
         "ordering_mode is standard instead of strict_fifo, lock_duration is 30 s instead of 1 min "
-        "30 s 500 ms, dead_letter_on_expire is True instead of False, failed_max_age is None "
+        "30 s 500 ms, fail_on_expire is True instead of False, failed_max_age is None "
         "instead of 'inherit', failed_max_count is 'inherit' instead of 7, max_in_flight is None "
         "instead of 3, max_attempts is 10 instead of 4, rate is 10/s instead of None."
     )

@@ -96,7 +96,7 @@ def test_taken_unique_key_is_shown_in_the_form(editor, queue):
 
     page = text_of(editor.post(edit_url(letter), JSON | {"body": "3"}))
 
-    assert f"unfinished message #{holder.pk}" in page
+    assert f"#{holder.pk} is unfinished" in page
     assert not LogEntry.objects.exists()
 
 

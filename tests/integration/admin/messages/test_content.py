@@ -46,7 +46,7 @@ def test_content_is_hidden_without_its_permission(reader, queue, caplog):
     for page in pages_of(reader, message):
         assert SECRET not in page
         assert "ValueError" in page
-    assert "view_body" in text_of(reader.get(page_of(message)))
+    assert "you may not view arguments" in text_of(reader.get(page_of(message)))
     assert reader.get(download(message)).status_code == 403
 
 

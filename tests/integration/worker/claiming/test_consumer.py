@@ -415,7 +415,7 @@ def test_message_is_given_back_only_if_its_own_settle_was_rolled_back(
     consumer.run()
 
     assert state_of(message) == state
-    assert "lost" not in caplog.text
+    assert "was taken from" not in caplog.text
 
 
 def test_finished_message_is_settled_at_the_end(make_consumer, pool, shutdown, queue):

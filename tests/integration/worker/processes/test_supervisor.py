@@ -437,4 +437,4 @@ def test_thread_that_holds_the_interpreter_keeps_its_expired_lease(database, sha
     database.wait_gone(message)
     worker.stop()
     assert database.deliveries() == [1]
-    assert "lost" not in worker.output
+    assert "was taken from" not in worker.output
