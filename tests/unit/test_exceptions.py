@@ -29,7 +29,7 @@ def through_pickle(error, *, protocol):
         (
             exceptions.LockLost("emails", 17, "complete"),
             {"queue": "emails", "id": 17, "verb": "complete"},
-            r"^Cannot complete message #17 of queue 'emails'",
+            r"^Cannot complete #17 of queue 'emails'",
         ),
         (
             exceptions.Reject("UnknownArticle", "no article 17"),

@@ -78,7 +78,7 @@ def test_error_from_drain_continues_at_the_task(tasks_queue):
     plain.enqueue()
 
     with pytest.raises(KeyError) as caught:
-        drain(raise_errors=True)
+        drain("default", raise_errors=True)
 
     assert [entry.name for entry in caught.traceback[1:]] == ["drain", "plain", "look_up"]
 

@@ -29,7 +29,7 @@ def test_wrong_count_fails_and_lists_waiting_messages(queue, assert_enqueued, co
 
     with pytest.raises(
         AssertionError,
-        match=r"has 0 matching messages, .*\. Waiting messages:\n#\d+ active.*'to': 8",
+        match=r"has 0 matching messages, .*\. Waiting messages:\n#\d+ ready.*'to': 8",
     ):
         assert_enqueued("jobs", data={"to": 7}, count=count)
 
