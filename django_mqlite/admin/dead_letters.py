@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from django.contrib.admin.views.main import SEARCH_VAR, ChangeList
-from django.db.models import Max, Q, QuerySet
+from django.db.models import Case, Max, Q, QuerySet, Value, When
 from django.http import HttpRequest, HttpResponse
 from django.shortcuts import redirect
 from django.urls import reverse
@@ -25,12 +25,13 @@ from .messages.causes import (
     CauseFilter,
     counted_causes,
     failure_names,
-    key_of,
     task_name,
     with_cause,
+    with_keys,
 )
 from .messages.columns import error_of
 from .messages.filters import (
+    CONTAINS,
     DiedSinceFilter,
     DiedUntilFilter,
     ErrorClassFilter,
@@ -41,10 +42,10 @@ from .messages.filters import (
 )
 from .messages.model_admin import BaseMessageAdmin
 from .messages.tabs import may_count
-from .words import TITLES
+from .words import TITLES, stored_names
 
-SHOWN_GROUPS = 8
-"""The most groups above the list. A group has one task, one reason and one error class."""
+SHOWN_GROUPS, MAX_GROUPS = 8, 100
+"""The most groups above the list, without and with the folded ones. A group has one cause."""
 
 
 class DeadLetterAdmin(BaseMessageAdmin):
@@ -53,7 +54,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
     fixed_state = State.DEAD_LETTERED
     list_display = ("call", "error", "queue", "attempts", "died", "id")
     search_help_text = worded_lazy(
-        _("Task name, error class, id"), _("Subject, task name, error class, id")
+        _("Task name, error class, reason, id"), _("Subject, task name, error class, reason, id")
     )
     list_filter = (
         QueueFilter, TaskFilter, ErrorClassFilter, ReasonFilter, DiedSinceFilter, DiedUntilFilter,
@@ -65,33 +66,46 @@ class DeadLetterAdmin(BaseMessageAdmin):
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
-        """Show the list. A search that finds only a class of errors leads to its filter."""
+        """Show the list. A search that finds only a cause of failure leads to its filter."""
         response = super().changelist_view(request, extra_context)
         changelist = getattr(response, "context_data", {}).get("cl")
         term = request.GET.get(SEARCH_VAR, "").strip()
-        if (
-            term.isidentifier()
-            and changelist is not None
-            and not changelist.result_list
-            and self.viewable(request, self.get_queryset(request).filter(error_class=term)).exists()
-        ):
-            query = {ErrorClassFilter.parameter_name: term}
-            return redirect(request.path + changelist.get_query_string(query | {SEARCH_VAR: None}))
+        if not term or changelist is None or changelist.result_list:
+            return response
+        if parameter := self._filter_for(request, term):
+            query = changelist.get_query_string({parameter: term, SEARCH_VAR: None})
+            return redirect(request.path + query)
         return response
+
+    def _filter_for(self, request: HttpRequest, term: str) -> str | None:
+        """Return the parameter of the filter that finds this error class or reason, if any."""
+        names = stored_names(term)
+        matches = {
+            "error_class": Q(error_class__in=names),
+            "reason": Q(dead_letter_reason__in=names),
+        }
+        if self._sees_contents(request):  # the reason of Celery's Reject is the text of its error
+            matches[CONTAINS] = Q(dead_letter_reason="Rejected", dead_letter_description=term)
+        parameter = Case(*(When(match, then=Value(name)) for name, match in matches.items()))
+        letters = (
+            self.get_queryset(request).alias(found_by=parameter).filter(found_by__isnull=False)
+        )
+        return self.viewable(request, letters).values_list(parameter, flat=True).first()
 
     def list_context(self, request: HttpRequest, changelist: ChangeList) -> dict[str, Any]:
         """Add the largest groups, and put the totals on the buttons, if they are known."""
         context = super().list_context(request, changelist)
         if CAUSE in request.GET and changelist.result_list:
             context["all_groups_url"] = changelist.get_query_string({CAUSE: None})
-        if not (changelist.result_list and may_count(self, request, CAUSE)):
+        if not (changelist.result_list and may_count(self, request, CAUSE, "task")):
             return context
         groups, is_partial = counted_causes(request)
-        more = "+" * is_partial
+        rows = list(self._groups(request, changelist, groups[:MAX_GROUPS], "+" * is_partial))
         return context | {
             "actions_for_all": dict(_counted_buttons(request, context["actions_for_all"])),
-            "groups": list(self._groups(request, changelist, groups[:SHOWN_GROUPS], more)),
-            "omitted": " ".join(_omissions(groups[SHOWN_GROUPS:], is_partial=is_partial)),
+            "groups": rows[:SHOWN_GROUPS],
+            "folded_groups": rows[SHOWN_GROUPS:],
+            "omitted": " ".join(_omissions(groups[MAX_GROUPS:], is_partial=is_partial)),
             "counted": TITLES[Message],
             "may_redrive": REDRIVE.name in self.get_actions(request),
         }
@@ -102,17 +116,21 @@ class DeadLetterAdmin(BaseMessageAdmin):
         """Yield each cause with its latest dead letter, and the URL of exactly those it counts."""
         latest = _by_latest(changelist.queryset, groups)
         rows: list[Any] = self.rows_of(request, list(latest))
+        keys = {group.cause: key for key, group in with_keys(groups)}
         for letter in rows:
             cause, count, _at = latest[letter.pk]
             button = worded(
-                ngettext("Retry %(count)s task", "Retry %(count)s tasks", count),
-                ngettext("Redrive %(count)s message", "Redrive %(count)s messages", count),
+                ngettext("Retry %(count)s task", "Retry %(count)s tasks", count + bool(more)),
+                ngettext(
+                    "Redrive %(count)s message", "Redrive %(count)s messages", count + bool(more)
+                ),
             )
             yield {
+                "id": letter.pk,
                 "count": grouped(count) + more,
                 "button": button % {"count": grouped(count) + more},
                 "is_discarded": cause.reason == DISCARDED,
-                "url": changelist.get_query_string({CAUSE: key_of(cause)}),
+                "url": changelist.get_query_string({CAUSE: keys[cause]}),
                 "task": task_name(cause),
                 "names": failure_names(cause, letter),
                 "text": None if cause.description else error_of(letter)[1],
@@ -148,7 +166,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
 def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Group]:
     """Return the groups by the id of their latest dead letter, with one query."""
     ids = {
-        f"id_{number}": Max("pk", filter=with_cause(group.cause) & Q(finished_at=group.latest_ms))
+        f"id_{number}": Max("pk", filter=Q(finished_at=group.latest_ms) & with_cause(group.cause))
         for number, group in enumerate(groups)
     }
     latest = letters.filter(finished_at__in=[group.latest_ms for group in groups]).aggregate(**ids)
@@ -163,20 +181,21 @@ def _counted_buttons(
     for action in actions:
         spares = action.name == REDRIVE.name and not names_a_reason(request)
         total = sum(g.size for g in groups if not (spares and g.cause.reason == DISCARDED))
-        if total or is_partial:
+        if total > 1:
             words = {"action": action.label, "count": grouped(total) + "+" * is_partial}
             yield action, gettext("%(action)s all %(count)s") % words
+        elif total or is_partial:
+            yield action, str(action.label_for_all)
 
 
 def _omissions(others: list[Group], *, is_partial: bool) -> Iterator[str]:
     """Yield a sentence for each way in which the groups leave out dead letters."""
     if others:
         text = ngettext(
-            "%(count)s more group is not shown. It has %(rows)s of the rows below.",
-            "%(count)s more groups are not shown. They have %(rows)s of the rows below.",
+            "%(count)s more group is not shown. Filter by task, or search for a reason.",
+            "%(count)s more groups are not shown. Filter by task, or search for a reason.",
             len(others),
         )
-        rows = sum(group.size for group in others)
-        yield text % {"count": grouped(len(others)), "rows": grouped(rows)}
+        yield text % {"count": grouped(len(others))}
     if is_partial:
         yield gettext("Only the newest %(count)s are grouped.") % {"count": grouped(MAX_COUNTED)}

@@ -11,11 +11,20 @@ from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
 from django.utils.text import Truncator
 from django.utils.timezone import localtime
-from django.utils.translation import gettext
+from django.utils.translation import gettext, override
 
 from .. import message, timing
 from ..timing import epoch_ms, moment
-from ..utils.formatting import DAY, HOUR, MINUTE, SECOND, escape_bidi, format_duration, format_time
+from ..utils.formatting import (
+    DAY,
+    HOUR,
+    MINUTE,
+    SECOND,
+    escape_bidi,
+    format_duration,
+    format_exact_duration,
+    format_time,
+)
 
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise
@@ -72,11 +81,10 @@ def rough(ms: int) -> str:
     return format_duration(max(0, ms - ms % SECOND), units=1)
 
 
-def exact(ms: int) -> str:
-    """Return a duration as the settings accept it, without rounding: 90 d, 1 h 30 min, 1.5 s."""
-    seconds = f"{ms % MINUTE / SECOND:g}"
-    parts = {"d": ms // DAY, "h": ms % DAY // HOUR, "min": ms % HOUR // MINUTE, "s": seconds}
-    return " ".join(f"{n} {unit}" for unit, n in parts.items() if n not in (0, "0")) or "0 s"
+def duration_input(ms: int) -> str:
+    """Return a duration for a form field, which accepts only the English units."""
+    with override(None):
+        return format_exact_duration(ms)
 
 
 def age(at: datetime | None) -> str:

@@ -10,8 +10,8 @@ from django.utils.translation import gettext_lazy as _
 from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..utils.formatting import TASK_TYPES
-from ..utils.task_terms import name_for_task, text_for_task
-from .formatting import printable
+from ..utils.task_terms import NAMES, name_for_task, text_for_task
+from .formatting import grouped, printable
 
 TITLES: Mapping[type[Model], object] = {
     Queue: _("Overview"),
@@ -26,6 +26,13 @@ TITLES: Mapping[type[Model], object] = {
 
 FAILED = worded_lazy(_("Failed"), _("Dead letters"))
 
+REASONS = {
+    "NotRetried": "not retried",
+    "TaskFailed": "not retried by Celery",
+    "StepFailed": "a step failed",
+}
+"""The words for reasons that follow an error class, where they would look like a second one."""
+
 
 def has_task_words(message: Message | None = None) -> bool:
     """Return whether to say "failed" and "retry". A task has these words in any project."""
@@ -35,6 +42,11 @@ def has_task_words(message: Message | None = None) -> bool:
 def shown_name(name: str | None, message: Message | None = None) -> str:
     """Return a stored reason or error class in the words of the project, or of the message."""
     return printable(name_for_task(name or "") if has_task_words(message) else name or "")
+
+
+def stored_names(text: str) -> list[str]:
+    """Return the reasons or error classes that are shown as this text."""
+    return [text, *(name for name, shown in (NAMES | REASONS).items() if shown == text)]
 
 
 def shown_text(text: str, message: Message) -> str:
@@ -57,7 +69,8 @@ class Plural:
     def __mod__(self, values: Mapping[str, Any]) -> str:
         count = values["count"]
         noun = worded(_("call"), _("message")) if count == 1 else worded(_("calls"), _("messages"))
-        return translation.ngettext(*self.forms, count) % {"noun": noun, **values}
+        text = translation.ngettext(*self.forms, count).replace("%(count)d", grouped(count))
+        return text % {"noun": noun, **values}
 
 
 ngettext_lazy = Plural

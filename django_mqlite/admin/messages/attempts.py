@@ -73,6 +73,12 @@ def _failed(error: Mapping[str, Any], message: Message) -> Attempt:
     content = content_of(message)
     texts = {key: content.error(error[key]) for key in ("message", "traceback") if error.get(key)}
     name = shown_name(error.get("class", "").rpartition(".")[2], message)
+    text, traceback = texts.get("message") or "", texts.get("traceback") or ""
+    line = re.fullmatch(
+        r"[\w.]+(?:: (.{0,300}))?\n?", traceback
+    )  # without frames; fits the heading
+    if line and (line[1] or "") == text:
+        traceback = ""
     return Attempt(
         number=error.get("delivery", 0),
         worker=error.get("worker"),
@@ -80,8 +86,8 @@ def _failed(error: Mapping[str, Any], message: Message) -> Attempt:
         ended_at=moment(error.get("failed_at", 0)),
         level=WARNING if is_interruption(error) or name == "Retry" else ALARM,
         name=name,
-        text=printable(texts.get("message") or ""),
-        traceback=emphasized(texts.get("traceback") or ""),
+        text=printable(text),
+        traceback=emphasized(traceback),
     )
 
 

@@ -34,7 +34,7 @@ from ...timing import epoch_ms
 from ...transactions import write_transaction, yield_to_other_writers
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
-from ..formatting import with_code
+from ..formatting import grouped, with_code
 from ..words import ngettext_lazy
 from .action_feedback import (
     confirmation,
@@ -167,8 +167,8 @@ def act_on_many(
     """
     if "stop" in request.POST:
         progress = BulkProgress.from_post(request.POST)
-        text = gettext("Stopped: %(done)s %(left)d were left.")
-        text %= {"done": action.done % {"count": progress.done}, "left": progress.left}
+        text = gettext("Stopped: %(done)s %(left)s were left.")
+        text %= {"done": action.done % {"count": progress.done}, "left": grouped(progress.left)}
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
@@ -209,7 +209,7 @@ def act_on_many(
 
 
 def names_a_reason(request: HttpRequest) -> bool:
-    """Return whether the list has discarded messages only if the user has asked for them."""
+    """Return whether the list is filtered by a reason or a cause, which may be "Discarded"."""
     return bool(request.GET.get("reason") or request.GET.get(CAUSE))
 
 
@@ -220,6 +220,10 @@ def _form(
     if is_confirmed(request):
         rows = rows.filter(finished_at__lte=BulkProgress.from_post(request.POST).until)
     names = target_queues(model_admin, request, rows) if action.name == REDRIVE.name else []
+    if names and not is_confirmed(request):
+        letters = rows.filter(state=State.DEAD_LETTERED).order_by()
+        own = list(letters.values_list("queue", flat=True).distinct()[:2])
+        names = [name for name in names if [name] != own]  # the same as "their own queues"
     return action.form(request.POST if is_confirmed(request) else None, queues=names)
 
 
@@ -289,16 +293,16 @@ def _run_on_many(
                 if count:
                     rows = [row for row in batch if row.pk not in count.kept]
                     entry = entry_of(request, action, options, progress.entry)
-                    log_batch(model_admin, request, entry, rows, done=following.done)
+                    log_batch(model_admin, request, entry, rows, action=action, done=following.done)
                     following = replace(following, entry=entry.pk)
                     queues.update(options.get("into") or row.queue for row in rows)
             progress, kept = following, kept.plus(count)
     except (OperationalError, MqliteError, PermissionDenied) as error:
         warn_of_kept(model_admin, request, kept)
-        text = gettext("Stopped by an error: %(done)s %(left)d were left. %(error)s")
+        text = gettext("Stopped by an error: %(done)s %(left)s were left. %(error)s")
         text %= {
             "done": action.done % {"count": progress.done},
-            "left": progress.left,
+            "left": grouped(progress.left),
             "error": error,
         }
         model_admin.message_user(request, with_code(text), messages.ERROR)
@@ -380,12 +384,13 @@ def _progress_page(
 ) -> TemplateResponse:
     """Return the page whose buttons continue or stop the action."""
     field_values = [(name, value) for name, value in options.items() if value not in (None, "")]
-    text = gettext("%(done)s %(left)d left.")
+    text = gettext("%(done)s %(left)s left.")
     return confirmation(
         model_admin,
         request,
         action,
-        question=text % {"done": action.done % {"count": progress.done}, "left": progress.left},
+        question=text
+        % {"done": action.done % {"count": progress.done}, "left": grouped(progress.left)},
         button=_("Continue"),
         can_stop=True,
         hidden=[*_same_messages(request, action), *field_values, *progress.hidden()],

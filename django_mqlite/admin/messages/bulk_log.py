@@ -35,20 +35,24 @@ def log_batch(
     entry: LogEntry,
     rows: Sequence[Message],
     *,
+    action: Action,
     done: int,
 ) -> None:
     """Save the entry with the number of messages so far, in the transaction of the batch."""
     with translation.override(None):  # users of any language read the log
         noun = str(TITLES.get(model_admin.model, TITLES[Message])).lower()
-        filters = ", ".join(f"{label}={value}" for label, value in looked_for(model_admin, request))
+        labels = looked_for(model_admin, request, for_log=True)
+        filters = ", ".join(f"{label}={value}" for label, value in labels)
+    noun = noun.removesuffix("s") if done == 1 else noun
+    # "Recent actions" shows only `object_repr`, so that has the verb too.
+    start = f"{action.log_text({}).removesuffix('.')}: {done:,}"
     if selects_all(request):
-        text = f"{done} of the {noun} with {filters}" if filters else f"{done} of all {noun}"
-        entry.object_repr = text[:200]
+        entry.object_repr = (f"{start} {noun}" + (filters and f" with {filters}"))[:200]
     elif len(request.POST.getlist(ACTION_CHECKBOX_NAME)) == 1:
         # Logged as a message, because a redriven message is no longer a dead letter.
         message = Message(pk=rows[0].pk, queue=rows[0].queue)
         entry.object_id, entry.object_repr = str(message.pk), str(message)
     else:
-        entry.object_repr = f"{done} selected {noun}"
+        entry.object_repr = f"{start} selected {noun}"
         entry.change_message += f" {format_ids([row.pk for row in rows])}."
     entry.save()

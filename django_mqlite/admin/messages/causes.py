@@ -1,6 +1,8 @@
 """The names of a task and of the cause of its failure, and the filter that selects both."""
 
 import json
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from django.db.models import Q, QuerySet
@@ -10,7 +12,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...handlers.vocabulary import worded
-from ...message import CELERY
+from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...models import Message
 from ...monitoring.inspection.find import NO_INDEX
@@ -19,14 +21,19 @@ from ...operations.dead_letters import MAX_COUNTED
 from ...utils.formatting import TASK_TYPES
 from ...utils.task_terms import name_for_task
 from ..formatting import printable
-from ..words import has_task_words
+from ..words import REASONS, has_task_words
 from .content import content_of
 from .filters import TextFilter
 
 CAUSE = "cause"
 
-BY_ERROR = ("MaxDeliveryCountExceeded", "NotRetried", "TaskFailed", "StepFailed")
+BY_ERROR = ("MaxDeliveryCountExceeded", *REASONS)
 """The reasons that say less than the error. Any other comes first, such as "Discarded"."""
+
+
+def is_deliberate(cause: Cause) -> bool:
+    """Return whether code or a person has refused the work, as with Reject or a discard."""
+    return cause.reason not in (None, "TTLExpired", *BY_ERROR)
 
 
 def task_name(cause: Cause) -> str:
@@ -46,6 +53,8 @@ def failure_names(cause: Cause, example: Message | None = None) -> list[str]:
     if cause.reason in BY_ERROR:
         names.reverse()
     if cause.kind or has_task_words():
+        if cause.reason in REASONS and cause.reason != cause.error_class:
+            names[-1] = REASONS[cause.reason]
         names = [name and name_for_task(name) for name in names]
     if cause.description and example:
         names.append(content_of(example).error(cause.description) or gettext("hidden"))
@@ -53,10 +62,13 @@ def failure_names(cause: Cause, example: Message | None = None) -> list[str]:
     return shown or [cause.error_class or gettext("no recorded error")]
 
 
-def key_of(cause: Cause) -> str:
-    """Return the value of the filter. A reason itself may be too long or too private for a URL."""
-    digest = salted_hmac("django_mqlite.admin.cause", json.dumps(cause), algorithm="sha256")
-    return digest.hexdigest()[:20]
+def with_keys(groups: Iterable[Group]) -> Iterator[tuple[str, Group]]:
+    """Yield each group with its value in the filter. A reason may be too long or too private."""
+    empty = salted_hmac("django_mqlite.admin.cause", "", algorithm="sha256")
+    for group in groups:
+        digest = empty.copy()  # deriving the key again for each of 100,000 groups takes seconds
+        digest.update(json.dumps(group.cause).encode())
+        yield digest.hexdigest()[:20], group
 
 
 class CountedCauses(NamedTuple):
@@ -67,12 +79,14 @@ class CountedCauses(NamedTuple):
 
 
 def counted_causes(request: HttpRequest) -> CountedCauses:
-    """Count the dead letters that the filters by queue and by cause select, once per request."""
+    """Count the dead letters that the filters by queue, task and cause select, once per request."""
     if not hasattr(request, "mqlite_causes"):
         groups = count_dead_letters(Message.objects.database, request.GET.get("queue"))
         is_partial = sum(group.size for group in groups) >= MAX_COUNTED
-        if key := request.GET.get(CAUSE):
-            groups = [group for group in groups if key_of(group.cause) == key]
+        if task := request.GET.get("task"):
+            groups = [g for g in groups if g.cause.kind in (TASK, CELERY) and g.cause.name == task]
+        if chosen := request.GET.get(CAUSE):
+            groups = list(islice((group for key, group in with_keys(groups) if key == chosen), 1))
         vars(request)["mqlite_causes"] = CountedCauses(groups, is_partial)
     counted: CountedCauses = vars(request)["mqlite_causes"]
     return counted

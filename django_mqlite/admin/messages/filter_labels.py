@@ -14,16 +14,22 @@ from .causes import CAUSE, chosen_cause, failure_names, task_name
 from .tabs import STATE_LABELS
 
 
-def looked_for(model_admin: BaseAdmin, request: HttpRequest) -> list[tuple[LazyText, str]]:
-    """Return label and value of the search and of each filter of the list."""
+def looked_for(
+    model_admin: BaseAdmin, request: HttpRequest, *, for_log: bool = False
+) -> list[tuple[LazyText, str]]:
+    """Return label and value of the search and of each filter of the list.
+
+    The log omits reasons: they are free text, which would outlive the failed task there.
+    """
     filters: Any = model_admin.get_list_filter(request)
     labels: dict[str, LazyText] = {SEARCH_VAR: gettext("search")}
     labels |= {list_filter.parameter_name: list_filter.title for list_filter in filters}
-    return [
-        (label, _cause(model_admin, request) if name == CAUSE else _value(name, value))
-        for name, label in labels.items()
-        if (value := request.GET.get(name))
-    ]
+    values = {name: _value(name, value) for name in labels if (value := request.GET.get(name))}
+    if CAUSE in values:
+        values[CAUSE] = _cause(model_admin, request, for_log=for_log)
+    if for_log and "reason" in values:
+        values["reason"] = "…"
+    return [(labels[name], value) for name, value in values.items()]
 
 
 def _value(parameter: str, value: str) -> str:
@@ -33,7 +39,8 @@ def _value(parameter: str, value: str) -> str:
     return printable(str(labels.get(parameter, {}).get(value, value)))
 
 
-def _cause(model_admin: BaseAdmin, request: HttpRequest) -> str:
+def _cause(model_admin: BaseAdmin, request: HttpRequest, *, for_log: bool) -> str:
     if model_admin.hides_rows(request) or not (cause := chosen_cause(request)):
         return gettext("the chosen group")
-    return " · ".join([task_name(cause), *failure_names(cause)])
+    names = [shown_name(cause.error_class) or "…"] if for_log else failure_names(cause)
+    return " · ".join([task_name(cause), *names])

@@ -23,9 +23,9 @@ from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
-from ...utils.task_terms import NAMES
 from ..base import FIELD, BaseAdmin, selects_all
 from ..formatting import LazyText, printable
+from ..words import stored_names
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""
@@ -160,9 +160,8 @@ class ErrorFilter(TextFilter):
             return queryset.filter(
                 Q((f"{self.column}__in", [NO_VALUE, ""])) | Q((self.column, None))
             )
-        if stored := [name for name, shown in NAMES.items() if shown == self.value()]:
-            return queryset.filter(Q((f"{self.column}__in", [*stored, self.value()])))
-        return super().queryset(request, queryset)
+        text = self.value()
+        return queryset.filter(Q((f"{self.column}__in", stored_names(text)))) if text else queryset
 
 
 class ReasonFilter(ErrorFilter):

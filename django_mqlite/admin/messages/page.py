@@ -20,6 +20,7 @@ from ...models import DeadLetter, Message
 from ...monitoring.inspection.plain_states import attach_waits
 from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
+from ...operations.causes import DISCARDED
 from ...timing import moment
 from ...types import UNFINISHED, State
 from ...utils.formatting import TASK_TYPES, is_retrying
@@ -248,7 +249,9 @@ def _summary(message: Message) -> dict[str, Any]:
     if message.state == State.DEAD_LETTERED:
         context["phrase"] = format_html("{}, {}", phrase, reason_of(message))
         if description := message.dead_letter_description:
-            context["description"] = printable(content.error(description) or "")
+            text = printable(content.error(description) or "")
+            is_clause = text and message.dead_letter_reason == DISCARDED  # "while it was ready"
+            context["description"] = f"{DISCARDED} {text}" if is_clause else text
     if message.result is not None:
         result = content.result()
         context["result"] = preformatted(gettext("hidden") if result is None else result)

@@ -76,7 +76,7 @@ class MessageRows(BaseAdmin):
     def shown_group(self, message: Message) -> str:
         return self.linked(message.group_id, queue=message.queue, group=message.group_id or "")
 
-    @admin.display(description=worded_lazy(_("deduplication id"), _("message id")))
+    @admin.display(description=worded_lazy(_("result id"), _("message id")))
     def shown_message_id(self, message: Message) -> str:
         return printable(message.message_id or "")
 

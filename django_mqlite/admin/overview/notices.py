@@ -5,12 +5,14 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from django.http import HttpRequest
+from django.utils.html import escape
 from django.utils.text import capfirst
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter
 from ...monitoring.health.rules import TASK, Finding
+from ...monitoring.inspection.explain.context import commands_for
 from ...types import State
 from ..formatting import grouped, joined, printable, with_code
 from ..marks import ALARM, FINE, WARNING, mark
@@ -60,7 +62,8 @@ def notices(
         if code == "unserved":
             rows += _unserved({f.details.queue: str(f.details) * shows_causes for f in findings})
         elif code in ("not_loaded", "overdue") and not situation.has_live_worker:
-            rows.append(_undispatched(list(findings), urls))
+            notice = _undispatched(list(findings), urls, shows_causes=shows_causes)
+            rows.append(notice._replace(advice="") if advises_a_worker(rows) else notice)
         elif shows_causes:
             rows += [_with_cause(finding, situation, urls) for finding in findings]
         else:
@@ -91,13 +94,20 @@ def _unserved(reports: Mapping[str, str]) -> Iterator[Notice]:
         yield _named(text, queues)._replace(level=ALARM, advice=with_code(advice))
 
 
-def _undispatched(findings: Sequence[Finding], urls: Urls) -> Notice:
+def advises_a_worker(rows: Sequence[Notice]) -> bool:
+    """Return whether a row already has the command that starts a worker."""
+    return any(escape(commands_for("")["command"]) in row.advice for row in rows)
+
+
+def _undispatched(findings: Sequence[Finding], urls: Urls, *, shows_causes: bool) -> Notice:
     """Return one row for the schedules that have stopped because no worker is running."""
-    notice = _titled(findings[0], urls)._replace(advice=with_code(findings[0].details.advice))
+    last = findings[-1].details  # its text counts the schedules that have no finding
+    details = [with_code(last.text, [last.schedule])] * shows_causes
+    notice = _titled(findings[0], urls)._replace(details=details, advice=with_code(last.advice))
     if len(findings) == 1:
         return notice
-    names = [printable(finding.details.schedule) for finding in findings]
-    title = _named(gettext("no worker runs the schedules %(names)s"), names).title
+    names = ", ".join(printable(finding.details.schedule) for finding in findings)
+    title = capfirst(gettext("no worker runs the schedules %(names)s")) % {"names": names}
     return notice._replace(title=title)
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from django import forms
 from django.core.exceptions import ValidationError
-from django.utils.text import capfirst
+from django.utils.text import capfirst, format_lazy
 from django.utils.translation import gettext_lazy as _
 
 from ...limits import read_rate
@@ -13,7 +13,7 @@ from ...models import Queue
 from ...timing import milliseconds
 from ...utils.validation import MAX_INTEGER
 from ..base import validated
-from ..formatting import exact
+from ..formatting import duration_input
 
 DURATIONS = (
     "lock_duration_ms", "backoff_base_ms", "backoff_max_ms", "default_ttl_ms", "dedup_window_ms",
@@ -31,6 +31,8 @@ LABELS: Mapping[str, Any] = {
 }
 """The labels that replace the model's, to suit tasks and durations in any unit."""
 
+DURATION_HELP = _("For example 30 s, 1 h 30 min or 90 d; a number alone means seconds.")
+
 
 class DurationField(forms.Field):
     """A duration such as "90 d" or a number of seconds; its value is in milliseconds."""
@@ -38,13 +40,14 @@ class DurationField(forms.Field):
     def __init__(self, *, min_value: float = 0, **options: Any) -> None:
         options.pop("max_value", None)  # milliseconds() has the same maximum
         super().__init__(**options | {"widget": forms.TextInput})
+        self.help_text = format_lazy("{} {}", DURATION_HELP, self.help_text)
         self.minimum = round(min_value * 1000)
 
     def prepare_value(self, value: Any) -> Any:
-        return exact(value) if isinstance(value, int) else value
+        return duration_input(value) if isinstance(value, int) else value
 
     def to_python(self, value: Any) -> int | None:
-        if value in self.empty_values:
+        if value is None or not str(value).strip():
             return None
         return validated(milliseconds, value, str(self.label), minimum=self.minimum)
 
@@ -88,6 +91,7 @@ class AgeLimitField(LimitField):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options | {"widget": forms.TextInput})
+        self.help_text = format_lazy("{} {}", DURATION_HELP, self.help_text)
 
     def to_python(self, value: Any) -> Any:
         return (
@@ -98,7 +102,7 @@ class AgeLimitField(LimitField):
         return forms.Field.has_changed(self, initial or None, data)
 
     def shown(self, value: int) -> Any:
-        return exact(value)
+        return duration_input(value)
 
 
 class RateField(forms.CharField):

@@ -23,12 +23,13 @@ from ...exceptions import MqliteError, QueueNotFound
 from ...models import DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ...transactions import write_transaction
 from ...types import QueueConfig, State
+from ...utils.formatting import format_exact_duration
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import LazyText, exact
+from ..formatting import LazyText
 from ..messages.actions import EMPTY, PRUNE, Action, is_permitted
 from ..messages.content import has_masks
 from ..overview.context import overview_context
-from ..overview.notices import notices
+from ..overview.notices import advises_a_worker, notices
 from ..overview.situation import Situation, Urls
 from ..overview.worker_table import worker_rows, worker_summary
 from ..tasks.model_admin import TaskAdmin
@@ -64,7 +65,7 @@ def _number(column: str, value: int) -> str:
     """Return the value of an option."""
     if value == -1:
         return gettext("unbounded")
-    return exact(value) if column.endswith("_ms") else f"{value:,}"
+    return format_exact_duration(value) if column.endswith("_ms") else f"{value:,}"
 
 
 class QueueAdmin(BaseAdmin):
@@ -125,11 +126,10 @@ class QueueAdmin(BaseAdmin):
         tasks, calls, urls = self.admin_of(Task), self.admin_of(Message), self._urls(request)
         jumps = tasks.notices(request, situation) if isinstance(tasks, TaskAdmin) else []
         rows = notices(request, calls, situation, urls, jumps)
-        is_unserved = any(finding.rule.code == "unserved" for finding in situation.findings)
         return {
             **overview_context(situation, urls, request.GET.dict()),
             "notices": rows,
-            "has_advice": is_unserved and any(row.advice for row in rows),
+            "has_advice": advises_a_worker(rows),
             "workers": worker_rows(request, calls, situation, urls),
             "worker_summary": worker_summary(situation),
             "failed": FAILED,

@@ -1,7 +1,6 @@
 """The admin's forms that add, change and delete schedules of tasks marked as schedulable."""
 
 import json
-import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
@@ -27,15 +26,19 @@ from ...schedules.control import RUNTIME_KEY
 from ...timing import milliseconds
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
-from ...utils.formatting import DAY, HOUR, MINUTE, SECOND, format_duration
+from ...utils.formatting import format_ticks
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import exact, printable, with_code
+from ..formatting import duration_input, printable, with_code
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
 
 JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
 
-INTERVALS = {MINUTE: _("every minute"), HOUR: _("every hour"), DAY: _("every day")}
+INTERVALS = {
+    "every 60 s": _("every minute"),
+    "every 3600 s": _("every hour"),
+    "every 86400 s": _("every day"),
+}
 
 
 def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
@@ -135,13 +138,14 @@ def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
 
 
 def in_words(definition: str) -> str:
-    """Return "every 3600 s" as "every hour", and other definitions unchanged."""
-    if not (match := re.fullmatch(r"every (\d+) s(?: \+ ([\d.]+) s)?(.*)", definition)):
+    """Translate the "every" of format_ticks(), and return "every 3600 s" as "every hour"."""
+    if not definition.startswith("every "):
         return definition
-    ms = int(match[1]) * SECOND
-    text = gettext("every %(time)s") % {"time": format_duration(ms, units=4)}
-    phase = f" + {exact(milliseconds(match[2], 'phase'))}" if match[2] else ""
-    return f"{INTERVALS.get(ms, text)}{phase}{match[3]}"
+    period, plus, phase = format_ticks(definition).removeprefix("every ").partition(" + ")
+    text = INTERVALS.get(
+        definition.partition(" + ")[0], gettext("every %(time)s") % {"time": period}
+    )
+    return f"{text}{plus}{phase}"
 
 
 def _logged(status: ScheduleStatus) -> str:
@@ -208,7 +212,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         initial = {"catch_up": CATCH_UP[0], "overlap": OVERLAP[0], **(status.options or {})}
         initial["task"] = current_path(status.target, get_known_tasks())
         with suppress(KeyError, TypeError, ValueError):  # the form can repair a damaged record
-            initial["every"] = exact(milliseconds(initial["every"], "every"))
+            initial["every"] = duration_input(milliseconds(initial["every"], "every"))
         data = request.POST if request.method == "POST" else None
         form = ScheduleForm(data, initial=initial, tasks=self.schedulable_tasks(request))
         del form.fields["name"]

@@ -239,11 +239,12 @@ def test_retry_from_the_failed_task_is_in_its_history(admin_client):
 
 
 def test_task_cannot_be_retried_into_the_mail_queue(operator, make_queue):
+    make_queue("other")
     make_queue("mqlite-mail")
 
     question = act(operator, DEAD_LETTERS, "redrive", fail(*[KeyError()] * 10))
 
-    assert re.findall('<option value="(.*?)"', text_of(question)) == ["", "jobs"]
+    assert re.findall('<option value="(.*?)"', text_of(question)) == ["", "other"]
 
 
 def test_error_without_a_class_is_listed_with_its_text(viewer):
@@ -286,7 +287,8 @@ def test_eight_errors_are_shown_with_their_latest_call(viewer, django_assert_max
     with django_assert_max_num_queries(11):
         page = viewer.get(DEAD_LETTERS)
 
-    assert len(groups(page)) == text_of(page).count("<span>latest</span>") == 8
+    assert len(groups(page)) == text_of(page).count("<span>latest</span>") == 9
+    assert text_of(page).partition("1 more group<")[0].count("<span>latest</span>") == 8
 
 
 def test_tabs_count_the_chosen_queue(viewer, only_tasks, make_queue):

@@ -4,7 +4,9 @@ import html
 import re
 
 import pytest
+from django.contrib.admin.models import LogEntry
 
+from django_mqlite.admin.messages.actions import RETRY
 from django_mqlite.exceptions import Reject
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.message.mail import MAIL
@@ -21,6 +23,7 @@ from tests.integration.admin.pages import (
     groups,
     hidden_in,
     listed,
+    page_of,
     text_of,
     texts,
     words_of,
@@ -137,9 +140,69 @@ def test_list_and_confirmation_count_what_they_omit(operator, monkeypatch):
 
     first, *others, last = counted(ask(operator))
 
-    assert "21 more groups are not shown" in words_of(operator.get(DEAD_LETTERS))
-    assert first == "8 shop.bill 2 × A 1 × B 1 × C 1 × D 1 × E and 2 more jobs: 8"
-    assert (len(others), last) == (19, "3 and 3 more tasks")
+    assert "21 more groups" in words_of(operator.get(DEAD_LETTERS))
+    assert first == "8 shop.bill 2 × A 1 × B 1 × C 1 × D 1 × E 2 more causes 1 × F 1 × G jobs: 8"
+    assert (len(others), last) == (19, "3 of 3 other tasks")
+
+
+def test_rare_reason_is_reachable_and_confirmed_first(operator, monkeypatch):
+    monkeypatch.setattr("django_mqlite.admin.dead_letters.MAX_GROUPS", 9)
+    monkeypatch.setattr("django_mqlite.admin.messages.task_counts.MAX_CAUSES", 6)
+    failed("shop.other", "NotRetried", error="E")
+    fraud = failed(reason="Fraud")
+    for error in "ABCDEFGH" * 2:
+        failed(reason="NotRetried", error=error)
+
+    row, of_task = counted(ask(operator))[0], operator.get(DEAD_LETTERS, {"task": "shop.other"})
+
+    assert listed(operator.get(dict(buttons(operator))["shop.bill Fraud"])) == [fraud]
+    assert "1 more group is not shown. Filter by task" in words_of(operator.get(DEAD_LETTERS))
+    assert groups(of_task) == ["1 × E · not retried"]
+    assert "Retry all matching…" in words_of(of_task)
+    assert row.startswith("17 shop.bill 1 × Fraud 2 × A")
+    assert "4 more causes 2 × E · not retried Only the first 6 causes are listed." in row
+
+
+@pytest.mark.parametrize(
+    ("term", "options"),
+    [
+        ("stolen card", {"reason": "stolen card"}),
+        ("no attempts left", {"reason": "MaxDeliveryCountExceeded"}),
+        ("not retried", {"reason": "NotRetried"}),
+        ("worker not responding", {"error": "LeaseExpired"}),
+        ("stolen", {"kind": CELERY, "reason": "Rejected", "text": "stolen"}),
+    ],
+)
+def test_search_finds_the_cause_that_a_row_shows(operator, term, options):
+    id, _other = failed(**options), failed()
+
+    assert listed(operator.get(DEAD_LETTERS, {"q": term}, follow=True)) == [id]
+
+
+@pytest.mark.parametrize("logged", ["cause=shop.bill · Reject", "reason=…"])
+def test_log_names_the_action_but_not_the_reason(operator, logged):
+    failed(reason="card4242", error="Reject")
+    url = buttons(operator)[0][1] if "cause" in logged else f"{DEAD_LETTERS}?reason=card4242"
+
+    answer(operator, ask(operator, url), url)
+
+    assert LogEntry.objects.get().object_repr == f"Retried: 1 failed task with {logged}"
+
+
+def test_page_names_a_discard_and_shows_an_error_without_frames_once(operator):
+    call = Message(pk=failed(reason="Discarded", text="while it was active"))
+    error = {"class": "a.Timeout", "message": "too slow", "traceback": "a.Timeout: too slow\n"}
+    overwrite(Message.objects.filter(pk=call.pk), errors=[error], message_id="abc")
+
+    page = words_of(operator.get(page_of(call)))
+
+    assert "Discarded while it was ready" in page
+    assert "Result id abc" in page
+    assert page.count("too slow") == 1
+
+
+def test_question_groups_the_digits_of_its_count():
+    assert (RETRY.question % {"count": 100_002}).startswith("Retry 100,002 failed tasks?")
 
 
 def test_groups_admit_that_older_failures_are_not_counted(operator, monkeypatch):
@@ -197,13 +260,14 @@ def test_discarded_call_is_retried_deliberately(operator, way):
     ("kinds", "offered", "refused"),
     [
         ([MAIL], ["mqlite-mail", "mqlite-mail-bulk"], "jobs"),
-        ([TASK, CELERY], ["jobs"], "mqlite-mail"),
+        ([TASK, CELERY], ["other"], "mqlite-mail"),
         ([MAIL, None], [], "mqlite-mail"),
     ],
 )
 def test_unsuitable_queue_is_neither_offered_nor_accepted(
     operator, make_queue, group_queue, kinds, offered, refused
 ):
+    make_queue("other")
     make_queue("mqlite-mail")
     make_queue("mqlite-mail-bulk")
     for kind in kinds:

@@ -101,7 +101,10 @@ def test_selected_messages_are_counted_confirmed_and_logged(manager, queue, acti
     assert [state_of(message) for message in chosen] == [STATES[action]] * 2
     assert (state_of(left), row_of(dead)) == ("deferred", before)
     (entry,) = LogEntry.objects.all()
-    assert (entry.object_id, entry.object_repr) == (None, "2 selected messages")
+    assert (entry.object_id, entry.object_repr) == (
+        None,
+        f"{entry.change_message.split('.')[0]}: 2 selected messages",
+    )
     assert entry.get_change_message() == f"{log} #{chosen[0].pk}, #{chosen[1].pk}."
     assert f"2 messages {log.lower()}" in text_after(manager)
 
@@ -138,7 +141,7 @@ def test_all_matching_messages_are_discarded_in_batches(
     assert (state_of(other), state_of(later)) == ("active", "active")
     assert "4 messages discarded." in text_after(manager)
     (entry,) = LogEntry.objects.all()
-    assert entry.object_repr == "4 of the messages with queue=jobs"
+    assert entry.object_repr == "Discarded: 4 messages with queue=jobs"
 
 
 def test_read_only_database_discards_nothing(manager, queue):
@@ -163,7 +166,7 @@ def test_stopped_action_reports_what_was_done(manager, queue, one_batch_per_requ
 
     assert Message.objects.filter(state="active").count() == 3
     assert "Stopped: 2 messages discarded. 3 were left." in text_after(manager)
-    assert LogEntry.objects.get().object_repr == "2 of the messages with queue=jobs"
+    assert LogEntry.objects.get().object_repr == "Discarded: 2 messages with queue=jobs"
 
 
 def test_failed_batch_is_not_reported_as_done(manager, queue, one_batch_per_request):
@@ -248,7 +251,8 @@ def test_page_of_a_queue_deletes_messages_with_a_permission(
     assert left == {"empty": {"locked", "completed"}, "prune": set(MAKERS) - {"completed"}}[action]
     assert Message.objects.filter(queue="others").count() == len(rows)
     (entry,) = LogEntry.objects.all()
-    assert entry.object_repr.lower() == f"{count} of the messages with {query.replace('&', ', ')}"
+    done = {"empty": "deleted: 4 messages", "prune": "pruned: 1 message"}[action]
+    assert entry.object_repr.lower() == f"{done} with {query.replace('&', ', ')}"
 
 
 def test_empty_is_offered_in_a_list_of_a_whole_queue_only(operator, queue):

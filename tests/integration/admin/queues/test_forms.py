@@ -61,7 +61,7 @@ def test_undeclared_queue_can_be_edited(editor, queue):
 
 
 @pytest.mark.parametrize("column", ["retain_completed_ms", "dlq_max_age_ms"])
-@pytest.mark.parametrize(("text", "ms"), [("90 d", 7_776_000_000), ("1 h 59.999 s", 3_659_999)])
+@pytest.mark.parametrize(("text", "ms"), [("90 d", 7_776_000_000), ("1 h 59 s 999 ms", 3_659_999)])
 def test_duration_is_typed_and_shown_with_units(editor, viewer, queue, column, text, ms):
     for _ in range(2):
         editor.post(JOBS, OPTIONS | {column: text})
@@ -70,6 +70,22 @@ def test_duration_is_typed_and_shown_with_units(editor, viewer, queue, column, t
     assert f'type="text" name="{column}" value="{text}"' in text_of(editor.get(JOBS))
     assert f">{text}<" in text_of(viewer.get(JOBS))
     assert LogEntry.objects.latest("pk").get_change_message() == "No fields changed."
+
+
+def test_duration_states_its_format_and_a_space_is_empty(editor, make_queue):
+    make_queue("jobs", dlq_max_age=60)
+
+    editor.post(JOBS, OPTIONS | {"dlq_max_age_ms": " "})
+
+    assert Queue.objects.get().dlq_max_age_ms == 0
+    assert text_of(editor.get(JOBS)).count("a number alone means seconds") == 7
+
+
+def test_duration_field_has_english_units_in_any_language(editor, make_queue, settings):
+    make_queue("jobs", dlq_max_age="90d")
+    settings.LANGUAGE_CODE = "de"
+
+    assert 'value="90 d"' in text_of(editor.get(JOBS))
 
 
 def test_queue_form_shows_the_stored_options(editor, make_queue):

@@ -465,6 +465,24 @@ def test_schedules_without_a_worker_share_a_row(viewer, queue, settings):
     assert notices(text_of(viewer.get(QUEUES))) == ["alarm No worker runs the schedules a, b"]
 
 
+@pytest.mark.parametrize("has_work", [False, True])
+def test_stopped_schedules_have_details_and_one_advice(
+    operator, make_queue, project_handlers, settings, clock, has_work
+):
+    schedules = {name: {"queue": "other", "every": 60} for name in "abcdefg"}
+    make_queue("other")
+    settings.MQLITE = {"QUEUES": {"other": {}}, "SCHEDULES": schedules}
+    if has_work:
+        Message.objects.enqueue("other", 1)
+    clock.advance(3_600)
+
+    page = text_of(operator.get(QUEUES))
+
+    assert page.count("manage.py runworker") == 1
+    assert "a, b, c, d, e, f, g" in page
+    assert "Schedule g is not dispatched" in page
+
+
 def test_empty_overview_explains_what_to_do(viewer, db):
     page = text_of(viewer.get(QUEUES))
 

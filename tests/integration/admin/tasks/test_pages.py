@@ -244,7 +244,7 @@ def test_page_escapes_and_links_to_messages(reader, two_runs):
     text = text_of(reader.get(page_of("shop.mail")))
 
     assert "<ann>" not in text
-    assert "ValueError: &lt;b&gt;hunter2 is wrong" in text
+    assert "ValueError:</strong> &lt;b&gt;hunter2 is wrong" in text
     assert f'<a href="{MESSAGES}{two_runs.pk}/change/">' in text
     assert f'<a href="{MESSAGES}?task=shop.mail">' in text
 
