@@ -196,7 +196,7 @@ def test_failed_task_is_read_and_retried(page, site, boss):
         site.correct_cards()
         page.get_by_role("button", name="Retry", exact=True).click()
 
-        assert f"#{letter.pk} of {QUEUE} was retried." in messages_of(page)
+        assert f"#{letter.pk} of {QUEUE} will run again." in messages_of(page)
         wait_until(lambda: site.state(letter) == "completed", "the retried task to be done")
 
 
@@ -226,10 +226,10 @@ def test_long_redrive_shows_progress_and_continues(page, site, boss, count):
     page.get_by_label("Per second").fill("1000000")
     page.get_by_role("button", name="Redrive").click()
     for left in range(count - BATCH, 0, -BATCH):
-        assert f"{left} left." in text_of(page)
+        assert f"{left:,} left." in text_of(page)
         page.get_by_role("button", name="Continue").click()
 
-    assert f"{count} dead letters redriven." in messages_of(page)
+    assert f"{count:,} dead letters redriven." in messages_of(page)
     assert site.count("dead_lettered") == 0
 
 

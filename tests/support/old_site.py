@@ -16,14 +16,14 @@ from django.db import connection
 from django.test import Client, RequestFactory
 
 from django_mqlite import timing
-from django_mqlite.admin.messages.causes import key_of
+from django_mqlite.admin.messages.causes import with_keys
 from django_mqlite.celery.monitoring.backlog import Backlog
 from django_mqlite.http import views
 from django_mqlite.http.rpcs.services import RPCS
 from django_mqlite.message import TASK
 from django_mqlite.models import AccessKey, Message, Queue, Subscription
 from django_mqlite.monitoring.health import lasting_problems
-from django_mqlite.operations.causes import Cause
+from django_mqlite.operations.causes import Cause, Group
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep.reaper import Reaper
@@ -127,7 +127,7 @@ class OldSite:
         assert response.status_code == 200, response.content
 
     def _filled(self, text: str) -> str:
-        cause = key_of(Cause(TASK, PATH, None, "Broken", None))
+        cause, _ = next(with_keys([Group(Cause(TASK, PATH, None, "Broken", None), 1, 0)]))
         return text.format(path=PATH, cause=cause, **vars(self))
 
     def operations(self) -> dict[str, Callable[[], object]]:
