@@ -66,7 +66,7 @@ def _ticking(
         return "ended", _("has no tick in the next 50 years")
     if due <= context.now:
         text = _("has been due since %(next)s and waits for a worker")
-        return "due", text + worker_hint(context.reaper_runs)
+        return "due", text + worker_hint(context)
     if context.unfinished and record.skipped_tick > record.last_tick:
         return "skipping", _(
             "was skipped at %(skipped)s, because #%(last_message)d is %(state_label)s; its next "

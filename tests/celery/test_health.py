@@ -44,7 +44,7 @@ def test_advice_names_the_command_and_flag_of_celery(clock, add):
     assert find_problems("default")[0].advice == "Start `celery worker -Q celery`."
     assert "start `celery worker -Q celery`" in Message.objects.get().explain().text
     register("default", record())
-    assert "`-Q` of a worker" in find_problems("default")[0].advice
+    assert "`-Q` option" in find_problems("default")[0].advice
 
 
 @pytest.mark.parametrize(

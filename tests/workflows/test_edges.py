@@ -85,7 +85,7 @@ def test_why_reports_a_run_that_the_sweep_has_yet_to_wake(act, code):
     act(result)
 
     assert run.explain().code == code
-    assert "no reaper is running" in run.explain().text
+    assert run.explain().text.endswith("; start `manage.py runworker`")
     poll_until_idle("default")
     assert message_of(result).state == "active"
 

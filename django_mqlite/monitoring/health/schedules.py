@@ -76,10 +76,9 @@ def broken_code(survey: Survey) -> Iterator[Symptom]:
         yield survey.symptom(text, advice, error=errors[0].rstrip("."), names=names)
 
 
-def _start_advice() -> str:
-    return _("Start `%(command)s` or `manage.py runreaper` with the current code.") % commands_for(
-        ""
-    )
+def _start_advice(survey: Survey) -> str:
+    advice = _("Start `%(command)s` or `manage.py runreaper` with the current code.")
+    return (advice if survey.live else _("Start `%(command)s`.")) % commands_for("")
 
 
 def not_loaded(survey: Survey) -> Iterator[Symptom]:
@@ -93,7 +92,7 @@ def not_loaded(survey: Survey) -> Iterator[Symptom]:
                 )
             stored = other and format_ticks(other.definition)
             words = {"ticks": format_ticks(schedule.ticks.text), "stored": stored}
-            yield survey.symptom(text, _start_advice(), None, schedule=name, **words)
+            yield survey.symptom(text, _start_advice(survey), None, schedule=name, **words)
 
 
 def _listed(declared: Iterable[str], created: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -123,7 +122,9 @@ def overdue(survey: Survey) -> Iterator[Symptom]:
     declared = {} if _errors_of_workers(survey) else _overdue_ticks(survey)
     created = {name: at for name, at in survey.schedules.due.items() if survey.is_old(at)}
     for name, subject in _listed(declared, created):
-        advice = log_advice if any(worker.reaps for worker in survey.live) else _start_advice()
+        advice = (
+            log_advice if any(worker.reaps for worker in survey.live) else _start_advice(survey)
+        )
         time = survey.age(declared.get(name) or created[name])
         yield survey.symptom(text, advice, schedule=name, subject=subject, time=time)
 

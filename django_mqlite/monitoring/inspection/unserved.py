@@ -30,10 +30,7 @@ def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str
         )
     advice = _("Start `%(command)s`.")
     if any(worker.queues for worker in live):
-        advice = _(
-            "Add each such queue to the `%(flag)s` of a worker, or restart the workers if it is "
-            "new."
-        )
+        advice = _("Check the workers' `%(flag)s` option, and restart them to pick up new queues.")
     return advice % commands_for(queue)
 
 

@@ -6,7 +6,8 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from ...models import Message
-from ...monitoring.inspection.explain.context import reaper_text
+from ...monitoring.inspection.explain.context import ExplainContext, worker_hint
+from ...queue.workers import live_workers
 from ...store.base.rows import MessageStatus
 from ...timing import epoch_ms, iso
 from ...types import UNFINISHED, Explanation, State
@@ -52,9 +53,14 @@ def explain(
             facts |= {"total": sum(counts), "pending": counts.open}
             facts |= {"succeeded": counts.done, "failed": counts.failed}
     facts = {**usual.facts, **facts, "reaper_runs": reaper_runs}
-    words = {"usual": usual.text, "due": format_time(due, now=now), **reaper_text(reaper_runs)}
+    words = {"usual": usual.text, "due": format_time(due, now=now)}
+    words["hint"] = "" if reaper_runs else _hint(using, now)
     words["events"] = _("” or “").join(facts.get("events", ()))
     return Explanation(code=code, text=text % (facts | words), facts=facts)
+
+
+def _hint(using: str, now: int) -> str:
+    return worker_hint(ExplainContext(now=now, workers=tuple(live_workers(using))))
 
 
 def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Explanation:
@@ -83,13 +89,13 @@ def _cancelling(step: Step | None, counts: Counts, *, is_shielded: bool) -> str:
     if is_shielded:
         return _("has been asked to cancel, but first finishes the shielded step “%(step)s”")
     if counts.open:
-        return _("has been asked to cancel, and waits for %(pending)d of its calls; %(reaper)s")
-    return _("has been asked to cancel, and waits for the reaper; %(reaper)s")
+        return _("has been asked to cancel, and waits for %(pending)d of its calls%(hint)s")
+    return _("has been asked to cancel, and waits for a worker%(hint)s")
 
 
 def _waiting(step: Step, counts: Counts) -> tuple[str, str]:
     if step.state != "open" or (step.kind == "gather" and not counts.open):
-        return "waking", _("can continue, and waits for the reaper; %(reaper)s")
+        return "waking", _("can continue, and waits for a worker%(hint)s")
     if step.kind == "sleep":
         return "sleeping", _("sleeps at step “%(step)s” until %(due)s")
     if step.kind in ("wait", "receive"):

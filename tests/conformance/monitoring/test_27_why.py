@@ -80,7 +80,7 @@ def test_expired_lease_holds_its_slot_until_the_reaper_ends_it(make_queue, clock
 
     explanation = Message.objects.explain(second)
     assert (explanation.facts["holders"], explanation.facts["expired"]) == ([first], [first])
-    assert f"waiting for the reaper: #{first}; no reaper is running" in explanation.text
+    assert f"not yet released: #{first}; no worker is running" in explanation.text
     assert explanation.text.endswith("; no live worker serves the queue")
 
     reap()
@@ -114,7 +114,7 @@ def test_why_names_the_rate_and_the_next_token(make_queue, clock):
 
     clock.advance(60)
     assert why(second).code == "due"
-    assert f"due and waiting for the reaper: #{second}; a reaper is" in why(third).text
+    assert f"due but not yet ready: #{second}; a reaper is" in why(third).text
 
     activate()
     assert (why(second).code, why(third).code) == ("claimable", "key_turn")

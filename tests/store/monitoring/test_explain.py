@@ -175,7 +175,7 @@ CASES = [
         due,
         "due",
         (
-            "has been due since 00:00:10 (1 min 30 s ago) and waits for the reaper; no reaper is "
+            "has been due since 00:00:10 (1 min 30 s ago) and waits for the reaper; no worker is "
             "running…"
         ),
         {"reaper_runs": False},
@@ -220,13 +220,13 @@ CASES = [
     (
         beyond_its_time_to_live,
         "expired",
-        "…so it fails; no reaper is running…",
+        "…so it fails; no worker is running…",
         {},
     ),
     (
         lambda clock: beyond_its_time_to_live(clock, delay=1),
         "expired",
-        "…so it fails; no reaper is running…",
+        "…so it fails; no worker is running…",
         {},
     ),
     (deferred_beyond_its_time_to_live, "expired", "…so it is deleted…", {}),

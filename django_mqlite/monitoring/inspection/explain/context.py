@@ -44,6 +44,10 @@ class ExplainContext:
         return [worker for worker in serving if self.is_live(worker) and not worker.is_stopping]
 
     @property
+    def worker_runs(self) -> bool:
+        return any(map(self.is_live, self.workers))
+
+    @property
     def reaper_runs(self) -> bool:
         return any(worker.reaps and self.is_live(worker) for worker in self.workers)
 
@@ -60,16 +64,21 @@ def commands_for(queue: str) -> dict[str, str]:
     return {"command": "manage.py runworker", "flag": "--queues"}
 
 
-def worker_hint(reaper_runs: bool) -> str:
+def worker_hint(context: ExplainContext) -> str:
     """Return the end of a sentence about a task or a schedule that waits for the reaper."""
-    if not reaper_runs and commands_for("")["flag"] == "-Q":
-        return _("; start `celery worker`")
-    return "" if reaper_runs else _("; start `manage.py runworker` without `--no-reaper`")
+    if context.reaper_runs:
+        return ""
+    commands = commands_for("")
+    if context.worker_runs and commands["flag"] != "-Q":
+        return _("; start `manage.py runworker` without `--no-reaper`")
+    return _("; start `%(command)s`") % commands
 
 
-def reaper_text(reaper_runs: bool) -> dict[str, Any]:
-    text = _("no reaper is running: start `%(command)s` or `manage.py runreaper`")
-    return {"reaper": _("a reaper is running") if reaper_runs else text % commands_for("")}
+def reaper_text(context: ExplainContext) -> dict[str, Any]:
+    text = _("no worker is running: start `%(command)s`")
+    if context.worker_runs:
+        text = _("no reaper is running: start `%(command)s` or `manage.py runreaper`")
+    return {"reaper": _("a reaper is running") if context.reaper_runs else text % commands_for("")}
 
 
 def last_error(message: MessageStatus) -> str:

@@ -76,7 +76,7 @@ def _without_slot(leases: dict[int, int], ahead: list[int], maximum: int, now: i
     if next_ids:
         text += _("; next: %(next_ids)s")
     if expired:
-        text += _("; expired and waiting for the reaper: %(expired_ids)s; %(reaper)s")
+        text += _("; expired but not yet released: %(expired_ids)s; %(reaper)s")
     words = {
         "maximum": maximum,
         "holder_ids": _listed(leases),
@@ -98,7 +98,7 @@ def _without_token(bucket: Bucket, scheduled: dict[int, int], now: int) -> Reaso
     text = _("waits for the limit of key %(key)s: %(limit)s")
     due = [id for id, at in scheduled.items() if at <= now]
     if due:
-        text += _("; due and waiting for the reaper: %(due_ids)s; %(reaper)s")
+        text += _("; due but not yet ready: %(due_ids)s; %(reaper)s")
     facts = {
         "rate_per_key": str(bucket.rate),
         "next_token_at": None if bucket.tokens else iso(bucket.next_token_at),

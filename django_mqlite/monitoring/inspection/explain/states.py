@@ -51,8 +51,8 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
             text = _(
                 "its worker %(holder)s missed a heartbeat at %(until)s, so the next worker that "
                 "notices will end attempt %(delivery_count)d"
-            ) + worker_hint(runs)
-        words |= reaper_text(runs)
+            ) + worker_hint(context)
+        words |= reaper_text(context)
         return explanation_of(message, "lease_expired", text, words, **facts, reaper_runs=runs)
     text = _(
         "is running on %(holder)s with a lease until %(until)s, delivery %(delivery_count)d of "

@@ -95,7 +95,7 @@ def _queue_limit(context: ExplainContext) -> Reason:
 def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
     workers = len(context.serving(message.queue))
     text = reason.text + ("" if workers else _("; no live worker serves the queue"))
-    words = reason.words | reaper_text(context.reaper_runs)
+    words = reason.words | reaper_text(context)
     return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
 
 
@@ -111,10 +111,10 @@ def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explan
     text = _("has been due since %(due)s and waits for the reaper; %(reaper)s")
     if message.content_type in TASK_TYPES:
         text = _("has been due since %(due)s and waits for a worker")
-        text += worker_hint(context.reaper_runs)
+        text += worker_hint(context)
     words = {"due": format_time(message.visible_at, now=context.now)}
     facts = {"visible_at": iso(message.visible_at), "reaper_runs": context.reaper_runs}
-    return explanation_of(message, "due", text, words | reaper_text(context.reaper_runs), **facts)
+    return explanation_of(message, "due", text, words | reaper_text(context), **facts)
 
 
 def is_expired(message: MessageStatus, context: ExplainContext) -> bool:
@@ -239,6 +239,6 @@ def explain_expired(message: MessageStatus, context: ExplainContext) -> Explanat
     if message.dead_letter_on_expire:
         text = _("its time to live ended at %(at)s, so it fails; %(reaper)s")
     words = {"at": format_time(message.expires_at, now=context.now)}
-    words |= reaper_text(context.reaper_runs)
+    words |= reaper_text(context)
     facts = {"expires_at": iso(message.expires_at), "reaper_runs": context.reaper_runs}
     return explanation_of(message, "expired", text, words, **facts)

@@ -102,7 +102,7 @@ def test_task_that_loses_its_worker_is_described_by_its_attempt(
     assert texts[0].startswith("is running on w1, attempt 1 of ")
     assert "held for" not in page
     assert texts[1].startswith("its worker w1 missed a heartbeat at ")
-    assert texts[1].endswith("end attempt 1; start `manage.py runworker` without `--no-reaper`")
+    assert texts[1].endswith("end attempt 1; start `manage.py runworker`")
     assert caplog.messages[-1].startswith(f"task #{message.pk} of default (")
     assert "will be retried after attempt 1: " in caplog.messages[-1]
     assert "delivery" not in caplog.messages[-1]
