@@ -2,14 +2,17 @@
 
 from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
+from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.unserved import unserved_warnings
+from django_mqlite.operations.causes import DISCARDED
 from django_mqlite.operations.confirmed import PendingChange, prepare_purge, prepare_redrive
 from django_mqlite.operations.dead_letters import narrowed
 from django_mqlite.queue.support.batches import BATCH
@@ -29,13 +32,15 @@ from ..terminal.arguments import (
     stored_name,
     with_task_path,
 )
-from ..terminal.output import Output, plural, require_terminal
+from ..terminal.output import Output, has_terminal, plural, require_terminal
 
 SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 
 
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
     add_selection(parser, needs_queue=False)
+    text = "skip the tasks that were discarded on purpose"
+    parser.add_argument("--without-discarded", action="store_true", help=text)
     parser.add_argument("--into", metavar="QUEUE", help="move them to another queue, with new ids")
     parser.add_argument("--rate", type=rate, metavar="N", help="spread the attempts: N per second")
     parser.add_argument(
@@ -45,8 +50,8 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
 
 
 def _redrive(options: Options, output: Output) -> None:
-    check_selection(options)
-    queue, into, noun = options["queue"], options["into"], output.dead_letter
+    check_selection(options, "without_discarded")
+    queue, into = options["queue"], options["into"]
     if queue is None and not (options["ids"] or options["task"] or options["error_class"]):
         text = "Nothing is selected: pass a QUEUE, --id, --task or --error-class."
         raise CommandError(text, returncode=2)
@@ -55,24 +60,71 @@ def _redrive(options: Options, output: Output) -> None:
     if queue and not Queue.objects.using(letters.database).filter(name=queue):
         _refuse_id_or_task(queue, letters.connection)
     destination = {"into": into, "rate": options["rate"], "force": options.get("force") or None}
+    matching = selected(options, queue)
+    if options["without_discarded"]:
+        matching = matching.exclude(dead_letter_reason=DISCARDED)
     if options["ids"]:
         ids: Sequence[int] = checked_ids(options, output)
+        _check_destination(into, matching.filter(pk__in=ids))
         redriven = letters.redrive(ids, **destination)
     else:
-        matching = selected(options, queue)
+        _check_destination(into, matching)
         pending = prepare_redrive(letters, matching, limit=options["limit"], **destination)
         ids = pending.ids
-        consent = {"yes": any(options[name] for name in ("yes", *SELECTIONS))}
-        require_terminal(consent)
-        count, where = len(ids), f" into queue {into}" if into else ""
-        which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
-        question = f"{output.worded('Retry', 'Redrive')} {which} of queue {queue}{where}?"
-        redriven = output.apply_confirmed(pending, question, f"{noun}s", consent)
+        redriven = _retry_confirmed(pending, matching, options, output)
     _answer_bulk(options, "redriven", redriven, output)
     if redriven:
         queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
         for warning in unserved_warnings(letters.database, queues):
             output.note(warning)
+
+
+def _check_destination(into: str | None, letters: QuerySet[DeadLetter]) -> None:
+    mail = letters.filter(content_type=MAIL).order_by().values_list("pk", flat=True)[:1]
+    if into and not is_mail_queue(into) and mail:
+        raise CommandError(
+            f"Queue {into!r} cannot run #{mail[0]}: mail is sent only from the queues "
+            f"{MAIL_QUEUE} and {MAIL_QUEUE}-*. Nothing was done."
+        )
+
+
+def _retry_confirmed(
+    pending: PendingChange, matching: QuerySet[DeadLetter], options: Options, output: Output
+) -> BulkCount:
+    """Confirm a whole queue, and at a terminal also discarded tasks, which scripts do retry."""
+    unrequested = matching.filter(dead_letter_reason=DISCARDED).values_list("pk", flat=True)
+    discarded = set() if options["reason"] else set(unrequested.all())
+    ids, noun = pending.ids[: options["limit"]], output.dead_letter
+    is_narrowed = any(options[name] for name in SELECTIONS)
+    require_terminal({"yes": options["yes"] or is_narrowed})
+    question = _retry_question(len(ids), options, output)
+    if has_terminal() and not options["yes"]:
+        if count := len(discarded.intersection(ids)):
+            question = (
+                f"This includes {plural(count, output.noun)} discarded on purpose. "
+                f"To retry only the others, pass --without-discarded.\n{question}"
+            )
+        if count or (ids and not is_narrowed):
+            output.confirm_change(pending.using, ids, question, options)
+        # With --limit, later tasks take the place of those that are kept.
+        later = [id for id in pending.ids[len(ids) :] if id not in discarded]
+        pending, discarded = replace(pending, ids=[*ids, *later]), set()
+    redriven = output.apply_confirmed(pending, question, f"{noun}s", {"yes": True})
+    if discarded and (count := len(discarded.difference(unrequested.all()))):
+        output.note(
+            f"Retried {plural(count, output.noun)} that had been discarded on purpose. "
+            "To skip discarded work, pass --without-discarded."
+        )
+    return redriven
+
+
+def _retry_question(count: int, options: Options, output: Output) -> str:
+    queue, into, noun = options["queue"], options["into"], output.dead_letter
+    which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
+    if any(options[name] for name in (*SELECTIONS, "without_discarded")):
+        which = plural(count, noun)
+    where = (f" of queue {queue}" if queue else "") + (f" into queue {into}" if into else "")
+    return f"{output.worded('Retry', 'Redrive')} {which}{where}?"
 
 
 def _waiting_in(using: str, ids: Sequence[int]) -> Iterator[str]:

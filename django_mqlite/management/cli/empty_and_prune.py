@@ -2,13 +2,14 @@
 
 from argparse import ArgumentParser
 from collections.abc import Mapping
+from functools import partial
 
 from django.core.management.base import CommandError
 
 from django_mqlite import timing
 from django_mqlite.models import Message, Queue
 from django_mqlite.operations.confirmed import prepare_empty, prepare_prune
-from django_mqlite.types import State
+from django_mqlite.types import BulkCount, State
 
 from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
 from ..terminal.output import Output, plural, require_terminal, task_lines
@@ -73,14 +74,16 @@ def _prune(options: Options, output: Output) -> None:
     queue, messages = options["queue"], Message.objects.db_manager(options["database"])
     where = f"queue {queue}" if queue else "all queues"
     until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
-    pending = prepare_prune(messages, queue, until=until, limit=options["limit"])
-    by_task = []
-    if options["dry_run"]:
-        done = "would be deleted"
+    select = partial(prepare_prune, messages, queue, until=until, limit=options["limit"])
+    done, by_task = "would be deleted" if options["dry_run"] else "deleted", []
+    if options["dry_run"] and output.as_json:
         pruned = messages.prune_completed(queue, **selection, everything=True, dry_run=True)
-        by_task = [] if output.as_json else task_lines(pending.using, pending.ids)
+    elif options["dry_run"]:
+        pending = select()
+        pruned = BulkCount(len(pending.ids), pending.referenced)
+        by_task = task_lines(pending.using, pending.ids)
     else:
-        done = "deleted"
+        pending = select()
         require_terminal(options)
         counted = plural(len(pending.ids), f"completed {output.noun}")
         question = f"Delete {counted} of {where}? This is permanent."

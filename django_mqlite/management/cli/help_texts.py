@@ -12,7 +12,7 @@ CLASS = (
     "error as `mqlite errors` shows it."
 )
 ID = (
-    "'#17' means sequence number 17, unless a task has that text as its id. Quote it, or the shell "
+    "'#17' means task number 17, unless a task has that text as its id. Quote it, or the shell "
     "reads it as a comment."
 )
 BATCHES = (
@@ -36,6 +36,10 @@ RETRY = f"""
     optional. With only a QUEUE, the command asks for confirmation and retries all its failed tasks.
     A task is skipped and reported if an unfinished one has its unique key. --rate also accepts a
     rate such as 100/min.
+
+    Discarded tasks count as failed, and --without-discarded skips them. Unless --id or --reason
+    selects them, the command asks before it retries them. With --yes or without a terminal, it
+    retries them and reports their number on standard error.
 
     {BATCHES}
 
@@ -92,6 +96,7 @@ DETAILS = {
     "retry": RETRY,
     "redrive": RETRY,
     "purge": f"{BATCHES}\n\n{DURATION} {CLASS}",
+    "pause": "Running tasks continue, and you can still enqueue new ones.",
     "cancel": REFUSED,
     "release": f"""
         The task keeps running and its outcome is ignored, so its effects outside the database may

@@ -58,7 +58,7 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     add(
         "--search",
         metavar="TEXT",
-        help="sequence number, id, correlation id, task name, beginning of the subject, "
+        help="task number, id, correlation id, task name, beginning of the subject, "
         "or address of a mail's recipient",
     )
     add("--limit", type=count, default=50, metavar="N", help="rows per page (default: 50)")

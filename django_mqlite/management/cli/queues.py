@@ -8,6 +8,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from django_mqlite import timing
+from django_mqlite.conf import get_settings
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import QueueConfig, State
 from django_mqlite.utils.formatting import format_exact_duration, format_limits
@@ -24,10 +25,9 @@ QUEUE_COLUMNS = {
 CONFIGURATION = [field.name for field in fields(QueueConfig) if "rate_" not in field.name]
 RATES = ("rate", "rate_per_key")
 ZERO = {
-    "default_ttl_ms": "unlimited", "dedup_window_ms": "off", "retain_completed_ms": "none",
-    "dlq_max_age_ms": "from the settings", "dlq_max_count": "from the settings",
-    "dlq_max_bytes": "from the settings", "max_in_flight": "unlimited",
+    "default_ttl_ms": "unlimited", "dedup_window_ms": "off", "max_in_flight": "unlimited",
     "max_in_flight_per_key": "unlimited",
+    "retain_completed_ms": "only task results, until they expire",
 }  # fmt: skip
 """The meaning of 0 for an option, unless it is the number."""
 
@@ -84,6 +84,12 @@ def _label(name: str, output: Output) -> str:
 
 def _shown(queue: Queue, name: str) -> str:
     value = getattr(queue, name)
+    if name.startswith("dlq_") and value == 0:
+        return f"{_formatted(name, getattr(get_settings(), name))} (from the settings)"
+    return _formatted(name, value)
+
+
+def _formatted(name: str, value: Any) -> str:
     if name in RATES:
         return str(value or "unlimited")
     if name.startswith("dlq_") and value < 0:
@@ -150,7 +156,7 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
 SUBCOMMANDS = (
     Subcommand("queues", "List the queues, show the configuration of one, or delete it.",
         _queues, _add_queues_arguments, "mqlite queues orders"),
-    Subcommand("pause", "Stop starting the tasks of queues. Enqueueing and running tasks continue.",
+    Subcommand("pause", "Pause queues, so that no new task starts.",
         partial(_set_paused, paused=True), _add_queues, "mqlite pause orders emails"),
     Subcommand("resume", "Let the tasks of paused queues start again.",
         partial(_set_paused, paused=False), _add_queues, "mqlite resume orders"),

@@ -24,7 +24,7 @@ QUESTIONS = {
 
 
 def _add_run(parser: ArgumentParser) -> None:
-    parser.add_argument("id", metavar="ID", help="the run's sequence number or result id")
+    parser.add_argument("id", metavar="ID", help="the run's number or result id")
 
 
 def _add_send_arguments(parser: ArgumentParser) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from django_mqlite import timing
 from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
@@ -83,10 +84,11 @@ def _row(status: ScheduleStatus, output: Output) -> list[object]:
     state = outcome and (outcome.facts["state"] or outcome.code.replace("_", " "))
     last = f"#{status.last_message} {output.state(state)}" if state else None
     code = status.explanation.code
+    is_overdue = status.next_run and timing.epoch_ms(status.next_run) <= timing.now_ms()
     return [
         status.name,
         Marked(code.replace("_", " "), LEVELS.get(code, "")),
-        age(status.next_run),
+        f"due {ago(status.next_run)}" if is_overdue else age(status.next_run),
         ago(status.last_run),
         last,
         format_ticks(status.definition),

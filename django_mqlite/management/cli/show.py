@@ -72,7 +72,7 @@ def _show(options: Options, output: Output) -> None:
 
 
 def _add_why_arguments(parser: ArgumentParser) -> None:
-    text = "sequence number, id such as that of a task's result, or name of a recurring schedule"
+    text = "task number, result id, or name of a recurring schedule"
     parser.add_argument("id", metavar="ID", help=text)
 
 

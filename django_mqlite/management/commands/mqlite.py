@@ -4,6 +4,7 @@ import re
 import shutil
 import textwrap
 from argparse import SUPPRESS, Action, ArgumentParser, RawDescriptionHelpFormatter
+from difflib import get_close_matches
 from typing import Any
 
 from django.core.management.base import (
@@ -24,6 +25,9 @@ from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.schema_check import check_migrated
 
+NEVER_SUGGESTED = {"cancel", "discard", "purge", "prune", "empty", "clear-copy", "unsubscribe"}
+"""The commands that remove work: a wrong guess would be costly."""
+
 
 class HelpFormatter(RawDescriptionHelpFormatter, DjangoHelpFormatter):
     """Django's order of the options, and a description of several paragraphs."""
@@ -39,6 +43,7 @@ class SubcommandParser(CommandParser):
     def __init__(self, **options: Any) -> None:
         self.argument_names: dict[str, str] = {}
         super().__init__(**options)
+        # Python 3.14 suggests the most similar word, even `delete` or `revoke`.
         self.suggest_on_error = False
 
     def add_argument(self, *names: str, **options: Any) -> Action:
@@ -57,8 +62,8 @@ class Command(ShellCommand):
         parser.usage, parser.description = "%(prog)s COMMAND [options]", _description()
         # Lazy, because the choice imports the project's modules, which may print into JSON.
         parser.epilog = worded_lazy("", _wrapped(BROKER_TERMS))
-        # Python 3.14 suggests the most similar word, even `empty`, `delete` or `revoke`.
-        parser.suggest_on_error = False  # type: ignore[attr-defined]
+        fail = parser.error  # Django offers no way to choose the class of this parser
+        parser.error = lambda message: fail(_without_choices(message))  # type: ignore[method-assign]
         subparsers = parser.add_subparsers(
             prog=parser.prog,
             dest="subcommand",
@@ -101,6 +106,17 @@ class Command(ShellCommand):
                 text = re.sub(r"^\w+", lambda word: names.get(word[0], word[0]), text)
             error.args = (lines(text),)
             raise
+
+
+def _without_choices(error: str) -> str:
+    """Replace argparse's list of all commands with the most similar one."""
+    if not (unknown := re.match(r"argument COMMAND: invalid choice: (['\"])(.*?)\1", error)):
+        return error
+    commands = {name: name for name in SUBCOMMANDS}
+    commands |= {"redrive": "retry", "failed": "list --state failed"}
+    similar = set(get_close_matches(unknown[2].lower(), commands, n=1)) - NEVER_SUGGESTED
+    hint = f" Did you mean `{commands[similar.pop()]}`?" if similar else ""
+    return f"{unknown[0]}.{hint} `manage.py mqlite --help` lists the commands."
 
 
 def _description() -> str:

@@ -188,7 +188,7 @@ def add_yes(parser: ArgumentParser) -> None:
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
 
 
-IDS = "sequence numbers, or ids such as that of a task's result"
+IDS = "task numbers as `mqlite list` shows them, or result ids"
 ERROR_CLASS = "only if the last error is of this class"
 TASK = "only of this task: its path, or its short name if no other task has it"
 
@@ -202,7 +202,7 @@ def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
     """Add [ID …], and the options that select messages of a queue instead."""
     add = parser.add_argument
     add("ids", nargs="*", metavar="ID", help=IDS)
-    add("--queue", metavar="QUEUE", help="select in this queue instead")
+    add("--queue", metavar="QUEUE", help="select the tasks of this queue, instead of passing ids")
     if any_state:
         add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
         add("--error-class", type=stored_name, metavar="CLASS", help=f"{ERROR_CLASS}, with --queue")
@@ -213,9 +213,9 @@ def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
 def check_ids_or_queue(options: Options) -> None:
     """Raise CommandError unless either ids or a queue is given."""
     if options["ids"] and options["queue"]:
-        raise CommandError("Pass either sequence numbers or --queue, not both.")
+        raise CommandError("Pass either ids or --queue, not both.")
     if not (options["ids"] or options["queue"]):
-        raise CommandError("Nothing is selected: pass sequence numbers, or --queue.")
+        raise CommandError("Nothing is selected: pass ids, or --queue.")
     for name in ("state", "error_class", "task", "limit"):
         if options["ids"] and options.get(name):
             option = "--" + name.replace("_", "-")
@@ -224,7 +224,7 @@ def check_ids_or_queue(options: Options) -> None:
 
 def add_id(parser: ArgumentParser) -> None:
     """Add ID, which may be a message id."""
-    text = "sequence number, or an id such as that of a task's result"
+    text = "task number as `mqlite list` shows it, or result id"
     parser.add_argument("id", metavar="ID", help=text)
 
 
@@ -275,8 +275,7 @@ def sequence_number(messages: MessageManager[Message], given: str, *, other_name
     if re.fullmatch(r"#[0-9]+", given):
         return sequence_number(messages, given[1:])
     raise CommandError(
-        f"Nothing has the id {given!r}{other_names}. Deleted work can only be found by its "
-        "sequence number."
+        f"Nothing has the id {given!r}{other_names}. Deleted work can only be found by its number."
     )
 
 

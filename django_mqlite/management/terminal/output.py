@@ -31,6 +31,7 @@ from .table import Cell, Column, TableStyle, format_table, truncated
 
 PREVIEW = 50
 MAX_CAUSE = 100
+MAX_TASK_LINES = 20
 ERROR, WARNING, SUCCESS = "ERROR", "WARNING", "SUCCESS"
 """The styles of Django for what is wrong, for what may be wrong, and for what is well."""
 NO_QUEUES = "There are no queues. Declare them in MQLITE['QUEUES'] and run `manage.py migrate`."
@@ -196,20 +197,27 @@ class Output:
 
 
 def task_lines(using: str, ids: Sequence[int]) -> list[str]:
-    """Return a line with the number of each task among these messages; none without tasks."""
+    """Return a line for each of the most frequent tasks among these messages, with its number."""
     tasks = Counter[str]()
     for group in count_messages(using, ids):
         tasks[(group.cause.kind and group.cause.name) or ""] += group.messages
     if not any(tasks):
         return []
     counts = tasks.most_common()
-    width = len(f"{counts[0][1]:,}")
+    if rest := [count for _, count in counts[MAX_TASK_LINES:]]:
+        counts[MAX_TASK_LINES:] = [(f"({plural(len(rest), 'more task')})", sum(rest))]
+    width = max(len(f"{count:,}") for _, count in counts)
     return [f"  {count:{width},}  {printable(task or '(other)')}" for task, count in counts]
+
+
+def has_terminal() -> bool:
+    """Return whether stdin is a terminal, so that a person can confirm."""
+    return bool(sys.stdin and sys.stdin.isatty())
 
 
 def require_terminal(options: Mapping[str, Any]) -> None:
     """Raise CommandError if a confirmation is needed and stdin is not a terminal."""
-    if not options["yes"] and not (sys.stdin and sys.stdin.isatty()):
+    if not options["yes"] and not has_terminal():
         raise CommandError(
             "Cannot ask for confirmation without a terminal: pass --yes. Nothing was done."
         )

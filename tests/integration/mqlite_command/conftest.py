@@ -51,10 +51,10 @@ def reply(monkeypatch, shell):
 def start_worker(db):
     """Register a live worker of queues; without any it is a reaper."""
 
-    def start(*queues):
+    def start(*queues, **facts):
         record = WorkerRecord(
             worker=f"serves {queues}", host="host", boot_id="boot", pid_namespace=1, pid=1,
-            process_started_at=0.0, queues=queues, slots=1, in_flight=0, started_at=0,
+            process_started_at=0.0, queues=queues, slots=1, in_flight=0, started_at=0, **facts,
         )  # fmt: skip
         register("default", record)
 

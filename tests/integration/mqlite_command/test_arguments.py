@@ -82,9 +82,9 @@ REJECTED = [
     (("subscribe", "orders", "jobs"), "taken by a queue"),
     (("subscribe", "orders", "a b"), "Invalid queue name"),
     # messages by their ids or their queue
-    (("discard",), "Nothing is selected: pass sequence numbers, or --queue."),
-    (("activate",), "Nothing is selected: pass sequence numbers, or --queue."),
-    (("discard", "1", "--queue", "jobs"), "Pass either sequence numbers or --queue, not both."),
+    (("discard",), "Nothing is selected: pass ids, or --queue."),
+    (("activate",), "Nothing is selected: pass ids, or --queue."),
+    (("discard", "1", "--queue", "jobs"), "Pass either ids or --queue, not both."),
     (("discard", "1", "--limit", "1"), "--limit selects within a queue"),
     (("discard", "1", "--state", "active"), "--state selects within a queue"),
     (("discard", "--queue", "jobs", "--state", "completed"), "Invalid state 'completed': use"),

@@ -8,7 +8,7 @@ from django.core.management import CommandError, call_command
 from django_mqlite.models import Schedule
 from tests.support.schedulable import fill, overwrite, ticks
 
-from .calls import answer, mqlite
+from .calls import answer, failed, mqlite
 
 
 @pytest.fixture(autouse=True)
@@ -37,6 +37,27 @@ def test_schedule_is_explained_and_deleted():
     assert mqlite("schedules", "damaged", "delete") == "Schedule damaged deleted.\n"
     with pytest.raises(CommandError, match="There is no schedule 'damaged'"):
         mqlite("schedules", "damaged", "delete")
+
+
+def test_overdue_tick_is_shown_as_past(clock):
+    fill(1)
+    assert " ago" not in mqlite("schedules")
+
+    clock.advance(3 * 86_400 - 1)
+
+    assert "due 2 d ago" in mqlite("schedules")
+
+
+def test_advice_names_the_reaper_only_if_a_worker_runs(clock, start_worker):
+    fill(1)
+    clock.advance(86_400)
+    assert "; start `manage.py runworker`\n" in mqlite("why", "s10000")
+    assert "reaper" not in failed("health")
+
+    start_worker("jobs", reaps=False)
+
+    assert "without `--no-reaper`" in mqlite("why", "s10000")
+    assert "runreaper" in failed("health")
 
 
 def test_runreaper_once_dispatches_every_batch(clock):

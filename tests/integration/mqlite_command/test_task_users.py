@@ -132,8 +132,16 @@ def test_why_explains_an_expired_lease_as_a_lost_worker(failed, clock):
 
 @pytest.mark.parametrize("typo", ["emtpy", "purg", "schedules nightly delet", "keys revok ci"])
 def test_typo_gets_no_suggestion_that_deletes(typo):
-    with pytest.raises(CommandError, match=r"invalid choice: '\w+' \(choose from"):
+    with pytest.raises(CommandError, match=r"invalid choice: '\w+'( \(choose from|\. `manage)"):
         mqlite(*typo.split())
+
+
+@pytest.mark.parametrize(
+    ("typo", "command"), [("retyr", "retry"), ("STATS", "stats"), ("failed", "list --state failed")]
+)
+def test_unknown_command_gets_one_suggestion(typo, command):
+    with pytest.raises(CommandError, match=f"'. Did you mean `{command}`. .*--help.* commands.$"):
+        mqlite(typo)
 
 
 def test_help_starts_with_the_everyday_commands_and_those_that_remove_work():

@@ -5,6 +5,8 @@ import re
 
 import pytest
 from django.core.management import CommandError
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject
 from django_mqlite.management.cli import SUBCOMMANDS
@@ -108,7 +110,7 @@ def test_confirmation_counts_by_task(ended, reply, command):
     with pytest.raises(CommandError, match="Nothing was done"):
         mqlite(*command.split(), stderr=stderr)
 
-    assert stderr.getvalue().splitlines()[:-1] == ["  5  shop.resize", "  1  shop.charge"]
+    assert re.findall("(?m)^ .*", stderr.getvalue()) == ["  5  shop.resize", "  1  shop.charge"]
 
 
 def test_dry_run_counts_by_task(make_queue):
@@ -116,6 +118,33 @@ def test_dry_run_counts_by_task(make_queue):
     start("media", "resize").complete()
 
     assert mqlite("prune", "--all", "--dry-run").splitlines()[1:] == ["  1  shop.resize"]
+
+
+def test_dry_run_sums_up_the_tasks_after_the_twentieth(make_queue):
+    make_queue("media", retain_completed=60)
+    for number in [*range(22)] * 2:
+        start("media", f"task{number}").complete()
+
+    assert mqlite("prune", "--all", "--dry-run").splitlines()[21:] == ["  4  (2 more tasks)"]
+
+
+@pytest.mark.parametrize("run", [mqlite, answer])
+def test_dry_run_scans_once(make_queue, run):
+    make_queue("media", retain_completed=60)
+    start("media", "resize").complete()
+
+    with CaptureQueriesContext(connection) as queries:
+        run("prune", "media", "--all", "--dry-run")
+
+    assert sum("'completed'" in query["sql"] for query in queries) == 2  # a batch, and the end
+
+
+def test_queue_shows_the_retention_that_applies(make_queue, settings):
+    make_queue("media")
+    settings.MQLITE = {"FAILED_MAX_AGE": "90d"}
+
+    assert "failed max age: 90 d (from the settings)" in mqlite("queues", "media")
+    assert "retain completed: only task results" in mqlite("queues", "media")
 
 
 def test_queues_without_a_worker_share_their_advice(make_queue, clock, healthy_machine):

@@ -36,7 +36,7 @@ def test_queues_shows_durations_and_limits_in_words(make_queue):
     assert "  lock duration: 1 min 30 s" in lines
     assert "  dedup window: off" in lines
     assert "  failed max age: unlimited" in lines
-    assert "  failed max count: from the settings" in lines
+    assert "  failed max count: unlimited (from the settings)" in lines
     assert answer("queues", "jobs")["lock_duration_ms"] == 90_000
 
 

@@ -1,0 +1,96 @@
+"""`mqlite retry` never runs discarded tasks silently, or moves work to a queue that rejects it."""
+
+import io
+
+import pytest
+from django.core.management import CommandError
+
+from django_mqlite.message.mail import MAIL, MAIL_QUEUE
+from django_mqlite.models import DeadLetter, Message
+from tests.support.operations import claim_one
+
+from .calls import mqlite, start
+
+SELECTIONS = ["--task bill", "--error OSError", "default", "default --limit 2"]
+
+
+@pytest.fixture(autouse=True)
+def _calls(make_queue, clock):
+    """#1 has failed, and #2 was discarded after the same error."""
+    make_queue("default")
+    start("default", "bill", unique_key="a").reject("Down", error=OSError())
+    start("default", "bill").abandon(error=OSError(), delay=60)
+    mqlite("discard", 2, "--yes")
+
+
+def retry(arguments):
+    """Return the ids that a worker gets after the retry, and stderr."""
+    stderr = io.StringIO()
+    mqlite("retry", *arguments.split(), stderr=stderr)
+    return [call.pk for call in Message.objects.claim("default", limit=9)], stderr.getvalue()
+
+
+@pytest.mark.parametrize("selection", SELECTIONS)
+def test_person_confirms_discarded_tasks(reply, selection):
+    reply("n\ny\n")
+    with pytest.raises(CommandError, match="Nothing was done"):
+        retry(selection)
+    assert DeadLetter.objects.count() == 2
+
+    ids, stderr = retry(selection)
+
+    assert ids == [1, 2]
+    assert "includes 1 call discarded on purpose" in stderr
+
+
+@pytest.mark.parametrize("selection", ["--task bill", "--error OSError", "default --yes"])
+def test_script_retries_discarded_tasks_with_a_note(reply, selection):
+    if "--yes" in selection:
+        reply("n\n")
+
+    ids, stderr = retry(selection)
+
+    assert ids == [1, 2]
+    assert "Retried 1 call that had been discarded" in stderr
+
+
+@pytest.mark.parametrize("at_terminal", [True, False])
+@pytest.mark.parametrize(
+    ("selection", "id"),
+    [
+        ("--task bill --without-discarded", 1),
+        ("default --limit 1", 1),
+        ("--id 2", 2),
+        ("default --reason Discarded", 2),
+    ],
+)
+def test_clear_selection_needs_no_question_or_note(reply, at_terminal, selection, id):
+    if at_terminal:
+        reply("n\n")
+
+    ids, stderr = retry(selection)
+
+    assert ids == [id]
+    assert "discarded" not in stderr
+
+
+def test_discarded_task_does_not_replace_a_kept_one_unconfirmed(reply):
+    start("default", "bill", unique_key="a")
+    reply("n\n")
+
+    assert retry("default --limit 1")[0] == []
+
+
+@pytest.mark.parametrize("arguments", ["--id 1 3 --into default", "--error OSError --into default"])
+def test_mail_moves_only_to_a_mail_queue(make_queue, arguments):
+    make_queue(MAIL_QUEUE)
+    make_queue(f"{MAIL_QUEUE}-bulk")
+    Message.objects.enqueue(MAIL_QUEUE, b"{}", content_type=MAIL)
+    claim_one(MAIL_QUEUE).reject("Down", error=OSError())
+
+    with pytest.raises(CommandError, match="cannot run #"):
+        retry(arguments)
+    assert DeadLetter.objects.count() == 3
+
+    retry(f"--id 3 --into {MAIL_QUEUE}-bulk")
+    assert claim_one(f"{MAIL_QUEUE}-bulk").content_type == MAIL
