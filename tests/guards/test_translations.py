@@ -15,8 +15,8 @@ from tests.support.source import PACKAGE, ROOT, python_files, tree_of
 LANGUAGES = ["de", "es"]
 SINGULAR = {"_", "gettext", "gettext_lazy"}
 PLURAL = {"ngettext", "ngettext_lazy"}
-# The form in which templatize() writes the texts of a template.
-TEMPLATE_TEXT = re.compile(r"""\bu('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
+# The form in which templatize() writes the texts of a template. A plural follows a comma.
+TEMPLATE_TEXT = re.compile(r"""(?<!, )\bu('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
 PLACEHOLDER = re.compile(r"%\(\w+\)[a-z]")
 ENTRY = re.compile(r'^(msgid|msgid_plural|msgstr|msgstr\[\d\]) (".*")$', flags=re.MULTILINE)
 
