@@ -529,7 +529,7 @@ def test_overdue_schedule_is_a_problem_of_health_and_doctor(declare, clock):
     assert f"PROBLEM: {text}\n" in failed("health")
     (finding,) = (f for f in diagnose("default", thorough=False).findings if f.text == text)
     assert (finding.level, finding.id) == ("warning", "unhealthy")
-    assert "runreaper" in finding.advice
+    assert "runworker" in finding.advice
 
 
 @pytest.mark.rule("12.8")
