@@ -76,6 +76,10 @@ MESSAGES: Mapping[type[Exception], Callable[[Any], str]] = {
         f"Queue {error.queue!r} does not accept a limit_key: it needs the option "
         "max_in_flight_per_key, rate_per_key or fair."
     ),
+    LockLost: lambda error: (
+        f"Cannot {error.verb} message #{error.id} of queue {error.queue!r}: this lease has ended. "
+        "Another worker may have the message."
+    ),
     MessageTooLarge: lambda error: (
         f"A body of {error.size:,} bytes is over the limit of {error.limit:,}."
     ),
