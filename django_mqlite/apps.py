@@ -106,10 +106,9 @@ class MqliteConfig(AppConfig):
 def _name_for_tasks(opts: Any, singular: object, plural: object) -> None:
     """Name a model in a project with only tasks; see tests/private_apis.
 
-    Migrations and new permissions keep the names in Meta, which must be equal in all projects.
+    Migrations keep the names in Meta, which must be equal in all projects.
     """
     declared = opts.original_attrs
-    opts.verbose_name_raw  # noqa: B018 - caches the name in Meta
     opts.verbose_name = _verbose_name(singular, declared["verbose_name"])
     opts.verbose_name_plural = _verbose_name(plural, declared["verbose_name_plural"])
 

@@ -12,6 +12,7 @@ from django.apps.registry import Apps
 from django.conf import settings
 from django.db import router
 from django.forms import BaseForm, BoundField, ModelMultipleChoiceField
+from django.utils.translation import override
 
 from ..handlers.vocabulary import has_plain_messages
 from ..routers import APP_LABEL
@@ -62,14 +63,20 @@ def _name_of(codename: str) -> str:
     return NAMES.get(codename) or f"Unused permission ({codename.partition('_')[0]})"
 
 
-def _declared_names() -> dict[str, str]:
-    """Return the name with which Django creates each permission, by codename."""
+def _declared_names() -> dict[str, set[str]]:
+    """Return the names with which Django creates each permission, by codename.
+
+    `migrate` uses the model's name in Meta, and `flush` the one that the app has given it.
+    """
     names = {}
     for model in apps.get_app_config(APP_LABEL).get_models():
         opts = model._meta
+        with override(None):
+            declared = str(opts.original_attrs.get("verbose_name", opts.verbose_name))
         for action in opts.default_permissions:
-            names[f"{action}_{opts.model_name}"] = f"Can {action} {opts.verbose_name_raw}"
-        names.update(opts.permissions)
+            nouns = declared, opts.verbose_name_raw
+            names[f"{action}_{opts.model_name}"] = {f"Can {action} {noun}" for noun in nouns}
+        names.update({codename: {name} for codename, name in opts.permissions})
     return names
 
 
@@ -85,7 +92,7 @@ def rename_permissions(registry: Apps, using: str) -> None:
     outdated = [
         row
         for row in permissions.filter(content_type__app_label=APP_LABEL)
-        if row.name == declared.get(row.codename) != _name_of(row.codename)
+        if row.name in declared.get(row.codename, set()) - {_name_of(row.codename)}
     ]
     for row in outdated:
         row.name = _name_of(row.codename)
@@ -108,7 +115,7 @@ class PermissionsField(ModelMultipleChoiceField):  # type: ignore[type-arg]
         if hidden := [
             row.pk
             for row in unused
-            if row.name in (declared[row.codename], _name_of(row.codename))
+            if row.name in (*declared[row.codename], _name_of(row.codename))
             and str(self.prepare_value(row)) not in selected
         ]:
             self.queryset = self.queryset.exclude(pk__in=hidden)

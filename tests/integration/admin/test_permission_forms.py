@@ -78,7 +78,7 @@ def test_migrate_changes_only_names_that_django_created(admin_client, only_tasks
     current = dict(own().values_list("codename", "name"))
     own().delete()
     create_permissions(apps.get_app_config("django_mqlite"), verbosity=0)
-    old = own().get(name="Can delete dead letter")
+    old = own().get(codename="delete_deadletter")
     Permission.objects.create(codename="audit", name="Ours", content_type=old.content_type)
     ours = dict.fromkeys(["audit", "add_queue", "purge_message"], "Ours")
     own().filter(codename__in=ours).update(name="Ours")
@@ -167,3 +167,12 @@ def test_choices_that_cannot_be_filtered_are_kept(db):
         form.fields["permissions"].queryset = choices
 
         assert str(form).count("<option") == len(choices)
+
+
+def test_old_name_is_replaced_after_django_clears_its_caches(db, only_tasks):
+    own().filter(codename="view_deadletter").update(name="Can view dead letter")
+    apps.clear_cache()
+
+    emit_post_migrate_signal(0, interactive=False, db="default")
+
+    assert own().get(codename="view_deadletter").name == "Can view failed tasks"
