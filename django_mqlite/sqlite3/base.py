@@ -103,6 +103,12 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def is_usable(self) -> bool:
         return self.connection is None or self.connection.files.are_usable()
 
+    def close_if_unusable_or_obsolete(self) -> None:
+        """Test a persistent connection between requests. Django does so only after an error."""
+        if not self.is_usable():
+            self.close()
+        super().close_if_unusable_or_obsolete()
+
     def create_cursor(self, name: str | None = None) -> Any:
         return self.connection.cursor(factory=ChunkedCursor if name else DjangoCursor)
 

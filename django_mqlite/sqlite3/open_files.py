@@ -6,7 +6,7 @@ one that it has open, which no other process can read.
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from os import stat  # a project's tests may patch os.stat
+from os import getpid, stat  # a project's tests may patch os.stat
 from pathlib import Path
 from typing import Any
 from weakref import ReferenceType, ref
@@ -46,6 +46,7 @@ class OpenFiles:
         self.path = path and path.resolve()
         self.driver = driver
         self.is_wal = False
+        self._pid = getpid()
         self._identities: dict[str, Identity | None] = {}
 
     def __contains__(self, file: Identity | None) -> bool:
@@ -89,6 +90,12 @@ class OpenFiles:
                 )
 
     def are_usable(self) -> bool:
+        """Return whether the files are unchanged, and were opened by this process.
+
+        A fork inherits no locks, so the parent would delete the WAL when it closes its connection.
+        """
+        if self._identities and self._pid != getpid():
+            return False
         try:
             self.check()
         except self.driver.Error:

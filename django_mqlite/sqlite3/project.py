@@ -76,6 +76,11 @@ class WatchesFiles(DatabaseWrapper):
     def is_usable(self) -> bool:
         return self.files.are_usable() and super().is_usable()
 
+    def close_if_unusable_or_obsolete(self) -> None:
+        if not self.files.are_usable():
+            self.close()
+        super().close_if_unusable_or_obsolete()
+
     def close(self) -> None:
         self.validate_thread_sharing()
         self.files.forget()

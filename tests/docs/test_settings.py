@@ -98,7 +98,15 @@ def test_example_keeps_the_settings_of_the_quick_start(example):
 
     assert lost(GROWN_PROJECT, example.text) == set()
     assert values["MQLITE"]["QUEUES"]["mail"] == {"rate": "1/s"}
-    assert values["DATABASES"]["default"].get("CONN_MAX_AGE", 0) == 0  # others leak under ASGI
+
+
+def test_only_the_line_of_the_sqlite_engine_makes_connections_persistent():
+    """On PostgreSQL they leak under ASGI, so the setting must not stay behind after a move."""
+    lines = [line for block in ALL for line in block.text.splitlines() if "CONN_MAX_AGE" in line]
+
+    (persistent,) = [line for line in lines if not line.endswith("= 0")]
+
+    assert '"ENGINE": "django_mqlite.sqlite3"' in persistent
 
 
 @for_each(EXAMPLES)

@@ -261,3 +261,25 @@ def test_process_recovers_once_its_old_connections_are_closed(shop, path):
 
     save(shop)
     assert rows_in(path) == 2
+
+
+@posix_only
+def test_persistent_connection_is_kept_until_its_files_change(shop, path):
+    shop.close_at = None
+    shop.close_if_unusable_or_obsolete()
+    assert shop.connection is not None
+
+    Path(f"{path}-wal").unlink()
+    shop.close_if_unusable_or_obsolete()
+
+    save(shop)
+    assert rows_in(path) == 2
+
+
+def test_persistent_connection_of_the_parent_is_closed_in_a_fork(shop, monkeypatch):
+    shop.close_at = None
+    monkeypatch.setattr("django_mqlite.sqlite3.open_files.getpid", lambda: os.getpid() + 1)
+
+    shop.close_if_unusable_or_obsolete()
+
+    assert shop.connection is None
