@@ -21,11 +21,14 @@ ATTEMPTS = 1836149763
 UNIQUE_KEYS = 1836149762
 GROUPS = 1836149761
 
+QUEUES = 1836149764
+"""The advisory lock that senders share, and that a change of their queue takes exclusively."""
+
 LISTENERS = 1836149765
 """The shared advisory lock that a listener holds to request a notification for each enqueue."""
 
 QUEUE_LOCK = (
-    "(SELECT pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(%(queue)s, ''))) IS NOT NULL"
+    f"(SELECT pg_advisory_xact_lock_shared({QUEUES}, mqlite_bucket(%(queue)s, ''))) IS NOT NULL"
 )
 """A true condition that makes a new sender wait behind mqlite_lock_queue().
 

@@ -1,7 +1,7 @@
 """The statements for enqueues on PostgreSQL.
 
-A single message is usually stored by mqlite_enqueue(). The other statements call mqlite_is_free(),
-mqlite_bucket() and mqlite_lock_all(). All four can be read in schema/postgresql/core.sql.
+A single message is usually stored by mqlite_enqueue(). It and the other functions that are named
+here can be read in schema/postgresql/core.sql.
 """
 
 import json
@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.postgresql import PostgreSQL
-from ..base.postgresql_locks import GROUPS, LISTENERS, QUEUE_LOCK
+from ..base.postgresql_locks import GROUPS, LISTENERS, QUEUE_LOCK, QUEUES
 from ..base.rows import Stored
 from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS
 from ..base.statement import Statement
@@ -39,6 +39,13 @@ TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
 
 CLOCK = "floor(date_part('epoch', clock_timestamp()) * '1000')::bigint"
 """The server's time in milliseconds. extract() returns NUMERIC, which costs a new session more."""
+
+BUCKET = "(hashtextextended(%(queue)s::text || '/', '0') & '1023')::integer"
+"""The same as mqlite_bucket(queue, ''), which a new session would have to load and parse."""
+
+HAS_LISTENER = f"""CASE WHEN pg_try_advisory_lock('{LISTENERS}')
+    THEN NOT pg_advisory_unlock('{LISTENERS}') ELSE true END"""
+"""The same as NOT mqlite_is_free(LISTENERS), for the same reason."""
 
 FIRST_ENQUEUES = 8
 """The enqueues on a connection that may use INSERT_PLAIN. Later, the function's plans pay off."""
@@ -80,7 +87,10 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
     # Does what mqlite_enqueue() does for a plain message in a queue without rules for senders:
     # the queue lock, the queue's row, the time, the insert, and the check for waiting workers.
     # Otherwise it returns no row. SERIALIZABLE is left to the function, which avoids sequential
-    # scans: one of mqlite_meta would conflict with every transaction that writes to that table.
+    # scans: one of mqlite_queues would conflict with every transaction that writes to that table.
+    # That condition is outside the CASE, so that it is tested before the scan begins.
+    # CASE keeps a new session from loading the statistics of each column. To load one table less,
+    # the statement ignores workers of release 0.1.0, which find the message at their next poll.
     INSERT_PLAIN = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, priority, visible_at, enqueued_at, max_delivery_count, {TEXTS}, content_type,
@@ -89,16 +99,14 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
                %(content_type)s, %(properties)s, %(body)s
           FROM (SELECT coalesce(nullif(%(now)s::bigint, '0'), {CLOCK}) AS now
                   FROM (SELECT FROM mqlite_queues
-                         WHERE name = %(queue)s AND ordering_mode = 'standard'
-                           AND dedup_window_ms = 0 AND default_ttl_ms = 0 AND NOT {TAKES_TURNS}
-                           AND current_setting('transaction_isolation') <> 'serializable'
-                           AND {QUEUE_LOCK}
+                         WHERE current_setting('transaction_isolation') <> 'serializable'
+                           AND name = %(queue)s
+                           AND CASE WHEN ordering_mode = 'standard' AND dedup_window_ms = 0
+                                     AND default_ttl_ms = 0 AND NOT {TAKES_TURNS}
+                                    THEN pg_advisory_xact_lock_shared({QUEUES}, {BUCKET})
+                                         IS NOT NULL END
                            FOR KEY SHARE) AS locked) AS timed
-        RETURNING id, enqueued_at, pg_backend_pid(),
-                  NOT mqlite_is_free({LISTENERS})
-                  OR EXISTS (SELECT FROM mqlite_meta
-                              WHERE key > 'worker:' AND key < 'worker;'
-                                AND value NOT LIKE '%%"mutes": true%%')
+        RETURNING id, enqueued_at, pg_backend_pid(), {HAS_LISTENER}
     """)
 
     def _insert_plain(self, params: dict[str, Any]) -> Stored | None:

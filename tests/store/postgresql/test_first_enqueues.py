@@ -9,6 +9,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import GroupRequired, QueueNotFound, enqueue
 from django_mqlite.models import Message, Queue
+from django_mqlite.store.base.postgresql_locks import LISTENERS
+from django_mqlite.store.base.statement import Statement
 from django_mqlite.store.database.transactions import REQUEST_NOTIFICATIONS
 from django_mqlite.store.enqueue import postgresql as store
 from django_mqlite.store.enqueue.postgresql import FIRST_ENQUEUES
@@ -158,22 +160,55 @@ def test_first_enqueue_is_rolled_back_with_the_callers_transaction():
     assert not Message.objects.exists()
 
 
-def test_first_enqueue_notifies_only_for_a_listener_or_an_old_worker(first):
+def test_first_enqueue_notifies_only_for_a_listener(first):
     def notifies():
         connection.close()
         statements = all_statements_of(send)
         assert statements[0] == INSERT
         return NOTIFY in statements
 
-    first.sql("""INSERT INTO mqlite_meta VALUES ('worker:a', '{"mutes": true}', 0)""")
     assert not notifies()
 
     first.sql(REQUEST_NOTIFICATIONS)
     assert notifies()
 
     first.sql("SELECT pg_advisory_unlock_all()")
-    first.sql("INSERT INTO mqlite_meta VALUES ('worker:b', '{}', 0)")
-    assert notifies()
+    first.sql("INSERT INTO mqlite_meta VALUES ('worker:b', '{}', 0)")  # release 0.1.0, which polls
+    assert not notifies()
+
+
+def test_inlined_bucket_is_that_of_the_function():
+    names = ["jobs", "a", "A.b_c-9", "x" * 128, AWKWARD, *(f"queue-{n}" for n in range(200))]
+    both = f"SELECT {store.BUCKET}, mqlite_bucket(%(queue)s, '')"
+
+    inlined, called = zip(*(Statement(both).one(connection, queue=n) for n in names), strict=True)
+
+    assert inlined == called
+    assert len(set(called)) > 100
+
+
+@pytest.mark.parametrize("is_listening", [False, True])
+def test_inlined_check_for_listeners_is_that_of_the_function(first, is_listening):
+    if is_listening:
+        first.sql(REQUEST_NOTIFICATIONS)
+    held = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+
+    answers = execute(connection, f"SELECT {store.HAS_LISTENER}, NOT mqlite_is_free({LISTENERS})")
+
+    assert answers == [(is_listening, is_listening)]
+    assert execute(connection, held) == []
+
+
+def test_first_enqueue_does_not_open_the_table_of_workers():
+    connection.close()
+
+    with transaction.atomic():
+        send()
+        locks = "SELECT relation::regclass::text FROM pg_locks WHERE pid = pg_backend_pid()"
+        opened = {table for (table,) in execute(connection, locks)}
+
+    assert "mqlite_queues" in opened
+    assert "mqlite_meta" not in opened
 
 
 # Beside other transactions
@@ -242,7 +277,7 @@ def test_serializable_first_enqueue_does_not_lock_whole_tables():
             connection,
             """SELECT relation::regclass::text FROM pg_locks JOIN pg_class ON oid = relation
                 WHERE mode = 'SIReadLock' AND locktype = 'relation' AND pid = pg_backend_pid()
-                  AND relname = 'mqlite_meta'""",
+                  AND relname IN ('mqlite_meta', 'mqlite_queues')""",
         )
 
     assert locked == []

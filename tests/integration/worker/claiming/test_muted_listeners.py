@@ -215,7 +215,8 @@ def test_broker_causes_notifications_only_while_a_request_waits(queue, clock):
             assert enqueue_notifies()
 
 
-def test_enqueue_notifies_a_worker_of_an_earlier_release(queue):
+def test_function_notifies_a_worker_of_an_earlier_release(queue, monkeypatch):
+    monkeypatch.setattr("django_mqlite.store.enqueue.postgresql.FIRST_ENQUEUES", 0)
     WorkerEntry(WorkerOptions(using="default", queues=("jobs",))).refresh(in_flight=0)
     assert not enqueue_notifies()
 
