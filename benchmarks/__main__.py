@@ -1,7 +1,7 @@
 """`python -m benchmarks list` and `python -m benchmarks run NAME… [--compare]`; `run all`.
 
 Ratios are calculated within a round.
-To profile a scenario, run `python -m cProfile -m benchmarks run view --here`.
+To profile a scenario, run `python -m cProfile -m benchmarks run threads --here`.
 """
 
 import argparse
@@ -39,8 +39,9 @@ def scenarios() -> dict[str, Path]:
     return {path.stem: path for path in paths if "\ndef run()" in path.read_text(encoding="utf-8")}
 
 
-BY_NAME_ONLY = {"bulk_mail", "instructions", "libsql", "old_site", "peers", "revisions"} | {
-    name for name in scenarios() if name.startswith("postgresql")
+BY_NAME_ONLY = {
+    *("bulk_mail", "instructions", "libsql", "old_site", "peers", "revisions", "view"),
+    *(name for name in scenarios() if name.startswith("postgresql")),
 }
 """Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL, Valgrind or 4 GB of disk."""
 

@@ -23,7 +23,7 @@ ENVIRONMENT = Environment(
     packages=(
         *("pgqueuer[asyncpg]", "celery[redis]", "procrastinate", "huey"),
         *("django-tasks-db", "django-ox", "dj-queue", "django-q2", "steady-queue"),
-        *("Django~=6.1.0", "psycopg[binary]", "psutil", "cronsim"),
+        *("Django~=6.1.0", "psycopg[binary,pool]", "psutil", "cronsim"),
         "pysqlite3; sys_platform == 'linux' and platform_machine == 'x86_64'",  # the sqlite extra
         "typer<0.29",  # `pgq run` of PgQueuer 1.6.0 fails with a newer one
     ),
@@ -65,6 +65,7 @@ def run_script(
 ) -> subprocess.CompletedProcess[str]:
     """Run a script with a new directory for its files. Without PGDATABASE, it uses SQLite."""
     ignored = ("DJANGO_", "PG", "CELERY_", "DBOS")  # they could name another server
+    ignored += ("PYTHONDONTWRITEBYTECODE",)  # pip has compiled the other packages
     with TemporaryDirectory(prefix="mqlite-benchmark-peer-") as directory:
         environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith(ignored)},

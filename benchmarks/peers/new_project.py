@@ -28,6 +28,7 @@ RATE, RATIO = "tasks/s", "django-mqlite, times as fast"
 CONTENDERS = {
     "tasks": ("django-mqlite", "django-mqlite", "with_django.Tasks"),
     "prefetch": ("django-mqlite, --prefetch 64", "django-mqlite", "with_django.Prefetch"),
+    "pinned": ("django-mqlite, pinned to one core", "django-mqlite", "with_django.Pinned"),
     "one-thread": ("django-mqlite, --threads 1", "django-mqlite", "with_django.OneThread"),
     "one-thread-prefetch": (
         "django-mqlite, --threads 1 --prefetch 64",

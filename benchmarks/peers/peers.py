@@ -12,11 +12,12 @@ from benchmarks.peers.contenders import ENVIRONMENT, FREE_THREADED, read_figures
 from benchmarks.peers.packages import prepare
 from benchmarks.peers.rounds import selected_keys
 
-# django-mqlite runs between the two contenders that matter most, at nearly the same time.
+# django-mqlite runs next to the contenders that matter most, at nearly the same time.
 BACKLOGS = {
     "real": {
         "loop": 2_000,
         "tasks": 1_500,
+        "pinned": 1_500,
         "huey": 1_200,
         "one-thread-prefetch": 2_000,
         "free-threaded": 1_500,

@@ -8,11 +8,12 @@ from benchmarks.peers import new_project
 from benchmarks.peers.rounds import selected_keys
 from benchmarks.peers.servers import running_servers
 
-# django-mqlite runs between the two contenders that matter most, at nearly the same time.
+# django-mqlite runs next to the contenders that matter most, at nearly the same time.
 BACKLOGS = {
     "real": {
         "loop": 1_500,
         "tasks": 800,
+        "pinned": 800,
         "celery": 400,
         "one-thread": 600,
         "one-thread-prefetch": 1_200,

@@ -3,7 +3,8 @@
 The arguments are the measurement, the contender's class as `module.Class`, and its backlog. libpq's
 environment variables name the database; without them, it is a SQLite file. A contender has:
 
-- `worker`: the module and the arguments of its worker, and optionally a number of `processes`;
+- `worker`: the module and the arguments of its worker;
+- optionally a number of `processes`, and a `launcher`, which is a command that starts the worker;
 - `fill(count)` and `durability()`; for `real`, also `fill_real(count)` and `written_numbers()`;
 - `count_unfinished()`: the number of jobs whose completion is not yet stored.
 """
@@ -18,7 +19,8 @@ from collections import Counter
 from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 
-from starts import read_starts
+import psutil
+from starts import DIRECTORY, read_starts
 
 TIMEOUT = 20.0
 
@@ -40,7 +42,7 @@ def running_worker(contender, processes=1):
         with psycopg.connect(autocommit=True) as connection:
             connection.execute("VACUUM ANALYZE")
             connection.execute("CHECKPOINT")
-    command = [sys.executable, "-m", *contender.worker.split()]
+    command = [*getattr(contender, "launcher", ()), sys.executable, "-m", *contender.worker.split()]
     # The caller of this script kills the worker's children. They must not inherit its pipes.
     with TemporaryFile("w+") as log, ExitStack() as stack:
         for _ in range(processes):
@@ -84,9 +86,47 @@ def first_to_last(contender, backlog):
     return {"jobs/s": (backlog - 1) / (last - first), "durability": durability}
 
 
+def view(contender, requests):
+    """Time a web process of the contender's site, beside its idle worker and alone."""
+    if not contender.app:
+        figures = web_process(contender, requests, "read", "save")
+        return {**figures, "save beside worker": figures["save"]}
+    contender.fill(1)
+    with running_worker(contender):
+        wait_until(lambda: contender.count_unfinished() == 0)
+        beside = web_process(contender, requests, "read", "save")
+        workers = psutil.Process().children(recursive=True)
+        memory = sum(worker.memory_full_info().pss for worker in workers) / 1e6
+        for worker in workers:
+            worker.kill()
+    figures = web_process(contender, requests, "read", "save", "enqueue")
+    if (count := contender.count_unfinished()) != requests:
+        raise SystemExit(f"{count} tasks were enqueued instead of {requests}")
+    figures["enqueue"] -= figures["save"]
+    return {**figures, "save beside worker": beside["save"], "worker memory": memory}
+
+
+def web_process(contender, requests, *views):
+    contender.durability()  # closes this process's connection, which would keep the WAL
+    command = [sys.executable, "-m", "peer_app.web", str(requests), *views]
+    return json.loads(subprocess.check_output(command))
+
+
+def start_site():
+    """Create a project for `peer_app.site_settings`, which this process and its children use."""
+    command = [sys.executable, "-m", "django", "startproject", "shop", DIRECTORY]
+    subprocess.run(command, check=True)
+    sys.path.append(str(DIRECTORY))
+    os.environ["PYTHONPATH"] += f"{os.pathsep}{DIRECTORY}"
+    os.environ["DJANGO_SETTINGS_MODULE"] = "peer_app.site_settings"
+
+
 def main(measurement, class_name, backlog):
+    if measurement == "view":
+        start_site()
     contender = pkgutil.resolve_name(class_name)()
-    print(json.dumps({"real": real, "noop": noop}[measurement](contender, int(backlog))))
+    measure = {"real": real, "noop": noop, "view": view}[measurement]
+    print(json.dumps(measure(contender, int(backlog))))
 
 
 if __name__ == "__main__":

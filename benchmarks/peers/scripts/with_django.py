@@ -1,8 +1,10 @@
 """The contenders that are Django apps. Each runs in a project without the others."""
 
+import json
 import os
 from contextlib import closing
 from importlib import import_module
+from types import MappingProxyType
 
 import django
 from django.conf import settings
@@ -31,10 +33,13 @@ class Project:
     """The table that has every job."""
     unfinished = ""
     """The condition for an unfinished job in that table."""
+    database_settings = MappingProxyType({})
+    """Further keys of the site's database."""
 
     def __init__(self):
+        os.environ.setdefault("DJANGO_SETTINGS_MODULE", "peer_app.settings")
         os.environ.update(
-            DJANGO_SETTINGS_MODULE="peer_app.settings",
+            PEER_DATABASE_SETTINGS=json.dumps(dict(self.database_settings)),
             PEER_APP=self.app,
             PEER_BACKEND=self.backend,
             PEER_CONCURRENCY=str(CONCURRENCY),
@@ -79,6 +84,10 @@ class Project:
             return cursor.fetchone()[0]
 
 
+class NoQueue(Project):
+    """The project before it has a queue."""
+
+
 class Loop(Project):
     """The real task without a queue: see `peer_app/loop.py`."""
 
@@ -104,8 +113,20 @@ class Tasks(Project):
         self.noop.enqueue_many([Draft(BODY)] * count)
 
 
+class Persistent(Tasks):
+    database_settings = MappingProxyType({"CONN_MAX_AGE": None})
+
+
+class Pooled(Tasks):
+    database_settings = MappingProxyType({"OPTIONS": {"pool": {"min_size": 1, "max_size": 8}}})
+
+
 class Prefetch(Tasks):
     command = f"{Tasks.command} --prefetch=64"
+
+
+class Pinned(Tasks):
+    launcher = ("taskset", "--cpu-list", "0")
 
 
 class OneThread(Tasks):
