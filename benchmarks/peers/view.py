@@ -4,7 +4,7 @@ Each contender is a project from `startproject` with DEBUG off, its package's se
 bytecode. Only django-mqlite's setup changes DATABASES. A new process calls `django.setup()`, and
 then sends one request after another to the WSGI application, without a server.
 
-SQLite's last connection moves the WAL into the file and deletes it, so the views are also timed
+SQLite's last connection moves the WAL into the file and deletes it, so saving a row is also timed
 beside the package's idle worker. Enqueues are timed without it, because it would run their tasks.
 Memory is the proportional set size, for a worker that of all its processes.
 """

@@ -6,6 +6,7 @@ environment variables name the database; without them, it is a SQLite file. A co
 - `worker`: the module and the arguments of its worker;
 - optionally a number of `processes`, and a `launcher`, which is a command that starts the worker;
 - `fill(count)` and `durability()`; for `real`, also `fill_real(count)` and `written_numbers()`;
+- for `view`, whose backlog is the number of requests, the name of its `app`;
 - `count_unfinished()`: the number of jobs whose completion is not yet stored.
 """
 
