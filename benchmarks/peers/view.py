@@ -6,7 +6,8 @@ then sends one request after another to the WSGI application, without a server.
 
 SQLite's last connection moves the WAL into the file and deletes it, so saving a row is also timed
 beside the package's idle worker. Enqueues are timed without it, because it would run their tasks.
-Memory is the proportional set size, for a worker that of all its processes.
+Memory is the proportional set size, and a worker's figure includes all its processes.
+The ratios are relative to the first column that has a figure.
 """
 
 from collections.abc import Callable

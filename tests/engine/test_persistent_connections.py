@@ -23,6 +23,7 @@ PERSISTENT = python_block("sqlite.md", "CONN_MAX_AGE")
 SERVERS = {
     "gunicorn": "python -m gunicorn shop.wsgi --bind 127.0.0.1:{}",
     "preload": "python -m gunicorn shop.wsgi --preload --config hooks.py --bind 127.0.0.1:{}",
+    "threads": "python -m gunicorn shop.wsgi --preload -c hooks.py --threads 4 -b 127.0.0.1:{}",
     "uvicorn": "python -m uvicorn shop.asgi:application --port {}",
     "runserver": "python manage.py runserver --noreload {}",
 }
@@ -51,7 +52,7 @@ urlpatterns += [
 ]
 """
 
-# The main process forks with an open connection, and closes it afterwards.
+# The main process forks with an open connection, and closes it on USR1.
 HOOKS = """
 import signal
 from pathlib import Path
@@ -138,15 +139,27 @@ def test_preloaded_process_keeps_the_wal_after_its_parent_has_closed(serving, tm
     assert stored(tmp_path / "db.sqlite3") == (2, 2)
 
 
+def order_in_parallel(port):
+    def order(_):
+        with closing(Visitor(port)) as visitor:
+            visitor.get("order")
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(order, range(20)))
+
+
+def test_threads_of_a_preloaded_process_commit_beside_another_program(serving, tmp_path):
+    with serving("threads") as (visitor, _):
+        for orders in (20, 40):
+            order_in_parallel(visitor.port)
+
+            assert stored(tmp_path / "db.sqlite3") == (orders, orders)
+
+
 @pytest.mark.parametrize("server", ["uvicorn", "runserver"])
 def test_connections_end_with_the_threads_of_a_server(serving, tmp_path, server):
-    with serving(server) as (visitor, main), ThreadPoolExecutor(4) as pool:
-
-        def order(_):
-            with closing(Visitor(visitor.port)) as other:
-                other.get("order")
-
-        list(pool.map(order, range(20)))
+    with serving(server) as (visitor, main):
+        order_in_parallel(visitor.port)
 
         wait_until(lambda: not open_databases(main), "the connections to be closed")
 
@@ -169,7 +182,7 @@ def restore(directory, content):
     (directory / "db.sqlite3").write_bytes(content)
 
 
-def test_quick_start_leaves_a_whole_file_between_requests(serving, tmp_path):
+def test_quick_start_leaves_a_complete_file_between_requests(serving, tmp_path):
     """A persistent connection would keep the order in the WAL, so the Quick start has none."""
     with serving("gunicorn", settings="") as (visitor, _):
         visitor.get("order")

@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from tempfile import TemporaryFile
 
 import psutil
@@ -99,7 +99,8 @@ def view(contender, requests):
         workers = psutil.Process().children(recursive=True)
         memory = sum(worker.memory_full_info().pss for worker in workers) / 1e6
         for worker in workers:
-            worker.kill()
+            with suppress(psutil.NoSuchProcess):  # it may have exited with its parent
+                worker.kill()
     figures = web_process(contender, requests, "read", "save", "enqueue")
     if (count := contender.count_unfinished()) != requests:
         raise SystemExit(f"{count} tasks were enqueued instead of {requests}")

@@ -1,7 +1,7 @@
 """The statements for enqueues on PostgreSQL.
 
-A single message is usually stored by mqlite_enqueue(). It and the other functions that are named
-here can be read in schema/postgresql/core.sql.
+A single message is usually stored by mqlite_enqueue(). The SQL functions are defined in
+schema/postgresql/core.sql.
 """
 
 import json
@@ -85,12 +85,8 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
     ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
 
     # Does what mqlite_enqueue() does for a plain message in a queue without rules for senders:
-    # the queue lock, the queue's row, the time, the insert, and the check for waiting workers.
-    # Otherwise it returns no row. SERIALIZABLE is left to the function, which avoids sequential
-    # scans: one of mqlite_queues would conflict with every transaction that writes to that table.
-    # That condition is outside the CASE, so that it is tested before the scan begins.
-    # CASE keeps a new session from loading the statistics of each column. To load one table less,
-    # the statement ignores workers of release 0.1.0, which find the message at their next poll.
+    # the queue lock, the queue's row, the time, the insert, and the check for listeners. Otherwise
+    # it returns no row. docs/development/internals.md explains its form.
     INSERT_PLAIN = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, priority, visible_at, enqueued_at, max_delivery_count, {TEXTS}, content_type,
