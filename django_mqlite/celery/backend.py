@@ -34,6 +34,7 @@ from .serializers.outlines import CANVASES
 from .serializers.policy import writes_json
 from .serializers.values import as_text, from_text, state_in
 from .sizes import check_result, size_limit
+from .store import Records
 
 logger = get_logger("django_mqlite")
 
@@ -95,10 +96,12 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
                 return
             run.has_state = True
         action = partial(put_row, "result", task_id, value, self._keep_ms, state)
-        if run is not None and _is_report(run, state) and run.write_live(task_id, action):
+        is_report = run is not None and _is_report(run, state)
+        action = partial(_write_at_once, action) if is_report else action
+        if run is not None and is_report and run.write_live(task_id, action):
             return
         if run is not None and task_id == run.request["id"]:
-            run.write_state(action, is_final=not _is_report(run, state))
+            run.write_state(action, is_final=not is_report)
         else:
             put("result", task_id, value, self._keep_ms, state)
 
@@ -224,6 +227,11 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 def _is_report(run: TaskRun, state: str) -> bool:
     """Return whether the state comes from update_state(), and ends no task."""
     return run.is_in_body and state not in (*states.READY_STATES, states.RETRY)
+
+
+def _write_at_once(action: Callable[[Records], None], rows: Records) -> None:
+    """Write a report so that the task's transaction survives if the database refuses it."""
+    action(rows._replace(postpones=False))
 
 
 @as_broker

@@ -228,6 +228,8 @@ class Records(NamedTuple):
 
     connection: Connection
     now: int
+    postpones: bool = True
+    """On libSQL, put() shares the next statement's request, so its error ends the transaction."""
 
     def get(self, kind: str, name: str) -> str | None:
         """Return the value of a row that has not expired."""
@@ -236,7 +238,8 @@ class Records(NamedTuple):
     def put(self, kind: str, name: str, value: str, keep_ms: int, state: str | None = None) -> None:
         """Store a row, unless it would replace a success."""
         row = {"kind": kind, "name": name, "value": value, "state": state}
-        PUT.submit(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
+        write = PUT.submit if self.postpones else PUT.run
+        write(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
 
     def delete(self, kind: str, name: str) -> None:
         """Delete a row, and with a chord its parts."""

@@ -227,7 +227,8 @@ def test_sweep_keeps_an_end_after_a_database_error(app, one, monkeypatch):
     assert (sweep("default", limit=10), result.state) == (1, "REVOKED")
 
 
-def test_sweep_reads_one_large_body_at_a_time(one):
+def test_sweep_reads_one_large_body_at_a_time(one, settings):
+    settings.MQLITE = {"MAX_BODY_BYTES": 2 * 2**20}  # on libSQL, the default is 1 MiB
     results = [one.delay("x" * size) for size in (1, 2**20, 2**20, 2**20)]
     Message.objects.empty_queue("celery")
 
