@@ -140,9 +140,11 @@ def test_task_of_a_killed_worker_runs_again_before_its_lease_expires(project):
 
 def test_supervisor_replaces_its_children(project):
     project.shell("[version.enqueue() for _ in range(8)]")
+    with (project.directory / "shop" / "settings.py").open("a") as settings:
+        settings.write('LOGGING = {"version": 1, "loggers": {"django_mqlite": {"level": "DEBUG"}}}')
     console = project.manage("runworker", "--pool=processes", "--processes=2", "--max-messages=1")
-    for finished in range(1, 9):
-        project.wait_for("first", finished)
+    for started in range(1, 11):  # on Windows, Ctrl-C would interrupt a child that is starting
+        console.wait_for(" serves ", started)
 
     console.press("Ctrl-C")
 
