@@ -206,13 +206,17 @@ def test_invalid_context_manager_fails_the_attempt(deliver, around, text):
 
 
 @variations(flavour=["atomic", "task", "async"], runner=RUNNERS)
-def test_time_in_the_middleware_counts_toward_the_timeout(deliver, clock):
+def test_time_in_the_middleware_counts_toward_the_timeout(deliver, clock, flavour):
     @contextmanager
     def slow(message):
         clock.advance(2)
         yield
 
-    message = deliver(list, slow, timeout=1)
+    async def until_cancelled():
+        """Wait, because a cancellation that comes during the middleware's exit has no effect."""
+        await asyncio.sleep(PATIENCE)
+
+    message = deliver(until_cancelled if flavour == "async" else list, slow, timeout=1)
 
     assert error_classes(message) == ["TimeoutError"]
 
