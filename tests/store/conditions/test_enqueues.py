@@ -143,11 +143,13 @@ def test_known_key_is_not_reserved_again(store, is_format_1):
 
 @pytest.mark.postgresql_only("only PostgreSQL's senders check whether a worker listens")
 @pytest.mark.parametrize(("key", "is_awaited"), [("a", False), ("worker:a", True), ("z", False)])
-def test_first_enqueue_is_awaited_only_by_a_worker(store, monkeypatch, key, is_awaited):
+def test_only_the_function_is_awaited_by_an_old_worker(store, monkeypatch, key, is_awaited):
     monkeypatch.setattr(postgresql, "_enqueues", {})
     monkeypatch.setattr(postgresql, "_function_queues", [])
     insert("meta", key=key, value="{}", updated_at=NOW)
 
+    assert not one(store, NEW).is_awaited
+    monkeypatch.setattr(postgresql, "FIRST_ENQUEUES", 0)
     assert one(store, NEW).is_awaited == is_awaited
 
 
