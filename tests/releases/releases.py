@@ -17,7 +17,7 @@ from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, 
 
 DIRECTORY = Path(__file__).parent
 FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
-VERSION_0_5 = "f8ef92c"  # it shares format 5 with 2592717
+FORMAT_5, VERSION_0_5, VERSION_0_6 = "2592717", "f8ef92c", "e2d9603"  # all have format 5
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
@@ -44,8 +44,10 @@ def features(commit: str | None) -> dict[str, str]:
     """Return the variables that turn on every part of the project that the release can run."""
     if commit in (None, FORMAT_1, FORMAT_2, FORMAT_3):
         return optional_apps(commit)
-    formats = [4] if commit == FORMAT_4 else [4, 5]
-    return optional_apps(commit) | {f"MQLITE_TEST_FORMAT_{number}": "1" for number in formats}
+    parts = ["FORMAT_4"] if commit == FORMAT_4 else ["FORMAT_4", "FORMAT_5"]
+    if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5):
+        parts.append("VERSION_0_6")
+    return optional_apps(commit) | {f"MQLITE_TEST_{part}": "1" for part in parts}
 
 
 def releases_since(number: int) -> list[str]:

@@ -1,15 +1,15 @@
-"""An alert that 0.5.0 has mailed is not mailed again too early after the upgrade."""
+"""An alert that an earlier release has mailed is not mailed again too early after the upgrade."""
 
 import pytest
 
 from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import lasting_problems
-from tests.releases.releases import VERSION_0_5
+from tests.releases.releases import VERSION_0_5, VERSION_0_6
 from tests.support.workers import ALIAS
 
 
 @pytest.mark.rule("11.4")
-@pytest.mark.parametrize("release", [VERSION_0_5])
+@pytest.mark.parametrize("release", [VERSION_0_5, VERSION_0_6])
 def test_mailed_problem_that_returns_is_mailed_only_after_an_hour(upgraded, clock):
     def check(problems, after):
         clock.advance(after)

@@ -27,7 +27,7 @@ from tests.support.workers import ALIAS
 pytestmark = pytest.mark.rule("11.4")
 
 WITHOUT_HANDLERS = (
-    "default", "flows", "celery", "later", "parcels", "mqlite-mail", "mqlite-mail-news",
+    "default", "flows", "celery", "later", "parcels", "reports", "mqlite-mail", "mqlite-mail-news",
 )  # fmt: skip
 """The queues of tasks, runs and mail."""
 

@@ -159,7 +159,9 @@ def errors_of(setting: str, key: str) -> str:
 
 
 def test_releases_are_recorded():
-    assert {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717", "f8ef92c"} <= RELEASES.keys()
+    commits = {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717", "f8ef92c", "e2d9603"}
+
+    assert commits <= RELEASES.keys()
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -5,6 +5,8 @@ import os
 from celery import Celery
 
 app = Celery("project", broker="mqlite://", backend="mqlite://")
+if "MQLITE_TEST_VERSION_0_6" in os.environ:
+    app.conf.accept_content = ["json", "pickle"]
 
 
 @app.task

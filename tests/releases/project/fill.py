@@ -246,6 +246,15 @@ def fill_remaining_recipients():
     server.stop()
 
 
+def fill_pickle_and_key():
+    """Leave a pickled Celery task, and a unique call of a task with another decorator."""
+    from tests.releases.project.canvas import double  # noqa: PLC0415
+    from tests.releases.project.reports import summarize  # noqa: PLC0415
+
+    double.apply_async([(1, 2)], queue="reports", serializer="pickle")
+    summarize.using(message_id="unique").enqueue(month="May")
+
+
 def fill_hold():
     """Leave the hold of a discarded call, its follower, and the dead worker's registration."""
     from tests.releases.project.parcels import print_label  # noqa: PLC0415
@@ -270,6 +279,8 @@ with FakeClock():
         fill_mail()
         fill_restart_and_chain()
         fill_renamed_task()
+    if "MQLITE_TEST_VERSION_0_6" in os.environ:
+        fill_pickle_and_key()
     if "MQLITE_TEST_FORMAT_5" in os.environ:
         fill_doubt_and_alert()
         fill_remaining_recipients()

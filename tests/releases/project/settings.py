@@ -39,5 +39,9 @@ if "MQLITE_TEST_FORMAT_4" in os.environ:
 if "MQLITE_TEST_FORMAT_5" in os.environ:
     MQLITE["QUEUES"]["parcels"] = {"dedup_window": 3_600, "ordering_mode": "group_fifo"}
     MQLITE["QUEUES"]["mqlite-mail-news"] = {"retain_completed": 3_600}
+if "MQLITE_TEST_VERSION_0_6" in os.environ:
+    MQLITE["FOLLOW_ACCEPT_CONTENT"] = True
+    MQLITE["QUEUES"]["reports"] = {"dedup_window": 3_600}
+    MQLITE["TASK_MODULES"] += ["tests.releases.project.reports"]
 if "MQLITE_TEST_HEALTH_MAX_AGE" in os.environ:
     MQLITE["HEALTH_MAX_AGE"] = int(os.environ["MQLITE_TEST_HEALTH_MAX_AGE"])
