@@ -65,7 +65,7 @@ class Connection(Database.Connection):  # type: ignore[misc]
         self.waiting_since = math.inf
         self.is_interrupted = False
         self.on_wait: Callable[[float], None] = lambda seconds: None
-        """A callback for each part of a wait for another writer. It can raise to end the wait."""
+        """A callback for each part of a wait for another writer."""
         self._usual_busy_timeout = 0.0
         self.may_wait = False
         """True while the open transaction has neither read nor written, so it can still wait."""
@@ -387,9 +387,9 @@ def is_locked(error: BaseException) -> bool:
     return has_code and "SQL statements in progress" not in str(error)  # those are its own
 
 
-def locked_error(reason: str = "") -> Exception:
+def locked_error() -> Exception:
     """Return the error that the driver raises when its wait for the write lock times out."""
-    error: Exception = Database.OperationalError(f"database is locked: {reason}".removesuffix(": "))
+    error: Exception = Database.OperationalError("database is locked")
     error.sqlite_errorcode = SQLITE_BUSY  # type: ignore[attr-defined]
     error.sqlite_errorname = "SQLITE_BUSY"  # type: ignore[attr-defined]
     return error

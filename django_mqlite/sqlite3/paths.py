@@ -14,9 +14,6 @@ SUFFIXES = ("", "-wal", "-shm")
 WORKERS, RESULTS = "-doorbell", "-results-doorbell"
 """The files of the notifiers."""
 
-STALLED = "-stalled"
-"""The file that exists while a task holds the write lock without using it."""
-
 
 def file_of(name: str) -> Path | None:
     """Return the absolute path of a database, or None for an in-memory, temporary or remote one."""

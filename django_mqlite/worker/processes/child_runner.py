@@ -35,7 +35,7 @@ from ...utils.formatting import queue_labels
 from .. import database_errors
 from ..running.cleanup import clean_up_connections, close_old_connections
 from ..running.context import SyncThread
-from ..running.handler_connections import has_open_transaction, report_stalled_writers
+from ..running.handler_connections import has_open_transaction
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
 from ..running.result import DeliveryResult, is_settled
@@ -270,7 +270,6 @@ class ChildRunner:
 
     def _beat(self) -> None:
         self._channel.post(protocol.Heartbeat(self._pool.stacks()))
-        report_stalled_writers()
         self._pool.send_stranded_signals()
         if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(

@@ -4,7 +4,6 @@ import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from itertools import chain
 from threading import get_ident
 from weakref import WeakSet
 
@@ -24,7 +23,7 @@ from ...utils.engines import engine_of
 from .cancellation import cancel_query, current_activity
 from .reuse_fallback import or_give_up
 from .sqlite_calls import calls_of, track_calls
-from .write_lock import report_stalls, wait_longer
+from .write_lock import wait_longer
 
 _threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
 """For each thread of handlers, the alias of the queue's database and the thread's connections."""
@@ -89,13 +88,6 @@ def _raise_interruption() -> None:
     """
     if (activity := current_activity.get()) is not None:
         activity.delivery.raise_interruption()
-
-
-def report_stalled_writers() -> None:
-    """Let waiting handlers know if one of this process has stalled. Call it once a second."""
-    with suppress(Exception):  # a thread may open or close a connection
-        opened = [context_connections, *(own for _, own in _threads.values())]
-        report_stalls(chain.from_iterable(opened))
 
 
 def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:

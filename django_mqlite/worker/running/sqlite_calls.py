@@ -5,7 +5,6 @@ holds the GIL. In current versions of SQLite, even reading `in_transaction` take
 handler's query then needs the GIL, as Django's SQL functions do, the whole process deadlocks.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from threading import RLock
@@ -26,7 +25,6 @@ class DriverCalls(DatabaseErrorWrapper):
         super().__init__(connection)
         self._guard = RLock()
         self._running = 0
-        self._idle_since = time.monotonic()
         self._postponed: Callable[[], None] | None = None
 
     def __enter__(self) -> None:
@@ -45,7 +43,6 @@ class DriverCalls(DatabaseErrorWrapper):
     def _leave(self) -> None:
         with self._guard:
             self._running -= 1
-            self._idle_since = time.monotonic()
             if self._postponed and self._running <= 0:
                 action, self._postponed = self._postponed, None
                 action()
@@ -68,10 +65,6 @@ class DriverCalls(DatabaseErrorWrapper):
             if self._running > 0:
                 return not self.wrapper.autocommit
             return bool(self.wrapper.connection and self.wrapper.connection.in_transaction)
-
-    def idle_seconds(self) -> float:
-        """Return the time since the last call has ended, or 0 during a call."""
-        return 0 if self._running > 0 else time.monotonic() - self._idle_since
 
     def when_idle(self, action: Callable[[], None]) -> None:
         """Call `action` now, or else in the handler's thread as soon as its call has ended."""

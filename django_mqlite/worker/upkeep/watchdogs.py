@@ -24,26 +24,20 @@ SIDECARS = ("-wal", "-shm")
 
 
 @contextmanager
-def watched(
-    using: str,
-    shutdown: Shutdown,
-    *,
-    parent_may_end: bool = False,
-    on_check: Callable[[], None] = lambda: None,
-) -> Iterator[None]:
+def watched(using: str, shutdown: Shutdown, *, parent_may_end: bool = False) -> Iterator[None]:
     """Exit the process if one of the database files is replaced, or if its parent has ended.
 
     It exits immediately in the first case: SQLite keeps using the files it has open, so writes
     after that would be lost although they were acknowledged. It shuts down in the second, because
     its shell can no longer stop it. A separate thread checks, because the others may be waiting
-    for a lock. It also calls `on_check` each time.
+    for a lock.
     """
     make_names_absolute()
     path = database_path(using)
     files = DatabaseFiles(using, path) if path and system.CAN_REPLACE_OPEN_FILES else None
     is_orphan = (lambda: False) if parent_may_end else system.watch_parent()
     finished = Event()
-    arguments = (files, is_orphan, on_check, finished, shutdown)
+    arguments = (files, is_orphan, finished, shutdown)
     thread = Thread(target=_watch, args=arguments, name="mqlite-watchdog", daemon=True)
     thread.start()
     try:
@@ -64,13 +58,11 @@ def make_names_absolute() -> None:
 def _watch(
     files: "DatabaseFiles | None",
     is_orphan: Callable[[], bool],
-    on_check: Callable[[], None],
     finished: Event,
     shutdown: Shutdown,
 ) -> None:
     orphans = Orphans() if os.getpid() == 1 else None
     while not finished.wait(CHECK_INTERVAL):
-        on_check()
         if orphans is not None:
             orphans.collect()
         if is_orphan() and not shutdown.requested:

@@ -1,7 +1,7 @@
-"""A task waits long for SQLite's write lock, except where that may be a deadlock."""
+"""A task waits long for SQLite's write lock, but not for a log handler while it holds that lock."""
 
 import logging
-import os
+import re
 from contextvars import ContextVar
 from threading import Event, get_ident
 
@@ -9,12 +9,15 @@ import pytest
 from django.db import connections, transaction
 
 from django_mqlite.conf import sqlite_options
+from django_mqlite.models import Message
+from django_mqlite.types import UNFINISHED
 from django_mqlite.worker.running import write_lock
-from django_mqlite.worker.running.handler_connections import handler_thread, report_stalled_writers
+from django_mqlite.worker.running.handler_connections import handler_thread
 from django_mqlite.worker.running.log_handlers import postponing_log_records
 from tests.support import engines
 from tests.support.engines import Running, execute
 from tests.support.waiting import PATIENCE, wait_until
+from tests.support.worker_app import slow_writer
 from tests.support.workers import WorkerRouter
 
 ENGINES = {"django_mqlite.sqlite3": dict, "django.db.backends.sqlite3": sqlite_options}
@@ -34,7 +37,7 @@ def test_tasks_that_lock_in_opposite_order_save_each_row_once(
     from tests.support.worker_app import deadlocks  # noqa: PLC0415 - Windows has no fcntl
 
     settings.DATABASE_ROUTERS = [WorkerRouter()]
-    set_constants({"worker.running.write_lock.STALLED_AFTER": 0.5 if retries else 3_600})
+    set_constants({"worker.running.write_lock.WRITE_LOCK_TIMEOUT": 1 if retries else 3_600})
     for task in (deadlocks.inside, deadlocks.outside):
         task.enqueue(way, str(database.beside))
 
@@ -45,7 +48,35 @@ def test_tasks_that_lock_in_opposite_order_save_each_row_once(
     database.wait_empty()
     rows = database.rows("SELECT queue FROM worker_app_effect")
     assert sorted(rows) == [("inside",), ("outside",)]
-    assert ("without a query" in worker.output) == bool(retries)
+    assert ("will be retried" in worker.output) == bool(retries)
+
+
+@pytest.mark.parametrize(
+    "pool",
+    ["--threads=3", pytest.param("--pool=processes --processes=3", marks=pytest.mark.exhaustive)],
+)
+def test_slow_atomic_task_does_not_make_its_neighbors_charge_twice(database, settings, pool):
+    settings.DATABASE_ROUTERS, directory = [WorkerRouter()], database.beside
+    database.queue("mqlite-mail")
+    for task in (slow_writer.charge_and_enqueue, slow_writer.charge_and_mail):
+        task.enqueue(str(directory))
+    worker = database.start(
+        *("--queues=jobs", *pool.split()),
+        MQLITE_TEST_TIMEOUT="5",
+        MQLITE_TEST_IMPORT=slow_writer.__name__,
+        MQLITE_TEST_OPTIONS='{"MAIL_BACKEND": "django.core.mail.backends.dummy.EmailBackend"}',
+    )
+    wait_until(lambda: (directory / "Ada").exists() and (directory / "Alan").exists(), "the tasks")
+
+    slow_writer.call_slow_service.enqueue(str(directory))
+
+    wait_until(lambda: not Message.objects.filter(queue="jobs", state__in=UNFINISHED), "their end")
+    assert sorted((directory / "charges").read_text().split()) == ["Ada", "Alan"]
+    assert database.dead_letters() == []
+    followers = Message.objects.exclude(queue="jobs").values_list("queue", flat=True)
+    assert sorted(followers) == ["default", "mqlite-mail"]
+    assert database.rows("SELECT queue FROM worker_app_effect") == [("slow",)]
+    assert sorted(re.findall(r"#(\d) of jobs has waited", worker.output)) == ["1", "2"]
 
 
 @pytest.fixture(params=ENGINES)
@@ -62,38 +93,34 @@ def shop(request, tmp_path, monkeypatch, django_db_blocker):
         yield shop
 
 
-def write():
-    with handler_thread("shop"):
-        execute(connections["shop"], "INSERT INTO t VALUES (1)")
+def test_handler_outlasts_the_timeout_and_logs_each_long_wait_once(shop, monkeypatch, caplog):
+    checks, log_if_long = [], write_lock._log_if_long
+    monkeypatch.setattr(write_lock, "_log_if_long", lambda at: checks.append(log_if_long(at)))
+    is_free, is_locked = Event(), Event()
 
+    def write_three_times():
+        with handler_thread("shop"):
+            for number in range(3):
+                assert is_locked.wait(PATIENCE)
+                is_locked.clear()
+                execute(connections["shop"], "INSERT INTO t VALUES (%s)", [number])
+                is_free.set()
 
-def test_handler_outlasts_a_slow_transaction_despite_an_old_report(shop, tmp_path, monkeypatch):
-    has_decided, decide = Event(), write_lock._is_writer_stalled
-    monkeypatch.setattr(
-        write_lock, "_is_writer_stalled", lambda connection: decide(connection) or has_decided.set()
-    )
-    (tmp_path / "db-stalled").touch()
-    os.utime(tmp_path / "db-stalled", (0, 0))
-
-    with transaction.atomic("shop"):
-        report_stalled_writers()
-        waiter = Running(write)
-        assert has_decided.wait(PATIENCE)
+    waiter = Running(write_three_times)
+    for long_wait in (3_600, 0, 0):
+        monkeypatch.setattr(write_lock, "LONG_WAIT", long_wait)
+        with transaction.atomic("shop"):
+            checks.clear()
+            is_locked.set()
+            wait_until(lambda: len(checks) >= 3, "the handler to keep waiting")
+        assert is_free.wait(PATIENCE)
+        is_free.clear()
 
     assert waiter.end() is None
-    assert execute(shop, "SELECT * FROM t") == [(1,)]
-
-
-def test_handler_gives_up_while_another_is_stalled(shop, tmp_path, monkeypatch):
-    monkeypatch.setattr(write_lock, "STALLED_AFTER", 0)
-
-    with transaction.atomic("shop"):
-        waiter = Running(write)
-        wait_until(lambda: report_stalled_writers() or not waiter.is_alive(), "the wait to end")
-    report_stalled_writers()
-
-    assert "database is locked: a task has held" in str(waiter.end())
-    assert not (tmp_path / "db-stalled").exists()
+    assert execute(shop, "SELECT * FROM t") == [(0,), (1,), (2,)]
+    wait_until(lambda: len(caplog.records) >= 2, "the warnings")
+    assert [record.levelname for record in caplog.records] == ["WARNING"] * 2
+    assert "for SQLite's write lock" in caplog.text
 
 
 @pytest.mark.parametrize("rolls_back", [False, True])
