@@ -4,6 +4,7 @@ from typing import Any
 
 from django.apps import AppConfig, apps
 from django.core.checks import register
+from django.core.signals import request_finished, request_started
 from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_save
 from django.utils.module_loading import import_string
@@ -30,6 +31,7 @@ class CeleryConfig(AppConfig):
     def ready(self) -> None:
         # These modules need models.
         from ..transactions.lock_waits import track_connection  # noqa: PLC0415
+        from ..transactions.requests import finish_request, start_request  # noqa: PLC0415
         from . import beat, checks, extension, loaddata  # noqa: PLC0415
         from .sending import groups  # noqa: PLC0415
         from .sending.checks import check_sending  # noqa: PLC0415
@@ -47,6 +49,8 @@ class CeleryConfig(AppConfig):
         beat_init.connect(beat.prepare_beat)
         worker_init.connect(_adapt_worker)
         connection_created.connect(track_connection)
+        request_started.connect(start_request)
+        request_finished.connect(finish_request)
 
 
 def _adapt_worker(sender: Any, **_: Any) -> None:

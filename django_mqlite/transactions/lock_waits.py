@@ -2,6 +2,9 @@
 
 The holder of the lock may itself be waiting for that write. Such a deadlock blocks every writer on
 SQLite, so the wait is shorter while a transaction of this process is open.
+
+A request never waits longer than the project's timeout: a few waiting requests would occupy every
+worker of the web server, until it kills them.
 """
 
 import os
@@ -22,6 +25,7 @@ from ..utils.foreign_code import get_logger
 from .django_internals import is_in_test_case
 from .outages import is_locked, is_on_old_snapshot
 from .own_connections import past_wrappers, second_connection
+from .requests import is_in_request
 
 logger = get_logger("django_mqlite")
 
@@ -33,9 +37,6 @@ MAX_WAIT_FOR_SUSPECT = 60.0
 
 WARNING_INTERVAL = 60.0
 PAUSE = 0.05
-
-STALLED_TASK = "a task has held the write lock"
-"""Part of the error with which a worker ends a handler's wait, because it may be a deadlock."""
 
 blocks_event_loop = ContextVar("mqlite_blocks_event_loop", default=False)
 
@@ -69,7 +70,7 @@ def log_without_recursion(log: Callable[..., object], *args: object) -> None:
 def write_when_unlocked(using: str, write: Callable[[], object], subject: str) -> None:
     """Call `write` until no lock prevents it. It must be safe to repeat if a transaction fails.
 
-    It is called only once in the caller's transaction, and in a loop such as a worker's.
+    It is called only once in the caller's transaction, a request, or a loop such as a worker's.
     """
     connection = connections[using]
     started = warns_at = time.monotonic()
@@ -84,10 +85,9 @@ def write_when_unlocked(using: str, write: Callable[[], object], subject: str) -
             if is_on_old_snapshot(connection, error):
                 break
             now, others = time.monotonic(), _other_transactions(connection)
-            stalled = [STALLED_TASK] if STALLED_TASK in str(error) else []
-            suspects = {suspect: suspects.get(suspect, now) for suspect in others + stalled}
+            suspects = {suspect: suspects.get(suspect, now) for suspect in others}
             ends = [started + MAX_WAIT, *(at + MAX_WAIT_FOR_SUSPECT for at in suspects.values())]
-            if now >= min(ends) or any(map(_waits_for_caller, others)):
+            if is_in_request() or now >= min(ends) or any(map(_waits_for_caller, others)):
                 raise
             if now >= warns_at:
                 warns_at = now + WARNING_INTERVAL

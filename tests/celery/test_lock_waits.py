@@ -1,4 +1,4 @@
-"""Outside a transaction, a send outlasts the database's timeout."""
+"""Outside a transaction and a request, a send outlasts the database's timeout."""
 
 import asyncio
 import logging
@@ -7,19 +7,22 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 import pytest
-from asgiref.sync import async_to_sync, sync_to_async
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from celery import chord, group
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
+from django.http import HttpResponse
+from django.urls import path
 
 from django_mqlite.celery import runs
 from django_mqlite.celery.sending.groups import open_chords_when_unlocked
+from django_mqlite.logs import CurrentMessage, current_message
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.transactions import lock_waits, service_connection
 from django_mqlite.transactions.own_connections import second_connection
-from django_mqlite.worker.running.write_lock import STALLED_WRITER
+from django_mqlite.transactions.requests import is_in_request
 from tests.celery.test_foreign_backends import InDatabase, use
 from tests.support.transactions import another_connection, lock_tables
 
@@ -174,15 +177,39 @@ def test_wait_ends_at_its_limit_with_an_error_in_the_log(add, other, steps, monk
     assert "was not sent: OperationalError" in caplog.text
 
 
-@one_writer
-def test_wait_for_a_stalled_task_has_the_shorter_limit(steps, monkeypatch):
-    def write():
-        raise OperationalError(f"database is locked: {STALLED_WRITER}")
+urlpatterns = []
 
-    steps.append(lambda: monkeypatch.setattr(lock_waits, "MAX_WAIT_FOR_SUSPECT", 0))
+
+@pytest.fixture
+def serve(settings):
+    """Serve a function that takes no arguments at /."""
+    settings.ROOT_URLCONF, settings.MIDDLEWARE = __name__, []
+    yield lambda call: urlpatterns.append(path("", lambda _: call() or HttpResponse()))
+    urlpatterns.clear()
+
+
+@pytest.mark.parametrize("name", SENDS)
+def test_request_keeps_its_timeout_and_logs_the_failure(add, other, client, serve, name, caplog):
+    serve(lambda: SENDS[name][0](add))
+    lock(other)
 
     with pytest.raises(OperationalError):
-        lock_waits.write_when_unlocked("default", write, "a task")
+        client.get("/")
+
+    assert "was not sent: OperationalError" in caplog.text
+    other.rollback()
+    assert not Message.objects.exists()
+
+
+def test_send_after_a_request_waits_again(add, other, client, serve, steps):
+    serve(lambda: None)
+    assert client.get("/").status_code == 200
+    lock(other)
+    steps.append(other.rollback)
+
+    add.delay(1, 2)
+
+    assert Message.objects.count() == 1
 
 
 @contextmanager
@@ -273,6 +300,12 @@ def test_half_read_cursor_does_not_prevent_a_send(add, other):
     assert Message.objects.count() == 1
 
 
+def test_half_read_cursor_does_not_prevent_a_send_in_a_request(add, other, client, serve):
+    serve(lambda: test_half_read_cursor_does_not_prevent_a_send(add, other))
+
+    assert client.get("/").status_code == 200
+
+
 def test_log_handler_that_sends_a_task_does_not_recurse(add, other, steps, monkeypatch):
     levels = []
 
@@ -290,3 +323,12 @@ def test_log_handler_that_sends_a_task_does_not_recurse(add, other, steps, monke
         add.delay(1, 2)
 
     assert levels == ["WARNING", "ERROR"]
+
+
+def test_async_task_is_not_mistaken_for_a_request():
+    async def is_request(message):
+        current_message.set(message)
+        async with ThreadSensitiveContext():
+            return is_in_request()
+
+    assert [asyncio.run(is_request(m)) for m in (None, CurrentMessage())] == [True, False]
