@@ -19,9 +19,9 @@ from .extensions import optional_apps
 APP_LABEL = "django_mqlite"
 
 PIN_DATABASE = (
-    "Keep the queue in one database: set MQLITE['DATABASE'] to its alias, and list "
-    "'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS. If you run `runworker "
-    "--database` for each database instead, set MQLITE['WORKERS_PER_DATABASE'] to True."
+    "If you run workers for each database, set MQLITE['WORKERS_PER_DATABASE'] to True to silence "
+    "this warning. To keep the queue in one database instead, set MQLITE['DATABASE'] to its alias, "
+    "and list 'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS."
 )
 
 _startup_aliases: dict[tuple[type, ...], str] = {}

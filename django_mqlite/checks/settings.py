@@ -77,15 +77,18 @@ def check_routers(**_: Any) -> list[CheckMessage]:
     if not settings_are_valid() or get_settings().workers_per_database:
         return []
     if error := routing_error():
-        text = f"DATABASE_ROUTERS cannot choose the queue's database at startup: {error!r}."
-        return [Error(text, hint=PIN_DATABASE, id="mqlite.E028")]
+        text = (
+            f"DATABASE_ROUTERS cannot choose the queue's database at startup: {error!r}. Workers "
+            "start only with --database."
+        )
+        return [Warning(text, hint=PIN_DATABASE, id="mqlite.E028")]  # check ids never change
     if not (others := undecided_aliases()):
         return []
     return [
         Warning(
             "Workers use database 'default', but DATABASE_ROUTERS also allow the queue's tables "
             f"in others, such as {others[0]!r}. If a router chooses one of those, for example "
-            "for a tenant, enqueueing fails.",
+            "for a tenant, its tasks need a worker with --database.",
             hint=PIN_DATABASE,
             id="mqlite.W048",
         )

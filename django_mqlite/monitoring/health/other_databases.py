@@ -21,7 +21,7 @@ def stranded_work(survey: Survey) -> Iterator[Symptom]:
         if alias != survey.using and _has_stranded_work(alias):
             yield Symptom(
                 f"Database {alias!r} has unfinished work, but no live worker.",
-                f"{PIN_DATABASE} Then run that work with `manage.py runworker --database {alias}`.",
+                f"Run that work with `manage.py runworker --database {alias}`. {PIN_DATABASE}",
             )
 
 

@@ -1,8 +1,7 @@
-"""Make sure that new work goes to a database in which a worker will find it."""
+"""Check and prepare the database that new work goes to."""
 
 from typing import Any
 
-from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, router
 
 from ... import timing
@@ -13,46 +12,49 @@ from ...routers import PIN_DATABASE, workers_alias
 from ...store import for_connection
 from ...transactions.migrate_runs import migrate_phase, refuse_real_database
 from ...transactions.schema_check import has_current_tables
+from ...utils.foreign_code import get_logger
 from ..support.base import Operations, get_model
 from ..workers import registered_workers
 
-SERVED_FOR_MS = 3_600_000
-"""The time for which a database counts as served after a worker was last seen; it may restart."""
+logger = get_logger("django_mqlite")
 
-_worker_seen_at: dict[tuple[str, str], int] = {}
+CHECK_INTERVAL_MS = 3_600_000
+"""The time between two checks of a database for workers, and the period that each one covers."""
+
+_checked_at: dict[tuple[str, str], int] = {}
 
 
 def prepare_destination(manager: Operations[Any]) -> None:
-    """Raise ImproperlyConfigured if the manager would store work in the wrong database.
+    """Log a warning if the routers choose a database in which no worker has been seen.
 
-    During `migrate`, also create the declared queues that do not exist yet.
+    During `migrate`, create the declared queues that do not exist yet, and raise
+    ImproperlyConfigured if tests would write to a real database.
     """
     if router.routers and manager._db is None:  # noqa: SLF001 - set by db_manager()
-        _check_served(manager.database)
+        _warn_if_unserved(manager.database)
     if migrate_phase():
         refuse_real_database(manager.database)
         _create_missing_queues(manager)
 
 
-def _check_served(using: str) -> None:
-    if get_settings().workers_per_database:
+def _warn_if_unserved(using: str) -> None:
+    """Never refuse the work: a worker that runs only at night looks like a missing one."""
+    if get_settings().workers_per_database or using == workers_alias():
         return
-    if using == (expected := workers_alias()) or _has_workers(using):
+    connection, now = connections[using], timing.now_ms()
+    key, since = (using, str(connection.settings_dict["NAME"])), now - CHECK_INTERVAL_MS
+    if _checked_at.get(key, 0) >= since or not has_current_tables(connection):
         return
-    raise ImproperlyConfigured(
-        f"Nothing was stored: DATABASE_ROUTERS chose database {using!r} for the queue, but no "
-        f"worker serves it. When a worker starts, they choose "
-        f"{repr(expected) if expected else 'no database'}. {PIN_DATABASE}"
-    )
-
-
-def _has_workers(using: str) -> bool:
-    connection, since = connections[using], timing.now_ms() - SERVED_FOR_MS
-    key = using, str(connection.settings_dict["NAME"])
-    if _worker_seen_at.get(key, 0) < since and has_current_tables(connection):
-        times = [worker.seen_at for worker in registered_workers(using)]
-        _worker_seen_at[key] = max([*times, new_observer(using).last_stop()])
-    return _worker_seen_at.get(key, 0) >= since
+    _checked_at[key] = now  # before logging, because a log handler may enqueue
+    times = [worker.seen_at for worker in registered_workers(using)]
+    if max([*times, new_observer(using).last_stop()]) < since:
+        logger.warning(
+            "DATABASE_ROUTERS store new work in database %r, but no worker has been seen there in "
+            "the last hour. The work waits for `manage.py runworker --database %s`. %s",
+            using,
+            using,
+            PIN_DATABASE,
+        )
 
 
 def _create_missing_queues(manager: Operations[Any]) -> None:

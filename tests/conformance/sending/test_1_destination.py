@@ -1,4 +1,6 @@
-"""A message is stored only in a database that a worker serves, also during `migrate`."""
+"""A database without workers gets a warning, and `migrate` prepares the database for new work."""
+
+import logging
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -21,7 +23,7 @@ class Router:
 def workers_elsewhere(queue, settings, monkeypatch):
     settings.DATABASE_ROUTERS = [Router()]
     monkeypatch.setattr(destination, "workers_alias", lambda: "other")
-    monkeypatch.setattr(destination, "_worker_seen_at", {})
+    monkeypatch.setattr(destination, "_checked_at", {})
 
 
 @pytest.fixture
@@ -30,38 +32,58 @@ def migrating(queue, monkeypatch):
 
 
 @pytest.mark.parametrize("send", [enqueue, enqueue_many])
-def test_database_without_workers_is_refused(workers_elsewhere, send):
-    with pytest.raises(ImproperlyConfigured, match="they choose 'other'"):
-        send("jobs", [1])
+def test_database_without_workers_is_accepted_with_a_warning(workers_elsewhere, send, caplog):
+    send("jobs", [1])
 
-    assert not Message.objects.exists()
+    assert Message.objects.count() == 1
+    assert [record.levelname for record in caplog.records] == ["WARNING"]
+    assert "runworker --database default" in caplog.text
 
 
-def test_database_that_workers_would_choose_is_accepted(queue, settings):
+def test_database_that_workers_would_choose_needs_no_warning(queue, settings, caplog):
     settings.DATABASE_ROUTERS = [Router()]
 
     assert enqueue("jobs", 1) == Message.objects.get()
+    assert not caplog.records
 
 
-def test_deliberate_choice_of_a_database_is_accepted(workers_elsewhere, settings):
+def test_deliberate_choice_of_a_database_needs_no_warning(workers_elsewhere, settings, caplog):
     enqueue("jobs", 1, using="default")
     settings.MQLITE = {"WORKERS_PER_DATABASE": True}
     enqueue("jobs", 2)
 
     assert Message.objects.count() == 2
+    assert not caplog.records
 
 
-def test_database_is_served_for_an_hour_after_a_heartbeat(workers_elsewhere, clock, monkeypatch):
+@pytest.mark.parametrize(("silence", "warnings"), [(3_600, 0), (3_600.001, 1)])
+def test_heartbeat_counts_for_an_hour(workers_elsewhere, clock, caplog, silence, warnings):
     register("default", record())
-    enqueue("jobs", 1)
-    clock.advance(3_600)
-    with monkeypatch.context() as patch:
-        patch.delattr(destination, "registered_workers")  # the heartbeat is not read again
-        enqueue("jobs", 2)
-    clock.advance(0.001)
+    clock.advance(silence)
 
-    with pytest.raises(ImproperlyConfigured, match="no worker serves it"):
-        enqueue("jobs", 3)
+    enqueue("jobs", 1)
+
+    assert len(caplog.records) == warnings
+
+
+def test_warning_is_repeated_only_after_an_hour(workers_elsewhere, clock, caplog):
+    warnings = []
+    for seconds in (0, 3_600, 0.001, 0):
+        clock.advance(seconds)
+        enqueue("jobs", 1)
+        warnings.append(len(caplog.records))
+
+    assert warnings == [1, 1, 2, 2]
+
+
+def test_log_handler_that_enqueues_gets_one_warning(workers_elsewhere, monkeypatch):
+    handler = logging.Handler()
+    handler.emit = lambda record: enqueue("jobs", record.levelname)
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [handler])
+
+    enqueue("jobs", "order")
+
+    assert [message.data for message in Message.objects.order_by("pk")] == ["WARNING", "order"]
 
 
 def test_migration_creates_only_the_missing_queues(migrating, settings):

@@ -1,4 +1,4 @@
-"""With a router that follows the current tenant, work is stored for a worker or refused."""
+"""A router may store work in the current tenant's database, with a warning if no worker runs."""
 
 from io import StringIO
 from threading import local
@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 from django.core.checks import run_checks
-from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.db import connections
 
 from django_mqlite import enqueue, enqueue_many, publish, routers, task, timing
 from django_mqlite.http import views
 from django_mqlite.models import Message, Queue, Schedule, Subscription
+from django_mqlite.queue.sending import destination
 from django_mqlite.queue.workers import registered_workers
 from django_mqlite.task_backend import Call, enqueue_tasks
 from django_mqlite.workflows import batch
@@ -35,7 +35,8 @@ class TenantRouter:
 
 
 @pytest.fixture(autouse=True)
-def router(tasks_queue, database, settings):
+def router(tasks_queue, database, settings, monkeypatch):
+    monkeypatch.setattr(destination, "_checked_at", {})
     Queue.objects.db_manager(TENANT).create_queue("default")
     for alias in ("default", TENANT):
         Subscription.objects.db_manager(alias).subscribe("orders", "stock")
@@ -50,6 +51,10 @@ def pin(settings):
 
 def counts():
     return [Message.objects.using(alias).count() for alias in ("default", TENANT)]
+
+
+def warnings(caplog):
+    return caplog.text.count(f"runworker --database {TENANT}")
 
 
 def reported():
@@ -72,40 +77,47 @@ SENDERS = (
 )
 
 
-def test_tenants_work_is_refused_until_the_queue_has_one_database(router, settings):
+def test_tenants_work_has_a_warning_until_the_queue_has_one_database(
+    router, settings, clock, caplog
+):
+    call_command("migrate", "mqlite_workflows", database=TENANT, verbosity=0)
+
+    def send_each():
+        for send in SENDERS:
+            clock.advance(7_200)
+            send()
+
     router.state.tenant = TENANT
 
-    for send in SENDERS:
-        with pytest.raises(ImproperlyConfigured, match="MqliteRouter"):
-            send()
+    send_each()
+    assert (counts(), warnings(caplog)) == ([0, 6], len(SENDERS))
     pin(settings)
-    for send in SENDERS:
-        send()
-
-    assert counts() == [6, 0]
+    send_each()
+    assert (counts(), warnings(caplog)) == ([6, 6], len(SENDERS))
 
 
-def test_tenant_in_a_global_is_refused(router, settings):
+def test_tenant_in_a_global_has_a_warning(router, settings, caplog):
     router.state = SimpleNamespace()
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS]  # starts the apps again
     router.state.tenant = TENANT
 
-    with pytest.raises(ImproperlyConfigured, match="MqliteRouter"):
-        welcome.enqueue()
+    welcome.enqueue()
+
+    assert (counts(), warnings(caplog)) == ([0, 1], 1)
 
 
-def test_deliberate_choice_is_accepted(router, settings):
+def test_deliberate_choice_has_no_warning(router, settings, caplog):
     router.state.tenant = TENANT
 
     enqueue("default", 1, using=TENANT)
     settings.MQLITE = {"WORKERS_PER_DATABASE": True}
     welcome.enqueue()
 
-    assert counts() == [0, 2]
+    assert (counts(), warnings(caplog)) == ([0, 2], 0)
     assert not reported()
 
 
-def test_database_is_accepted_for_an_hour_after_its_worker(router, database, shared_clock):
+def test_warning_begins_an_hour_after_the_worker_stops(router, database, shared_clock, caplog):
     database.queue("jobs")
     worker = database.start()
     wait_until(lambda: registered_workers(TENANT), "the worker to register")
@@ -116,10 +128,11 @@ def test_database_is_accepted_for_an_hour_after_its_worker(router, database, sha
     worker.terminate()
     assert worker.exit_code() == 0
     publish("orders", 2)
+    assert warnings(caplog) == 0
     shared_clock.set(timing.now_ms() + 7_200_000)
+    publish("orders", 3)
 
-    with pytest.raises(ImproperlyConfigured, match="WORKERS_PER_DATABASE"):
-        publish("orders", 3)
+    assert warnings(caplog) == 1
 
 
 def test_mounted_broker_ignores_the_tenant_of_its_first_request(router):
@@ -154,10 +167,11 @@ def test_startup_does_not_pin_the_thread_to_the_primary(router):
     assert not vars(router.state)
 
 
-def test_router_that_requires_a_tenant_fails_the_check(router, settings):
+def test_router_that_requires_a_tenant_has_a_warning(router, settings):
     router.db_for_write = lambda model, **hints: router.state.tenant
 
     assert reported() == {"mqlite.E028"}
+    assert not any(message.is_serious() for message in run_checks(tags=["mqlite"]))
     pin(settings)
     assert not reported()
 
