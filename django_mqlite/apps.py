@@ -17,6 +17,7 @@ from django.urls import get_resolver
 from django.utils.functional import lazy
 from django.utils.translation import gettext_lazy as _
 
+from . import timing
 from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends, task_content_types
@@ -71,6 +72,7 @@ class MqliteConfig(AppConfig):
         from .models import DeadLetter, Dedup, Message, MetaEntry  # noqa: PLC0415
         from .models.permissions import adapt_permission_forms  # noqa: PLC0415
 
+        timing.allows_naive = lambda: not settings.USE_TZ
         connect_logging()
         enable_loggers()
         escape_tracebacks()

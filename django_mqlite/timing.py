@@ -109,13 +109,22 @@ def iso(epoch_ms: int | None) -> str | None:
     return at.isoformat() if at else None
 
 
+allows_naive: Callable[[], bool] = lambda: False  # noqa: E731
+"""Returns whether USE_TZ is off. The app replaces it, because this module cannot import Django."""
+
+
 def epoch_ms(at: datetime) -> int:
-    """Return an aware datetime in epoch milliseconds; raise ValueError for a naive one."""
-    if at.tzinfo is None:
+    """Return a datetime in epoch milliseconds.
+
+    Without USE_TZ, a naive one is a local time, like timezone.now(); otherwise raise ValueError.
+    """
+    if at.tzinfo is not None:
+        return (at - EPOCH) // MILLISECOND
+    if not allows_naive():
         raise ValueError(
             f"{at!r} has no time zone: pass an aware datetime, for example datetime.now(UTC)"
         )
-    return (at - EPOCH) // MILLISECOND
+    return timedelta(seconds=at.timestamp()) // MILLISECOND
 
 
 Duration = timedelta | int | float | str

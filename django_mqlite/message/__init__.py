@@ -49,7 +49,7 @@ class MessageOptions(TypedDict, total=False):
     delay: Duration | None
     """Deliver the message after this delay. Cannot be combined with `visible_at`."""
     visible_at: datetime | None
-    """Deliver the message at this time, an aware datetime."""
+    """Deliver the message at this time."""
     ttl: Duration | None
     """The time to live from the delivery time; limited by the queue's."""
     priority: int
@@ -145,7 +145,7 @@ def check_debounce(options: Mapping[str, Any]) -> None:
 
 def _visible_at(value: datetime, name: str) -> int:
     if not isinstance(value, datetime):
-        raise TypeError(f"{name} must be an aware datetime, not {safe_repr(value)}")
+        raise TypeError(f"{name} must be a datetime, not {safe_repr(value)}")
     at = epoch_ms(value)
     if not 0 < at <= LAST_VISIBLE_AT:
         raise ValueError(f"{name} must be between 1970 and the year 9000, not {value!r}")

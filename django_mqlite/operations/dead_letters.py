@@ -161,7 +161,7 @@ class DeadLetterOperations(Operations[MessageT]):
         `error_class` those whose last error was of this class, without its module, such as
         "ConnectionRefusedError". `into`, `rate` and `force` are as in redrive(). Messages that
         become dead letters during the call are not redriven. `progress` is called after each batch
-        with the number so far. `until`, an aware datetime, spares later dead letters.
+        with the number so far. `until`, a datetime, spares later dead letters.
 
         `task` selects the messages of a Task, given as such, by its path or by its short name. A
         short name raises ValueError unless exactly one task has it, in the code or in messages.

@@ -114,7 +114,7 @@ class DeletionOperations(Operations[M]):
         least that long ago. Requires `older_than`, `limit` or `everything=True`. The oldest of each
         queue go first, at most `limit`. With `dry_run`, nothing is deleted, and the result is the
         number that would be. Messages that a foreign key of the project refers to are kept, and the
-        result's `referenced` lists them. `until`, an aware datetime, spares those completed later.
+        result's `referenced` lists them. `until`, a datetime, spares those completed later.
 
         Each batch of 1,000 is one transaction, and `progress` is called after each with the number
         so far. Raises QueueNotFound.

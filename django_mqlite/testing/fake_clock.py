@@ -5,10 +5,7 @@ from datetime import UTC, datetime, timedelta
 from types import TracebackType
 from typing import Self
 
-from django.conf import settings
-
 from ..timing import EPOCH, Clock, epoch_ms, machine_ms, use_clock
-from ..utils.local_time import aware_time
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 START_MS = epoch_ms(START)
@@ -26,7 +23,7 @@ class FakeClock:
     """
 
     def __init__(self, at: datetime = START) -> None:
-        self.ms = epoch_ms(at if at.tzinfo or settings.USE_TZ else aware_time(at))
+        self.ms = epoch_ms(at)
         self._start_ms, self._real_start_ms = self.ms, machine_ms()
         self._in_use: list[AbstractContextManager[Clock]] = []
 

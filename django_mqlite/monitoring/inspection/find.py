@@ -193,7 +193,7 @@ class FindOperations(Operations[M]):
         behind another message of its group), without a group and a text.
         `task` is a Task, its path or its short name. `text` is a sequence number, a message id, a
         correlation id, a task's short name or the beginning of a subject (case-sensitive). `since`
-        and `until` are aware datetimes: the messages enqueued from one up to the other, in the
+        and `until` are datetimes: the messages enqueued from one up to the other, in the
         order of their ids. `after` is the `next` of the previous page. The order is:
 
         - all messages, and those of a group or a task: newest first
@@ -260,7 +260,7 @@ class FindOperations(Operations[M]):
         for index, (name, at) in enumerate((("since", since), ("until", until))):
             if at is not None:
                 if not isinstance(at, datetime):
-                    raise TypeError(f"{name} must be an aware datetime, not {safe_repr(at)}")
+                    raise TypeError(f"{name} must be a datetime, not {safe_repr(at)}")
                 bounds[index] = find_store(self.connection).first_id_since(epoch_ms(at))
         return bounds[0], bounds[1]
 

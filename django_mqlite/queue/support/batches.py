@@ -96,9 +96,9 @@ def repeat_step(
 
 
 def no_later_than(until: object, time_ms: int) -> int:
-    """Return the earlier time in epoch milliseconds. `until` is None or an aware datetime."""
+    """Return the earlier time in epoch milliseconds. `until` is None or a datetime."""
     if not isinstance(until, datetime | None):
-        raise TypeError(f"until must be an aware datetime, not {safe_repr(until)}")
+        raise TypeError(f"until must be a datetime, not {safe_repr(until)}")
     return time_ms if until is None else min(time_ms, epoch_ms(until))
 
 

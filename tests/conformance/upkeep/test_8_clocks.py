@@ -77,12 +77,19 @@ def test_leases_and_deaths_do_not_depend_on_the_time_zone(zone, use_tz, queue, c
 
 
 @pytest.mark.rule("8.4")
-def test_naive_time_is_refused(zone, use_tz, queue, clock):
+def test_naive_time_is_refused_with_use_tz(zone, queue, clock):
     with pytest.raises(ValueError, match="no time zone"):
         enqueue("jobs", None, visible_at=datetime(2026, 7, 1, 12))  # noqa: DTZ001
 
-    if use_tz:
-        assert enqueue("jobs", None, visible_at=timezone.now() + 400 * DAY).state == "scheduled"
+    assert enqueue("jobs", None, visible_at=timezone.now() + 400 * DAY).state == "scheduled"
+
+
+@pytest.mark.rule("8.4")
+def test_naive_time_is_local_without_use_tz(zone, settings, queue, clock):
+    settings.USE_TZ = False
+    noon = datetime(2026, 7, 1, 12, 0, 0, 123_000, tzinfo=zone)
+
+    assert enqueue("jobs", None, visible_at=noon.replace(tzinfo=None)).visible_at == noon
 
 
 @pytest.mark.rule("8.4")

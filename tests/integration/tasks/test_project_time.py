@@ -10,8 +10,10 @@ import time_machine
 from django.utils import timezone
 from freezegun import freeze_time
 
-from django_mqlite import task
-from django_mqlite.models import Message
+from django_mqlite import enqueue, enqueue_many, publish, task
+from django_mqlite.client import Outgoing
+from django_mqlite.message import Draft
+from django_mqlite.models import DeadLetter, Message, Subscription
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import workflow
 
@@ -64,6 +66,53 @@ def test_naive_times_ignore_the_active_time_zone():
 
     assert [message.visible_at for message in Message.objects.all()] == [PAST + MINUTE] * 2
     assert echo.get_result(result.id).task == later
+
+
+def test_time_of_a_result_is_accepted_as_a_due_time(clock):
+    Subscription.objects.subscribe("orders", "stock")
+    tomorrow = echo.enqueue(7).enqueued_at + DAY
+
+    with timezone.override("Asia/Tokyo"):
+        enqueue("default", 1, visible_at=tomorrow)
+        enqueue_many("default", [Draft(2, visible_at=tomorrow)])
+        publish("orders", 3, visible_at=tomorrow)
+        echo.using(run_after=tomorrow).enqueue(4)
+        sent = Outgoing(data=5, visible_at=tomorrow).document()
+
+    due = Message.objects.filter(state="scheduled").values_list("visible_at", flat=True)
+    assert list(due) == [clock.now + DAY] * 4
+    assert sent["scheduled_enqueue_time_ms"] == (clock.now + DAY).timestamp() * 1_000
+
+
+def test_time_of_a_result_is_accepted_in_searches(clock):
+    echo.enqueue(1)
+    clock.advance(MINUTE)
+    at = echo.enqueue(2).enqueued_at
+    first, second = Message.objects.order_by("pk").values_list("pk", flat=True)
+
+    assert list(Message.objects.find(since=at).ids) == [second]
+    assert list(Message.objects.find(until=at).ids) == [first]
+    assert Message.objects.get(enqueued_at=at).pk == second
+
+
+@pytest.mark.parametrize(
+    ("call", "change"),
+    [
+        (echo, lambda until: Message.objects.prune_completed("default", until=until, limit=9)),
+        (fail, lambda until: DeadLetter.objects.purge_queue("default", until=until, limit=9)),
+        (fail, lambda until: DeadLetter.objects.redrive_queue("default", until=until)),
+    ],
+    ids=["prune", "purge", "redrive"],
+)
+def test_time_of_a_result_is_accepted_as_a_limit(clock, call, change):
+    results = []
+    for _ in range(2):
+        results.append(call.using(max_attempts=1).enqueue(1))
+        drain("default")
+        clock.advance(MINUTE)
+    results[0].refresh()
+
+    assert change(results[0].finished_at) == 1
 
 
 def test_delay_into_a_repeated_hour_keeps_its_length():
