@@ -181,8 +181,16 @@ def run_worker_command(options: Options, check: Callable[..., None]) -> None:
 def _with_defaults_of_pool(options: Options) -> Options:
     if options["pool"] == "threads":
         return {**options, "processes": options["processes"] or 1}
-    cpus = min(system.usable_cpus(), DEFAULT_THREADS)  # each process needs database connections
+    cpus = min(_cpu_count(), DEFAULT_THREADS)  # each process needs database connections
     return {**options, "processes": options["processes"] or cpus, "threads": 1}
+
+
+def _cpu_count() -> int:
+    """Return the number of usable CPUs, or the one that the user has given Python 3.13 or later."""
+    chosen = sys._xoptions.get("cpu_count") or os.environ.get("PYTHON_CPU_COUNT")  # noqa: SLF001
+    if sys.version_info >= (3, 13) and chosen and chosen != "default":
+        return os.cpu_count() or 1
+    return system.usable_cpus()
 
 
 def _worker_options(using: str, handlers: Mapping[str, Handler], options: Options) -> WorkerOptions:

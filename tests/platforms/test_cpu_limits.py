@@ -45,3 +45,27 @@ def test_processes_follow_the_lowest_limit(tmp_path, monkeypatch, cgroups, root,
     options = _with_defaults_of_pool({"pool": "processes", "processes": None})
 
     assert options["processes"] == expected
+
+
+@pytest.mark.parametrize(
+    ("variable", "options", "is_chosen"),
+    [
+        ("3", {}, True),
+        ("", {"cpu_count": "3"}, True),
+        ("default", {"cpu_count": "3"}, True),
+        ("3", {"cpu_count": "default"}, False),
+        ("default", {}, False),
+        ("", {}, False),
+    ],
+)
+def test_processes_follow_the_count_that_python_was_given(
+    monkeypatch, variable, options, is_chosen
+):
+    monkeypatch.setenv("PYTHON_CPU_COUNT", variable)
+    monkeypatch.setattr(sys, "_xoptions", options)
+    monkeypatch.setattr(os, "cpu_count", lambda: 3)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: {0})
+
+    defaults = _with_defaults_of_pool({"pool": "processes", "processes": None})
+
+    assert defaults["processes"] == (3 if is_chosen and sys.version_info >= (3, 13) else 1)
