@@ -32,7 +32,7 @@ from ..terminal.arguments import (
     stored_name,
     with_task_path,
 )
-from ..terminal.output import Output, has_terminal, plural, require_terminal
+from ..terminal.output import Output, plural, require_terminal
 
 SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 
@@ -91,14 +91,14 @@ def _check_destination(into: str | None, letters: QuerySet[DeadLetter]) -> None:
 def _retry_confirmed(
     pending: PendingChange, matching: QuerySet[DeadLetter], options: Options, output: Output
 ) -> BulkCount:
-    """Confirm a whole queue, and at a terminal also discarded tasks, which scripts do retry."""
+    """Confirm a whole queue. A person also confirms discarded tasks, but a script retries them."""
     unrequested = matching.filter(dead_letter_reason=DISCARDED).values_list("pk", flat=True)
     discarded = set() if options["reason"] else set(unrequested.all())
     ids, noun = pending.ids[: options["limit"]], output.dead_letter
     is_narrowed = any(options[name] for name in SELECTIONS)
     require_terminal({"yes": options["yes"] or is_narrowed})
     question = _retry_question(len(ids), options, output)
-    if has_terminal() and not options["yes"]:
+    if not options["yes"] and (output.is_interactive or not is_narrowed):
         if count := len(discarded.intersection(ids)):
             question = (
                 f"This includes {plural(count, output.noun)} discarded on purpose. "

@@ -56,6 +56,13 @@ class Output:
     stderr: OutputWrapper
     style: Style
     as_json: bool = False
+    is_from_shell: bool = False
+    """False in call_command()."""
+
+    @property
+    def is_interactive(self) -> bool:
+        """True if a person has the input and the output, rather than a program."""
+        return self.is_from_shell and not self.as_json and self.stdout.isatty() and has_terminal()
 
     def worded(self, for_tasks: str, for_messages: str) -> str:
         """Return the project's word. JSON skips importing its modules, which may print."""

@@ -38,6 +38,8 @@ class ShellCommand(BaseCommand):
     It also observes NO_COLOR, unless --force-color is given.
     """
 
+    _is_from_shell = False
+
     def __init__(self, *args: Any, **options: Any) -> None:
         if os.environ.get("NO_COLOR") and not options.get("force_color"):
             options["no_color"] = True
@@ -49,10 +51,16 @@ class ShellCommand(BaseCommand):
         """Return the output of this call: colored on a terminal, or with --force-color."""
         is_colored = options["force_color"] or self.stdout.isatty()
         style = self.style if is_colored else no_style()
-        as_json = options.get("json", False)
-        return Output(stdout=self.stdout, stderr=self.stderr, style=style, as_json=as_json)
+        return Output(
+            stdout=self.stdout,
+            stderr=self.stderr,
+            style=style,
+            as_json=options.get("json", False),
+            is_from_shell=self._is_from_shell,
+        )
 
     def run_from_argv(self, argv: list[str]) -> None:
+        self._is_from_shell = True
         self._open_closed_streams()
         try:
             try:

@@ -4,12 +4,13 @@ import io
 
 import pytest
 from django.core.management import CommandError
+from django.db import connections
 
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message
 from tests.support.operations import claim_one
 
-from .calls import mqlite, start
+from .calls import Command, Terminal, mqlite, start
 
 SELECTIONS = ["--task bill", "--error OSError", "default", "default --limit 2"]
 
@@ -23,11 +24,21 @@ def _calls(make_queue, clock):
     mqlite("discard", 2, "--yes")
 
 
-def retry(arguments):
-    """Return the ids that a worker gets after the retry, and stderr."""
-    stderr = io.StringIO()
-    mqlite("retry", *arguments.split(), stderr=stderr)
-    return [call.pk for call in Message.objects.claim("default", limit=9)], stderr.getvalue()
+@pytest.fixture(autouse=True)
+def _keep_connections(monkeypatch):
+    """A command that runs from a shell closes the connections, and with them the test's data."""
+    monkeypatch.setattr(connections, "close_all", lambda: None)
+
+
+def retry(arguments, stdout=Terminal):
+    """Return the ids that a worker gets after the retry in a shell, and stderr."""
+    command = Command(stdout=stdout(), stderr=(stderr := io.StringIO()))
+    command.run_from_argv(["manage.py", "mqlite", "retry", *arguments.split(), "--traceback"])
+    return claimed(), stderr.getvalue()
+
+
+def claimed():
+    return [call.pk for call in Message.objects.claim("default", limit=9)]
 
 
 @pytest.mark.parametrize("selection", SELECTIONS)
@@ -52,6 +63,33 @@ def test_script_retries_discarded_tasks_with_a_note(reply, selection):
 
     assert ids == [1, 2]
     assert "Retried 1 call that had been discarded" in stderr
+
+
+@pytest.mark.parametrize(("option", "stdout"), [("--json", Terminal), ("", io.StringIO)])
+def test_script_at_a_terminal_is_not_asked(reply, option, stdout):
+    reply("n\n")
+
+    ids, stderr = retry(f"--task bill {option}", stdout)
+
+    assert ids == [1, 2]
+    assert "Retried 1 call that had been discarded" in stderr
+
+
+def test_call_command_at_a_terminal_is_not_asked(reply):
+    reply("n\n")
+
+    mqlite("retry", "--task", "bill", stdout=Terminal())
+
+    assert claimed() == [1, 2]
+
+
+def test_whole_queue_is_confirmed_even_with_json(reply):
+    reply("n\n")
+
+    with pytest.raises(CommandError, match="Nothing was done"):
+        retry("default --json")
+
+    assert DeadLetter.objects.count() == 2
 
 
 @pytest.mark.parametrize("at_terminal", [True, False])
