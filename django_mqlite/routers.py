@@ -24,7 +24,7 @@ PIN_DATABASE = (
     "and list 'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS."
 )
 
-_startup_aliases: dict[tuple[type, ...], str] = {}
+_startup_aliases: dict[tuple[type, ...], str | None] = {}
 """The routers' choice at startup, by their classes, because an app's ready() may add a router."""
 
 
@@ -104,7 +104,7 @@ def workers_alias() -> str | None:
     classes = tuple(map(type, router.routers))
     if classes not in _startup_aliases:
         _record_choice(router)
-    return _startup_aliases.get(classes)
+    return _startup_aliases.setdefault(classes, None)  # or each enqueue would start a thread
 
 
 @receiver(setting_changed)

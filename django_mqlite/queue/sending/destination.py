@@ -10,8 +10,8 @@ from ...extensions import new_observer
 from ...extensions.tasks import required_queues
 from ...routers import PIN_DATABASE, workers_alias
 from ...store import for_connection
+from ...transactions import write_transaction
 from ...transactions.migrate_runs import migrate_phase, refuse_real_database
-from ...transactions.schema_check import has_current_tables
 from ...utils.foreign_code import get_logger
 from ..support.base import Operations, get_model
 from ..workers import registered_workers
@@ -30,11 +30,11 @@ def prepare_destination(manager: Operations[Any]) -> None:
     During `migrate`, create the declared queues that do not exist yet, and raise
     ImproperlyConfigured if tests would write to a real database.
     """
-    if router.routers and manager._db is None:  # noqa: SLF001 - set by db_manager()
-        _warn_if_unserved(manager.database)
     if migrate_phase():
         refuse_real_database(manager.database)
         _create_missing_queues(manager)
+    if router.routers and manager._db is None:  # noqa: SLF001 - set by db_manager()
+        _warn_if_unserved(manager.database)
 
 
 def _warn_if_unserved(using: str) -> None:
@@ -43,13 +43,15 @@ def _warn_if_unserved(using: str) -> None:
         return
     connection, now = connections[using], timing.now_ms()
     key, since = (using, str(connection.settings_dict["NAME"])), now - CHECK_INTERVAL_MS
-    if _checked_at.get(key, 0) >= since or not has_current_tables(connection):
+    if _checked_at.get(key, 0) >= since:
         return
+    with write_transaction(using):  # on SQLite, a transaction that reads first cannot wait to write
+        times = [worker.seen_at for worker in registered_workers(using)]
+        seen_at = max([*times, new_observer(using).last_stop()])
     _checked_at[key] = now  # before logging, because a log handler may enqueue
-    times = [worker.seen_at for worker in registered_workers(using)]
-    if max([*times, new_observer(using).last_stop()]) < since:
+    if seen_at < since:
         logger.warning(
-            "DATABASE_ROUTERS store new work in database %r, but no worker has been seen there in "
+            "DATABASE_ROUTERS chose database %r for new work, but no worker has been seen there in "
             "the last hour. The work waits for `manage.py runworker --database %s`. %s",
             using,
             using,

@@ -1,13 +1,13 @@
 """A router may store work in the current tenant's database, with a warning if no worker runs."""
 
 from io import StringIO
-from threading import local
+from threading import current_thread, local
 from types import SimpleNamespace
 
 import pytest
 from django.core.checks import run_checks
 from django.core.management import call_command
-from django.db import connections
+from django.db import connections, transaction
 
 from django_mqlite import enqueue, enqueue_many, publish, routers, task, timing
 from django_mqlite.http import views
@@ -16,6 +16,7 @@ from django_mqlite.queue.sending import destination
 from django_mqlite.queue.workers import registered_workers
 from django_mqlite.task_backend import Call, enqueue_tasks
 from django_mqlite.workflows import batch
+from tests.support.transactions import another_writer_gets_in
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS as TENANT
 
@@ -174,6 +175,40 @@ def test_router_that_requires_a_tenant_has_a_warning(router, settings):
     assert not any(message.is_serious() for message in run_checks(tags=["mqlite"]))
     pin(settings)
     assert not reported()
+
+
+def test_router_that_requires_a_tenant_is_asked_only_once_without_one(router):
+    threads = set()
+
+    def db_for_write(model, **hints):
+        threads.add(current_thread())
+        return router.state.tenant
+
+    router.db_for_write, router.state.tenant = db_for_write, TENANT
+
+    for _ in range(3):
+        welcome.enqueue()
+
+    assert counts() == [0, 3]
+    assert len(threads - {current_thread()}) == 1
+
+
+@pytest.mark.sqlite_only("a deferred transaction that has read cannot wait for the write lock")
+def test_search_for_workers_reads_only_under_the_write_lock(router, monkeypatch):
+    tenant, is_writable = connections[TENANT], []
+    tenant.ensure_connection()
+    monkeypatch.setattr(tenant, "transaction_mode", "DEFERRED")
+    monkeypatch.setattr(
+        destination,
+        "registered_workers",
+        lambda using: is_writable.append(another_writer_gets_in(tenant)) or [],
+    )
+    router.state.tenant = TENANT
+
+    with transaction.atomic(TENANT):
+        welcome.enqueue()
+
+    assert (is_writable, counts()) == ([False], [0, 1])
 
 
 def test_health_and_doctor_find_work_in_a_database_without_workers(settings):
