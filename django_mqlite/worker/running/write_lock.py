@@ -16,6 +16,7 @@ from django.db import OperationalError
 from ...logs import current_message
 from ...sqlite3.connection import Connection, is_busy
 from ...sqlite3.statements import WRITE
+from ...transactions.own_connections import own_wrapper
 from ..brief_logger import logger
 from .cancellation import current_activity
 
@@ -26,7 +27,7 @@ LONG_WAIT = 10.0
 """Seconds after which a wait is logged."""
 
 RETRY_INTERVAL = 0.5
-"""Seconds that Django's engine waits inside SQLite, where nothing can end the wait."""
+"""Seconds that Django's engine waits inside SQLite, where a wait cannot be logged or ended."""
 
 _logged_wait = local()
 
@@ -55,6 +56,7 @@ def _on_wait(connection: Any, seconds: float) -> None:
     _log_if_long(connection.connection.waiting_since)
 
 
+@own_wrapper
 def _retry_write(
     execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
 ) -> Any:

@@ -3,6 +3,7 @@
 import logging
 import re
 from contextvars import ContextVar
+from functools import partial
 from threading import Event, get_ident
 
 import pytest
@@ -10,6 +11,7 @@ from django.db import connections, transaction
 
 from django_mqlite.conf import sqlite_options
 from django_mqlite.models import Message
+from django_mqlite.transactions.own_connections import past_wrappers
 from django_mqlite.types import UNFINISHED
 from django_mqlite.worker.running import write_lock
 from django_mqlite.worker.running.handler_connections import handler_thread
@@ -100,10 +102,12 @@ def test_handler_outlasts_the_timeout_and_logs_each_long_wait_once(shop, monkeyp
 
     def write_three_times():
         with handler_thread("shop"):
+            own = connections["shop"]
             for number in range(3):
                 assert is_locked.wait(PATIENCE)
                 is_locked.clear()
-                execute(connections["shop"], "INSERT INTO t VALUES (%s)", [number])
+                insert = partial(execute, own, "INSERT INTO t VALUES (%s)", [number])
+                past_wrappers(own, insert)  # as Celery's delay() does
                 is_free.set()
 
     waiter = Running(write_three_times)
