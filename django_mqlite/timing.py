@@ -110,7 +110,7 @@ def iso(epoch_ms: int | None) -> str | None:
 
 
 allows_naive: Callable[[], bool] = lambda: False  # noqa: E731
-"""Returns whether USE_TZ is off. The app replaces it, because this module cannot import Django."""
+"""A test for `USE_TZ = False`. The app replaces it, because this module cannot import Django."""
 
 
 def epoch_ms(at: datetime) -> int:

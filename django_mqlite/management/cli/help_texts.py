@@ -38,9 +38,9 @@ RETRY = f"""
     rate such as 100/min.
 
     Discarded tasks count as failed, and --without-discarded skips them. Unless --id or --reason
-    selects them, the command asks before it retries them. It skips that question with --yes
-    or --json, in call_command(), and if its input or output is not a terminal. It then reports
-    their number on standard error.
+    selects them, the command asks before it retries them. With --yes, it retries them and
+    reports their number on standard error. With a selection such as --task, it also does so with
+    --json, in call_command(), and if its input or output is not a terminal.
 
     {BATCHES}
 

@@ -61,7 +61,7 @@ class Output:
 
     @property
     def is_interactive(self) -> bool:
-        """True if a person has the input and the output, rather than a program."""
+        """True if the command runs from a shell, at a terminal, and without --json."""
         return self.is_from_shell and not self.as_json and self.stdout.isatty() and has_terminal()
 
     def worded(self, for_tasks: str, for_messages: str) -> str:
