@@ -38,9 +38,10 @@ RETRY = f"""
     rate such as 100/min.
 
     Discarded tasks count as failed, and --without-discarded skips them. Unless --id or --reason
-    selects them, the command asks before it retries them. With --yes, it retries them and
-    reports their number on standard error. With a selection such as --task, it also does so with
-    --json, in call_command(), and if its input or output is not a terminal.
+    selects them, the command asks before it retries them. With --yes, it retries them
+    without asking, and reports their number on standard error. If you pass a selection such as
+    --task, it does not ask a script either: with --json, in call_command(), or if its input or
+    output is redirected.
 
     {BATCHES}
 

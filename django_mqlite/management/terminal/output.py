@@ -62,7 +62,8 @@ class Output:
     @property
     def is_interactive(self) -> bool:
         """True if the command runs from a shell, at a terminal, and without --json."""
-        return self.is_from_shell and not self.as_json and self.stdout.isatty() and has_terminal()
+        is_at_terminal = has_terminal() and self.stdout.isatty() and self.stderr.isatty()
+        return self.is_from_shell and is_at_terminal and not self.as_json
 
     def worded(self, for_tasks: str, for_messages: str) -> str:
         """Return the project's word. JSON skips importing its modules, which may print."""

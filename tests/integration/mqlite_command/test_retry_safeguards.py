@@ -30,11 +30,11 @@ def _keep_connections(monkeypatch):
     monkeypatch.setattr(connections, "close_all", lambda: None)
 
 
-def retry(arguments, stdout=Terminal):
+def retry(arguments, stdout=Terminal, stderr=Terminal):
     """Return the ids that a worker gets after the retry in a shell, and stderr."""
-    command = Command(stdout=stdout(), stderr=(stderr := io.StringIO()))
+    command = Command(stdout=stdout(), stderr=(notes := stderr()))
     command.run_from_argv(["manage.py", "mqlite", "retry", *arguments.split(), "--traceback"])
-    return claimed(), stderr.getvalue()
+    return claimed(), notes.getvalue()
 
 
 def claimed():
@@ -65,11 +65,14 @@ def test_script_retries_discarded_tasks_with_a_note(reply, selection):
     assert "Retried 1 call that had been discarded" in stderr
 
 
-@pytest.mark.parametrize(("option", "stdout"), [("--json", Terminal), ("", io.StringIO)])
-def test_script_at_a_terminal_is_not_asked(reply, option, stdout):
+@pytest.mark.parametrize(
+    ("option", "redirected"),
+    [("--json", {}), ("", {"stdout": io.StringIO}), ("", {"stderr": io.StringIO})],
+)
+def test_script_at_a_terminal_is_not_asked(reply, option, redirected):
     reply("n\n")
 
-    ids, stderr = retry(f"--task bill {option}", stdout)
+    ids, stderr = retry(f"--task bill {option}", **redirected)
 
     assert ids == [1, 2]
     assert "Retried 1 call that had been discarded" in stderr
@@ -78,7 +81,7 @@ def test_script_at_a_terminal_is_not_asked(reply, option, stdout):
 def test_call_command_at_a_terminal_is_not_asked(reply):
     reply("n\n")
 
-    mqlite("retry", "--task", "bill", stdout=Terminal())
+    mqlite("retry", "--task", "bill", stdout=Terminal(), stderr=Terminal())
 
     assert claimed() == [1, 2]
 
