@@ -77,11 +77,16 @@ def check_routers(**_: Any) -> list[CheckMessage]:
     if not settings_are_valid() or get_settings().workers_per_database:
         return []
     if error := routing_error():
-        text = (
-            f"DATABASE_ROUTERS cannot choose the queue's database at startup: {error!r}. Workers "
-            "start only with --database."
-        )
-        return [Warning(text, hint=PIN_DATABASE, id="mqlite.E028")]  # check ids never change
+        return [
+            Warning(
+                f"DATABASE_ROUTERS cannot choose the queue's database at startup: {error!r}. A "
+                "worker with these settings cannot start, even with --database.",
+                hint="Let the router return None if it cannot choose, for example without a "
+                "tenant. Or set MQLITE['DATABASE'] to an alias, and list "
+                "'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS.",
+                id="mqlite.E028",  # check ids never change
+            )
+        ]
     if not (others := undecided_aliases()):
         return []
     return [
