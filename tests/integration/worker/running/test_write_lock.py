@@ -19,8 +19,9 @@ from django_mqlite.worker.running.log_handlers import postponing_log_records
 from tests.support import engines
 from tests.support.engines import Running, execute
 from tests.support.waiting import PATIENCE, wait_until
-from tests.support.worker_app import slow_writer
 from tests.support.workers import WorkerRouter
+
+from . import slow_writer
 
 ENGINES = {"django_mqlite.sqlite3": dict, "django.db.backends.sqlite3": sqlite_options}
 

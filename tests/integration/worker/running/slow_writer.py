@@ -7,9 +7,8 @@ from django.core.mail import EmailMessage
 
 from django_mqlite import task
 from django_mqlite.mail import EmailBackend
-
-from .models import Effect
-from .waiting import wait_for
+from tests.support.worker_app.models import Effect
+from tests.support.worker_app.waiting import wait_for
 
 VERSION = 1
 
