@@ -206,6 +206,7 @@ def test_real_worker_mails_the_cause_and_resumes(open_shop, shared_clock, settin
     settings.MQLITE = {"SCHEDULES": {"s": {"every": 1, "queue": "noop"}}}
     with ahead(shared_clock):
         shop.start()
+        wait_until(Schedule.objects.exists, "the schedule to start")
         wait_for_tick()
         assert status() == 200
 
