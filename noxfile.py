@@ -151,7 +151,7 @@ def neighbors(session: nox.Session, django: str) -> None:
     session.install("--compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
-        tests = ("tests/neighbors", "-k", "not test_celery_ and not test_site_")
+        tests = ("tests/neighbors", "-k", "not test_celery_", "--ignore-glob=*/test_site_*")
         pytest(session, *tests, f"--ignore={EXIM_TESTS}", "--no-skips", env=environment)
 
 
