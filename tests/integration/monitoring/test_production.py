@@ -93,6 +93,9 @@ def open_shop(database):
     shops = []
     yield lambda max_age: shops.append(Shop(database, max_age)) or shops[-1]
     for shop in shops:
+        # If a client connects while aiosmtpd stops, a socket leaks, and a later test fails.
+        for worker in shop.workers:
+            worker.kill()
         if shop.mail_server.server:
             shop.mail_server.stop()
         shop.mail_server.loop.close()
