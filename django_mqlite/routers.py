@@ -1,4 +1,4 @@
-"""The database that has the queue's tables, and a router that gives them their own."""
+"""The database that has the queue's tables, and routers that give them their own."""
 
 from contextlib import suppress
 from contextvars import Context
@@ -48,6 +48,19 @@ class MqliteRouter:
         except ImproperlyConfigured:
             return False  # the system checks, which call this as well, report the mistakes
         return None if database is None else db == database
+
+
+class MqliteOnlyRouter(MqliteRouter):
+    """A MqliteRouter that also keeps other apps out of that database, unless it is the default.
+
+    Otherwise, `migrate --database` runs their data migrations again, on the default database.
+    """
+
+    def allow_migrate(self, db: str, app_label: str, **hints: Any) -> bool | None:
+        if _is_own(app_label):
+            return super().allow_migrate(db, app_label, **hints)
+        is_reserved = db != DEFAULT_DB_ALIAS and super().allow_migrate(db, APP_LABEL)
+        return False if is_reserved else None
 
 
 def _is_own(app_label: str) -> bool:
@@ -131,3 +144,17 @@ def undecided_aliases() -> list[str]:
         and not database.get("TEST", {}).get("MIRROR")  # a replica
         and router.allow_migrate_model(alias, apps.get_model(APP_LABEL, "Message"))
     ]
+
+
+def app_migrated_twice() -> str | None:
+    """Return an app that `migrate` also runs in the queue's database, without its rows."""
+    alias = workers_alias()
+    if alias is None or alias == DEFAULT_DB_ALIAS:
+        return None
+    for app in apps.get_app_configs():
+        models = [] if _is_own(app.label) else list(app.get_models())
+        with suppress(Exception):  # a router may require hints, or a tenant
+            is_migrated = models and router.allow_migrate(alias, app.label)
+            if is_migrated and alias not in _choices(router, models):
+                return app.label
+    return None

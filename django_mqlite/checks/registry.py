@@ -18,6 +18,7 @@ CONFIGURATION_CHECKS = (
     settings.check_database_choice,
     settings.check_handlers,
     settings.check_model_names,
+    settings.check_other_migrations,
     settings.check_routers,
     settings.check_schedules,
     settings.check_settings,

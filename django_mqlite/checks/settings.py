@@ -25,7 +25,7 @@ from ..message import new_message
 from ..recurrence import Schedule
 from ..recurrence.cron import Cron
 from ..recurrence.cron_spellings import surprises
-from ..routers import APP_LABEL, PIN_DATABASE, queue_alias, undecided_aliases
+from ..routers import APP_LABEL, PIN_DATABASE, app_migrated_twice, queue_alias, undecided_aliases
 from ..store import VENDORS
 from . import checked_connection, routing_error, settings_are_valid
 
@@ -53,8 +53,9 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
                 f"The queue needs SQLite or PostgreSQL; database {connection.alias!r} is "
                 f"{connection.vendor}.",
                 hint="Add a SQLite or PostgreSQL database to DATABASES, set MQLITE['DATABASE'] to "
-                "its alias, and add 'django_mqlite.routers.MqliteRouter' to DATABASE_ROUTERS. "
-                "Enqueueing is then not part of the transactions that write your own rows.",
+                "its alias, and list 'django_mqlite.routers.MqliteOnlyRouter' first in "
+                "DATABASE_ROUTERS. Enqueueing is then not part of the transactions that write your "
+                "own rows.",
                 id="mqlite.E002",
             )
         ]
@@ -66,7 +67,8 @@ def check_database_choice(**_: Any) -> list[CheckMessage]:
     return [
         Warning(
             f"MQLITE['DATABASE'] is {configured!r}, but the queue's tables are in {alias!r}.",
-            hint="Add 'django_mqlite.routers.MqliteRouter' at the start of DATABASE_ROUTERS.",
+            hint="Add 'django_mqlite.routers.MqliteOnlyRouter' at the start of DATABASE_ROUTERS, "
+            "or 'django_mqlite.routers.MqliteRouter' if that database also has your own tables.",
             id="mqlite.W005",
         )
     ]
@@ -96,6 +98,23 @@ def check_routers(**_: Any) -> list[CheckMessage]:
             "for a tenant, its tasks need a worker with --database.",
             hint=PIN_DATABASE,
             id="mqlite.W048",
+        )
+    ]
+
+
+def check_other_migrations(**_: Any) -> list[CheckMessage]:
+    """Check that migrating the queue's own database runs no data migration of another app."""
+    if not settings_are_valid() or routing_error() or not (label := app_migrated_twice()):
+        return []
+    return [
+        Warning(
+            f"`migrate --database {queue_alias()}` also runs the migrations of other apps, such as "
+            f"{label!r}. A data migration can then change your rows a second time.",
+            hint="If only the queue uses that database, list "
+            "'django_mqlite.routers.MqliteOnlyRouter' first in DATABASE_ROUTERS, instead of "
+            "MqliteRouter. Otherwise, let your router's allow_migrate() return False for the apps "
+            "that have no tables there.",
+            id="mqlite.W057",
         )
     ]
 

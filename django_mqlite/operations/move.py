@@ -7,12 +7,13 @@ from django.db import DatabaseError, DataError, IntegrityError, connections, tra
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MoveUnfinished, NotPossible
-from ..extensions import extensions
+from ..extensions import extensions, optional_apps
 from ..queue.workers import live_workers
+from ..routers import APP_LABEL
 from ..store import for_connection
 from ..store.base.rules import RUNTIME_PREFIX
 from ..transactions import write_transaction
-from ..transactions.schema_check import check_schema, schema_differences
+from ..transactions.schema_check import check_schema, needs_migration, schema_differences
 from ..utils.engines import engine_of
 from .store import move as store
 from .store.move import Row, Table
@@ -156,7 +157,7 @@ def _check_nothing_is_left(source: BaseDatabaseWrapper) -> None:
         if name in left and Table(name=name, key=(), types={}).count(source):
             raise NotPossible(
                 f"Database {source.alias!r} has {contents}, which would be left behind: add "
-                f"django_mqlite.{app} to INSTALLED_APPS, and migrate both databases."
+                f"django_mqlite.{app} to INSTALLED_APPS, and run the command again."
             )
 
 
@@ -171,11 +172,12 @@ def _newest_id(connection: BaseDatabaseWrapper) -> int:
 
 def _check_ready(connection: BaseDatabaseWrapper) -> None:
     alias = connection.alias
-    if {"mqlite_meta", *_tables_of_apps()} - set(connection.introspection.table_names()):
-        raise NotPossible(
-            f"Database {alias!r} does not have the queue's tables: run "
-            f"`manage.py migrate --database {alias}`."
-        )
+    tables = set(connection.introspection.table_names())
+    if "mqlite_meta" not in tables or needs_migration(connection):
+        raise _not_migrated(alias, APP_LABEL)
+    for label, app in optional_apps().items():
+        if not tables.issuperset(app.tables):
+            raise _not_migrated(alias, label)
     with suppress(MoveUnfinished):
         check_schema(connection)
     for difference in schema_differences(connection):
@@ -185,3 +187,11 @@ def _check_ready(connection: BaseDatabaseWrapper) -> None:
             f"Worker {worker.worker} uses database {alias!r}: stop all workers, reapers and "
             "brokers first. One that was killed counts as running for a minute."
         )
+
+
+def _not_migrated(alias: str, label: str) -> NotPossible:
+    return NotPossible(
+        f"Database {alias!r} does not have the current tables of {label}: run "
+        f"`manage.py migrate {label} --database {alias}`. Do not omit the app label, or your own "
+        "data migrations may run again on the default database."
+    )

@@ -250,7 +250,9 @@ OBSTACLES = {
     "'runtime-schedule:extra' is in its table": lambda database: database.rows(
         "INSERT INTO mqlite_meta VALUES ('runtime-schedule:extra', '', 0)"
     ),
-    "migrate --database worker": lambda database: database.rows("DROP TABLE mqlite_meta"),
+    "migrate django_mqlite --database worker": lambda database: database.rows(
+        "DROP TABLE mqlite_meta"
+    ),
     "mqlite_messages_head is missing": lambda database: database.rows(
         "DROP INDEX mqlite_messages_head"
     ),

@@ -153,5 +153,5 @@ def test_move_needs_the_table_of_steps_in_both_databases(use, alias):
     use(alias)
     call_command("migrate", "mqlite_workflows", "zero", database=alias, verbosity=0)
 
-    with pytest.raises(CommandError, match=f"migrate --database {alias}"):
+    with pytest.raises(CommandError, match=f"migrate mqlite_workflows --database {alias}"):
         move()

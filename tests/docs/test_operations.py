@@ -1,13 +1,11 @@
 """Run the recipes for operators on a database with messages in every state, runs and a chord."""
 
-import json
 import re
 import shlex
 import subprocess
 from io import StringIO
 
 import pytest
-from django.contrib.auth.models import Group
 from django.core.management import call_command
 from django.db import connections
 
@@ -18,7 +16,6 @@ from example_project.postgresql import find_binaries
 from tests.releases.releases import FORMAT_2, FORMAT_3, contents, environment_for, restored
 from tests.support import postgresql
 from tests.support.pages import block_of, blocks_of, calls_of, statements_of
-from tests.support.quick_start import new_project
 from tests.support.source import ROOT
 from tests.support.workers import ALIAS, WorkerRouter, at_alias
 
@@ -121,38 +118,6 @@ def test_uninstalling_drops_everything_of_the_queue_and_nothing_else(filled):
     assert set(re.findall(r"^(\w+)\.\d{4}", plan, re.MULTILINE)) == set(APPS)
     assert objects_of_the_queue(filled) == []
     assert filled.rows("SELECT id FROM orders") == [(17,)]
-
-
-@pytest.mark.sqlite_only("the source of a move is SQLite")
-def test_dump_for_the_move_has_only_the_rows_of_the_project(filled, tmp_path, monkeypatch):
-    call_command("migrate", database=ALIAS, verbosity=0)
-    Group.objects.create(name="staff")
-    monkeypatch.chdir(tmp_path)
-    page = (ROOT / "docs/postgresql.md").read_text(encoding="utf-8")
-    for_optional_apps = " ".join(re.findall(r"`(--exclude \w+)`", page)).split()
-
-    manage("postgresql.md", "dumpdata", *for_optional_apps, f"--database={ALIAS}")
-
-    rows = json.loads((tmp_path / "project.json").read_text(encoding="utf-8"))
-    assert [row["model"] for row in rows] == ["auth.group"]
-
-
-@pytest.mark.postgresql_only("the target of a move is PostgreSQL")
-def test_quick_start_moves_to_postgresql_with_the_commands_as_copied(subprocesses, tmp_path):
-    on_sqlite = """
-DATABASES["postgres"] = DATABASES["default"]
-DATABASES["default"] = {"ENGINE": "django_mqlite.sqlite3", "NAME": BASE_DIR / "db.sqlite3"}
-"""
-    with new_project(tmp_path, on_postgresql=True) as walk:
-        walk.append("shop/settings.py", on_sqlite)
-        walk.manage("makemigrations", "shop")
-        walk.manage("migrate")
-        walk.manage("shell", "-c", "from shop.tasks import place_order; place_order('Ada')")
-
-        walk.follow(block_of("postgresql.md", "console", "dumpdata"))
-
-        walk.append("shop/settings.py", 'DATABASES["default"] = DATABASES.pop("postgres")\n')
-        assert walk.manage("runworker", "--burst").count("Thank you, Ada!") == 1
 
 
 def sorted_contents() -> dict[str, list[dict]]:

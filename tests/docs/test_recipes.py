@@ -179,7 +179,7 @@ def write_settings(directory: Path, block: str) -> None:
 
 
 def test_router_keeps_queues_in_a_second_database(subprocesses, tmp_path):
-    write_settings(tmp_path, python_block("sqlite.md", "MqliteRouter"))
+    write_settings(tmp_path, python_block("sqlite.md", "MqliteOnlyRouter"))
 
     manage(tmp_path, "migrate", "--verbosity=0")
     manage(tmp_path, "migrate", "--verbosity=0", "--database", "queue")

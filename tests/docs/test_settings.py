@@ -147,7 +147,7 @@ def assert_quick_start_works(directory, examples, *, on_postgresql=False):
         walk.append("shop/logs.py", python_block("monitoring.md", "ThreadPoolExecutor"))
         walk.append("shop/tasks.py", python_block("schedules.md", "def report("))
         walk.append("shop/jobs.py", "")
-        if "MqliteRouter" in settings:
+        if "MqliteOnlyRouter" in settings:
             walk.manage("migrate", "--database", "queue")
         follow_quick_start(walk)
 

@@ -130,6 +130,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "django_mqlite.verbs.access_keys.NewKey": "",
         "django_mqlite.conf.sqlite_options": "",
         "django_mqlite.routers.MqliteRouter": "",
+        "django_mqlite.routers.MqliteOnlyRouter": "",
         "django_mqlite.middleware.LocaleMiddleware": "",
         "django_mqlite.logs.MessageFilter": "",
         "django_mqlite.sqlite3.sqlite_in_use": "",

@@ -35,7 +35,7 @@ def move():
 
 
 def test_move_says_to_run_migrate_first(source):
-    with pytest.raises(CommandError, match=r"Run `manage.py migrate --database old`\.$"):
+    with pytest.raises(CommandError, match=r"run `manage.py migrate django_mqlite --database old`"):
         move()
 
 

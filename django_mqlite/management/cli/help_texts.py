@@ -206,17 +206,18 @@ DETAILS = {
         "database is locked". On PostgreSQL, autovacuum makes the command unnecessary.
     """,
     "move": """
-        The database user must own the queue's tables in the target, which it does if it ran
-        `migrate`.
+        This command copies only the queue. To move a whole project, follow "Move from SQLite" in
+        docs/postgresql.md. The database user must own the queue's tables in the target, which it
+        does if it ran `migrate`. Stop all processes first, including those that only enqueue.
 
-        If the queue has its own database, set MQLITE['DATABASE'] to the target's alias before you
-        migrate the target, and pass the old alias to --from. Update the setting again if you rename
-        the alias after the move.
+        To move a queue that has its own database, list MqliteOnlyRouter first in DATABASE_ROUTERS,
+        and set MQLITE['DATABASE'] to the target's alias. Then migrate the target, and pass the old
+        alias to --from. Update the setting again if you rename the alias after the move.
 
         If the move fails, fix the reported cause and run the command again. Until it succeeds,
         every queue operation on the target raises MoveUnfinished. Two queues cannot be merged, so
         recreate and migrate a target that holds test data. If a declared queue exists only in the
-        target, run `migrate` on the source too. PostgreSQL cannot store text with a NUL character.
+        target, delete it there. PostgreSQL cannot store text with a NUL character.
     """,
     "schedules": """
         A schedule's status is `waiting` until its next tick, `due` until a worker dispatches that

@@ -75,7 +75,7 @@ def _move(options: Options, output: Output) -> None:
     text = [
         *(f"{table}: {count:,}" for table, count in counts.items()),
         f"All rows are in {target!r}, verified by counts and hashes.",
-        f"{source!r} is unchanged. Configure the project to use {target!r} before you restart it.",
+        f"{source!r} is unchanged. Restart the project only with the queue in {target!r}.",
     ]
     output.answer({"from": source, "to": target, "rows": counts}, "\n".join(text))
 
@@ -87,7 +87,7 @@ SUBCOMMANDS = (
     Subcommand("vacuum", "Return free pages of a SQLite file to the disk, or rewrite it.",
         _vacuum, _add_vacuum_arguments, "mqlite vacuum --full"),
     Subcommand("move", "Copy all queues and their work from SQLite to PostgreSQL, and verify them.",
-        _move, _add_move_arguments, "mqlite move --from default --to postgres",
+        _move, _add_move_arguments, "mqlite move --from sqlite --to default",
         needs_migrate=False),
 )
 # fmt: on

@@ -12,12 +12,12 @@ from django.apps import apps
 from django.core.checks import run_checks
 from django.core.management import get_commands
 from django.core.management.commands import shell
-from django.db import OperationalError, connection, connections, models
+from django.db import OperationalError, connection, connections, models, router
 
 from django_mqlite import handlers
 from django_mqlite.checks import drift, sqlite
 from django_mqlite.handlers import Handler
-from django_mqlite.routers import MqliteRouter
+from django_mqlite.routers import MqliteOnlyRouter, MqliteRouter
 from django_mqlite.sqlite3.base import DatabaseWrapper as SQLiteWrapper
 from django_mqlite.store import for_connection
 from django_mqlite.store.database.storage import SQLiteStorage
@@ -103,6 +103,40 @@ def test_database_that_the_routers_do_not_choose_is_reported(settings, monkeypat
     settings.MQLITE = {"DATABASE": "queue"}
 
     assert "'queue'" in messages()["mqlite.W005"].msg
+
+
+class OwnTables:
+    """A project's router, which keeps the app `auth` in the queue's database."""
+
+    def db_for_write(self, model, **hints):
+        return "queue" if model._meta.app_label == "auth" else None
+
+    def allow_migrate(self, db, app_label, **hints):
+        return (db == "queue") == (app_label == "auth")
+
+
+@pytest.mark.parametrize(
+    ("database", "routers", "migrated", "is_reported"),
+    [
+        ("queue", [MqliteRouter()], {"auth", "sessions"}, True),
+        ("queue", [MqliteOnlyRouter()], set(), False),
+        ("queue", [MqliteRouter(), OwnTables()], {"auth"}, False),
+        ("default", [MqliteOnlyRouter()], {"auth", "sessions"}, False),
+    ],
+)
+def test_other_migrations_in_the_queues_database_are_reported(
+    settings, monkeypatch, database, routers, migrated, is_reported
+):
+    monkeypatch.setitem(
+        connections.settings, "queue", {**connection.settings_dict, "NAME": ":memory:"}
+    )
+    settings.MQLITE, settings.DATABASE_ROUTERS = {"DATABASE": database}, routers
+
+    labels = ("django_mqlite", "auth", "sessions")
+    allowed = {label for label in labels if router.allow_migrate(database, label)}
+
+    assert allowed == {"django_mqlite", *migrated}
+    assert ("mqlite.W057" in messages()) == is_reported
 
 
 def test_invalid_setting_is_reported_in_a_project_with_the_router(settings):
