@@ -36,6 +36,7 @@ from ..database_errors import DatabaseErrors
 from ..options import WorkerOptions
 from ..preload import preload
 from ..shutdown import Shutdown
+from .checkpoints import Checkpoints
 from .database_check import DatabaseCheck
 from .idleness import Idleness
 from .late_leases import LateLeases
@@ -148,6 +149,7 @@ class Reaper:
         """True if the last poll has dispatched a batch of schedules, so that more may be due."""
         self.may_have_messages = True
         """False if the last poll has shown that no message is claimable."""
+        self.checkpoints = Checkpoints(using)
         self.idleness = Idleness()
         self.late_leases = LateLeases(using)
         self.query_cost = engine_of(connections[using]).query_cost
@@ -184,6 +186,7 @@ class Reaper:
             batch, apps = batch_size(self._using), optional_apps().values()
             if sum(app.sweep(self._using, limit=batch) for app in apps) >= batch:
                 waits.append(BATCH_PAUSE)
+        self.checkpoints.poll()
         self.late_leases.record_availability()
         return min(wait for wait in waits if wait is not None)
 

@@ -73,6 +73,11 @@ class SweepTimer:
         if self.reaper is not None:
             self.reaper.idleness.record_activity()
 
+    def record_write(self) -> None:
+        """Note that the main loop has claimed or settled messages."""
+        if self.reaper is not None:
+            self.reaper.checkpoints.record_write()
+
     def record_poll(self, *, has_written: bool) -> None:
         """Pass the result of the main loop's poll on to a reaper that queries rarely, as on libSQL.
 

@@ -73,9 +73,9 @@ def _watch(
             shutdown.request()
         if files is not None and (gone := files.gone()):
             logger.error(
-                "%s was replaced or removed; this process is exiting, so that it can be restarted "
-                "on the current files. While a process uses a database, nothing but SQLite may "
-                "open, move or remove its files",
+                "%s was replaced or removed, so recent commits may be lost; this process is "
+                "exiting, so that it can be restarted on the current files. While a process uses "
+                "a database, nothing but SQLite may open, move or remove its files",
                 gone,
             )
             # Without closing, or SQLite would write the removed WAL into the new file.
