@@ -63,7 +63,8 @@ def diagnose(
     database, survey = storage(using), Survey(using)
     survey.database = database
     check_schema(survey.connection)
-    findings = [*_check_findings(using), *map(_finding, rules.examine(survey, rules.RULES))]
+    unchecked = (rule for rule in rules.RULES if rule.code != "mounted_file")  # mqlite.W049
+    findings = [*_check_findings(using), *map(_finding, rules.examine(survey, unchecked))]
     thorough = thorough and isinstance(database, DatabaseFile) and not database.address
     if thorough and announce:
         announce(database.size)

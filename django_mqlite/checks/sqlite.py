@@ -13,6 +13,7 @@ from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.db.utils import OperationalError
 
 from ..conf import get_settings
+from ..queue.upkeep.storage import mounted_file
 from ..sqlite3.driver import has_wal_reset_bug
 from ..sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount, was_mounted
 from ..sqlite3.options import asks_for_wal
@@ -38,8 +39,8 @@ DEFERRED_READS = "django_mqlite.middleware.DeferredReadsMiddleware"
 
 NETWORK_FILE_SYSTEMS = frozenset(
     {
-        "9p", "acfs", "afpfs", "afs", "beegfs", "ceph", "cifs", "coda", "davfs", "fuse.ceph",
-        "fuse.cephfs", "fuse.davfs2", "fuse.glusterfs", "fuse.grpcfuse",
+        "9p", "acfs", "afpfs", "afs", "beegfs", "ceph", "cifs", "coda", "davfs", "fakeowner",
+        "fuse.ceph", "fuse.cephfs", "fuse.davfs2", "fuse.glusterfs", "fuse.grpcfuse",
         "fuse.rclone", "fuse.s3fs", "fuse.sshfs", "gfs2", "glusterfs", "gpfs", "lustre", "ncpfs",
         "nfs", "nfs3", "nfs4", "ocfs2", "prl_fs", "smb", "smb2", "smb3", "smbfs", "vboxsf",
         "virtiofs", "vmhgfs", "webdav",
@@ -111,7 +112,7 @@ def check_journal_mode(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage
     """Warn unless the file is in WAL mode. check_database runs this if the tables are current."""
     with connection.cursor() as cursor:
         ((mode,),) = cursor.execute("PRAGMA journal_mode").fetchall()
-    if mode not in ("wal", "memory") and not _mounted_file(connection.alias):
+    if mode not in ("wal", "memory") and not mounted_file(connection.alias):
         yield Warning(
             f"Database {connection.alias!r} is in journal mode {mode}: readers block the writer.",
             hint=AFTER_MOUNT if was_mounted(connection.connection) else USE_ENGINE,
@@ -204,10 +205,11 @@ def _check_directory(alias: str) -> Iterator[CheckMessage]:
     kind = system.file_system_of(directory)
     if kind in NETWORK_FILE_SYSTEMS:
         yield Warning(
-            f"Database {alias!r} is on a network file system ({kind}): SQLite's locks and its "
-            "write-ahead log do not work across machines, and the file can be corrupted.",
+            f"Database {alias!r} is on a network or shared file system ({kind}): SQLite's locks "
+            "and its write-ahead log do not work across machines, and the file can be corrupted.",
             hint="Move the file to a local disk and run every process that uses it on that "
-            "machine, or use PostgreSQL.",
+            "machine, or use PostgreSQL. With Docker Desktop, use a named volume instead of a "
+            "directory of the host.",
             id="mqlite.W009",
         )
     if not os.access(directory, os.W_OK | os.X_OK):
@@ -220,13 +222,8 @@ def _check_directory(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _mounted_file(alias: str) -> Path | None:
-    path = database_path(alias)
-    return path if path and system.is_mount_point(path.resolve()) else None
-
-
 def _check_mount(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
-    if path := _mounted_file(connection.alias):
+    if path := mounted_file(connection.alias):
         yield Warning(
             describe_mount(path, is_wal=asks_for_wal(connection.settings_dict["OPTIONS"])),
             hint=MOUNT_THE_DIRECTORY,

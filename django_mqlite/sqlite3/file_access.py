@@ -13,11 +13,15 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from sqlite3 import dbapi2 as bundled
+from threading import Lock
 from typing import Any
 
 from ..exceptions import DatabaseInUse
+from ..utils.foreign_code import get_logger
 from .open_files import files_in_use, identity
 from .paths import file_of
+
+logger = get_logger("django_mqlite")
 
 EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect"})
 
@@ -29,6 +33,8 @@ RECOVER = (
 
 _configured: dict[str, set[Path]] = {}
 """The real paths of the project's databases, by file name."""
+
+_is_logging = Lock()
 
 
 @cache
@@ -47,7 +53,20 @@ def protect(path: Path) -> None:
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
     if event in EVENTS:  # Python calls the hook even for id(), so other events must be cheap
-        _check(event, arguments)
+        try:
+            _check(event, arguments)
+        except DatabaseInUse as error:
+            _log_refusal(error)
+            raise
+
+
+def _log_refusal(error: DatabaseInUse) -> None:
+    """Log the error, because a backup script may skip any file that raises PermissionError."""
+    if _is_logging.acquire(blocking=False):  # a log handler may be refused too
+        try:
+            logger.error("access was refused: %s", error)
+        finally:
+            _is_logging.release()
 
 
 def _check(event: str, arguments: tuple[Any, ...]) -> None:

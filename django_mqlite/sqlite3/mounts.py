@@ -1,6 +1,7 @@
 """Database files that are mounted into a container without their directory.
 
 Each such container has its own -wal file, so in WAL mode they overwrite each other's commits.
+Without WAL mode, only a crash does harm: the rollback journal is also each container's own.
 """
 
 import os
@@ -40,7 +41,8 @@ def describe_mount(path: Path, *, is_wal: bool) -> str:
         "and is in WAL mode: commits are lost if anything outside this container uses it, or if "
         "the container is replaced after a crash."
         if is_wal
-        else "so it cannot use WAL mode: readers and the writer block each other."
+        else "so a process that is killed during a commit can corrupt the database: other "
+        "containers do not see its rollback journal. The file also cannot use WAL mode."
     )
 
 

@@ -61,9 +61,17 @@ def test_two_containers_keep_all_orders_and_warn_once(start, host):
         web("save(), connection.close()")
         worker("save()")
 
-    assert "cannot use WAL mode" in web("checks()['mqlite.W049']")
+    assert "can corrupt the database" in web("checks()['mqlite.W049']")
     assert [kill(site).count("mount that directory") for site in (web, worker)] == [1, 1]
     assert orders_in(host) == 10
+
+
+def test_commands_warn_once_of_the_mount_and_succeed(start):
+    web = start("web")
+    web("manage('migrate')")
+
+    for command in ("health", "doctor"):
+        assert web(f"manage('mqlite', '{command}').count('can corrupt the database')") == "1"
 
 
 def test_upgraded_container_starts_and_keeps_its_wal(start, host):

@@ -4,9 +4,10 @@ import copy
 import os
 import shutil
 import tarfile
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from threading import Thread
+from unittest.mock import Mock
 
 import pytest
 from django.db import OperationalError, connections, transaction
@@ -87,6 +88,25 @@ def test_file_of_an_open_database_is_refused(shop, path, tmp_path, access):
 
     save(shop)
     assert rows_in(path) == 2
+
+
+def test_refusal_is_logged_for_a_script_that_skips_the_file(shop, path, tmp_path, caplog):
+    with suppress(PermissionError):
+        shutil.copy(path, tmp_path / "backup")
+
+    (record,) = caplog.records
+    assert (record.name, record.levelname) == ("django_mqlite", "ERROR")
+    assert f"refused: {path} belongs to a SQLite database" in record.getMessage()
+
+
+def test_log_handler_that_is_refused_too_does_not_hide_the_error(shop, path, caplog, monkeypatch):
+    emit = Mock(side_effect=lambda record: path.read_bytes())
+    monkeypatch.setattr(caplog.handler, "emit", emit)
+
+    with pytest.raises(DatabaseInUse):
+        path.read_bytes()
+
+    assert emit.call_count == 1
 
 
 def test_closed_database_can_be_copied_and_restored(shop, path, tmp_path):

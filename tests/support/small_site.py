@@ -7,10 +7,12 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import ExitStack, closing
+from io import StringIO
 
 import django
 from django.conf import settings
 from django.core.checks import run_checks
+from django.core.management import call_command
 from django.db import connection
 
 
@@ -54,6 +56,11 @@ def back_up(driver=sqlite3):
     name = connection.settings_dict["NAME"]
     with closing(driver.connect(name)) as source, closing(driver.connect(":memory:")) as target:
         source.backup(target)
+
+
+def manage(*command):
+    call_command(*command, stdout=(output := StringIO()))
+    return " ".join(output.getvalue().split())
 
 
 def checks():

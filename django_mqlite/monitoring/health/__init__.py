@@ -10,7 +10,7 @@ from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
 from ...types import QueueOverview, TaskWarning, WorkerRecord
 from ..statistics.queues import bounded_stats, overviews_of
-from .rules import ALARMS, ELSEWHERE, RULES, SETUP, Finding, Problem, examine
+from .rules import ALARMS, DEPLOYMENT, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
 SILENT_AFTER_MS = 3_600_000
@@ -75,8 +75,8 @@ def health(using: str, *, max_age_ms: int | None = None) -> Health:
     survey = Survey(using, max_age_ms=max_age_ms)
     overviews = overviews_of(using, bounded_stats(using), survey.live)
     result = health_of(survey, overviews, survey.gone)
-    elsewhere = examine(survey, (rule for rule in RULES if rule.kind == ELSEWHERE))
-    return replace(result, findings=(*result.findings, *elsewhere))
+    warnings = examine(survey, (rule for rule in RULES if rule.kind == DEPLOYMENT))
+    return replace(result, findings=(*result.findings, *warnings))
 
 
 def health_of(
@@ -89,7 +89,7 @@ def health_of(
     polls = [now - worker.seen_at for worker in survey.live if worker.queues]
     counts = [overview.stats.counts for overview in overviews]
     survey.may_have_waiting = any(count["scheduled"] or count["deferred"] for count in counts)
-    rules = (rule for rule in RULES if rule.kind not in (SETUP, ELSEWHERE))
+    rules = (rule for rule in RULES if rule.kind not in (SETUP, DEPLOYMENT))
     return Health(
         findings=tuple(examine(survey, rules)),
         oldest_due_age=(now - min(due_since)) / 1000 if due_since else None,

@@ -13,9 +13,12 @@ from ...queue.upkeep.storage import (
     DatabaseFile,
     DatabaseServer,
     disk_free,
+    mounted_file,
     oldest_transaction,
     wal_bytes,
 )
+from ...sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
+from ...sqlite3.options import asks_for_wal
 from ...transactions import ids
 from ...transactions.notifier import database_path
 from ...utils.formatting import format_duration
@@ -75,6 +78,12 @@ def large_wal(survey: Survey) -> Iterator[Symptom]:
         names = (path, path.resolve()) if (path := database_path(survey.using)) else ()
         is_replicated = any(name.with_name(f".{name.name}-litestream").is_dir() for name in names)
         yield Symptom(text, LITESTREAM_ADVICE if is_replicated else advice)
+
+
+def file_is_mounted(survey: Survey) -> Iterator[Symptom]:
+    if path := mounted_file(survey.using):
+        is_wal = asks_for_wal(survey.connection.settings_dict["OPTIONS"])
+        yield Symptom(describe_mount(path, is_wal=is_wal), MOUNT_THE_DIRECTORY)
 
 
 def long_transaction(survey: Survey) -> Iterator[Symptom]:

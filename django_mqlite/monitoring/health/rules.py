@@ -21,8 +21,8 @@ SLOW = "slow"
 """A judgment: a warning after the maximum age, and a problem after the queue's `health_max_age`."""
 HINT, SETUP = "hint", "setup"
 """Never problems: a warning about a call, and one that only `doctor` shows."""
-ELSEWHERE = "elsewhere"
-"""A warning about another database. Only the commands `health` and `doctor` connect to those."""
+DEPLOYMENT = "deployment"
+"""A warning that only the commands `health` and `doctor` show. It may query other databases."""
 
 QUEUE, TASK, SCHEDULE, PROJECT = "queue {queue}", "task {queue} {task}", "schedule {schedule}", ""
 """The scopes, as templates of Problem.key. Workers of different releases must agree on them."""
@@ -97,7 +97,8 @@ RULES = (
     Rule("rejected", HINT, TASK, failures.rejected),
     Rule("unused_event", HINT, TASK, partial(calls.warnings, code="unused_event")),
 
-    Rule("other_database", ELSEWHERE, PROJECT, other_databases.stranded_work),
+    Rule("other_database", DEPLOYMENT, PROJECT, other_databases.stranded_work),
+    Rule("mounted_file", DEPLOYMENT, PROJECT, project.file_is_mounted),
 
     Rule("no_alert_mail", SETUP, PROJECT, project.no_alert_mail),
     Rule("free_pages", SETUP, PROJECT, project.free_pages),
@@ -108,7 +109,7 @@ RULES = (
 )
 # fmt: on
 
-ALARMS = tuple(rule for rule in RULES if rule.kind not in (HINT, SETUP, ELSEWHERE))
+ALARMS = tuple(rule for rule in RULES if rule.kind not in (HINT, SETUP, DEPLOYMENT))
 SCOPES = {rule.code: rule.scope for rule in RULES}
 
 

@@ -10,6 +10,7 @@ from ...store import for_connection
 from ...store.base.rows import ServerFacts
 from ...transactions.notifier import database_path, sidecar
 from ...utils.engines import engine_of
+from ...utils.platforms import system
 
 INCREMENTAL = 2
 
@@ -96,6 +97,12 @@ def wal_bytes(using: str) -> int | None:
         return sidecar(path, "-wal").stat().st_size
     except FileNotFoundError:
         return 0
+
+
+def mounted_file(using: str) -> Path | None:
+    """Return the database's file if it is mounted into a container without its directory."""
+    path = database_path(using)
+    return path if path and system.is_mount_point(path.resolve()) else None
 
 
 def disk_free(using: str) -> int | None:

@@ -298,7 +298,7 @@ def test_synchronous_off_is_reported(monkeypatch, synchronous):
 
 @about_the_file
 @posix_only
-@pytest.mark.parametrize("kind", ["nfs4", "cifs", "fuse.sshfs", "9p", None])
+@pytest.mark.parametrize("kind", ["nfs4", "cifs", "fuse.sshfs", "9p", "fakeowner", None])
 def test_network_file_system_of_the_database_is_reported(monkeypatch, directory, kind):
     """Other mounts do not matter; where mounts are unknown, nothing is reported."""
     mounts = {"/": "nfs4", directory: kind or "ext4", f"{directory}/beside": "cifs"}
