@@ -29,6 +29,12 @@ POOLER_PORTS = ("6432", "6543")
 DEFAULT_POOL_SIZE = 4
 """The `min_size` of psycopg_pool, which is also the maximum without a `max_size`."""
 
+GEVENT_POOL_SIZE = 4
+"""The default `MAX_CONNS` of django-db-geventpool."""
+
+OWN_CONNECTIONS = 3
+"""The connections that a worker takes from an engine's own pool, which it cannot bypass."""
+
 DEFAULT_THREADS = 8
 """The default of `runworker --threads`."""
 
@@ -48,6 +54,10 @@ def checking_threads(threads: int) -> Iterator[None]:
 def check_pools(**_: Any) -> list[CheckMessage]:
     """Check that the connection pool of each database has room for all handlers of a worker."""
     threads = _threads.get()
+    return [*_check_django_pools(threads), *_check_gevent_pools(threads)]
+
+
+def _check_django_pools(threads: int) -> list[CheckMessage]:
     return [
         Warning(
             f"The connection pool of database {alias!r} has {size} connections, and a worker runs "
@@ -61,6 +71,21 @@ def check_pools(**_: Any) -> list[CheckMessage]:
         for alias in connections
         if (size := _pool_size(connections.settings[alias])) is not None and size < threads
     ]
+
+
+def _check_gevent_pools(threads: int) -> Iterator[CheckMessage]:
+    needed = threads + OWN_CONNECTIONS
+    for alias, settings in connections.settings.items():
+        default = GEVENT_POOL_SIZE if "geventpool" in settings["ENGINE"] else needed
+        if isinstance(size := settings["OPTIONS"].get("MAX_CONNS", default), int) and size < needed:
+            yield Warning(
+                f"The connection pool of database {alias!r} has {size} connections, and a worker "
+                f"with {threads} threads needs {needed}. django-db-geventpool cannot wait for one "
+                "in a thread, so tasks may fail with LoopExit.",
+                hint=f"Set OPTIONS['MAX_CONNS'] to {needed} or more. If your workers have fewer "
+                "threads in each process, you can silence this check.",
+                id="mqlite.W023",
+            )
 
 
 def _pool_size(settings: dict[str, Any]) -> int | None:

@@ -1,5 +1,6 @@
 """Return connections to Django's pool before a wait, so that waiting callers cannot use it up."""
 
+import sys
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -37,11 +38,18 @@ def release_pooled_connections() -> None:
 
 
 def close_connections_and_pools() -> None:
-    """Close this thread's connections, and the pools of the process."""
+    """Close this thread's connections, and the pools of the process.
+
+    A fork would share the sockets in a pool, and its queries would get another process's answers.
+    """
     for connection in connections.all():
         connection.close()
-        if hasattr(connection, "close_pool"):
+        if hasattr(connection, "closeall"):  # django-db-geventpool, on which close_pool() fails
+            connection.closeall()
+        elif hasattr(connection, "close_pool"):
             connection.close_pool()
+    if other_pools := sys.modules.get("dj_db_conn_pool.core"):  # django-db-connection-pool
+        other_pools.pool_container.dispose()
 
 
 def _is_pooled(connection: Any) -> bool:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db import Error, InternalError, OperationalError, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
@@ -32,14 +32,6 @@ from .clocks import follows_server
 from .conflicts import TransactionConflict
 from .reused_cursor import ReusedCursor
 
-if TYPE_CHECKING:
-
-    class Connection(DatabaseWrapper):
-        """Django's wrapper with the attributes that its stubs lack."""
-
-        isolation_level: IsolationLevel
-
-
 CONFLICTS = ("40001", "40P01")
 """The SQLSTATEs of a serialization failure and of a deadlock."""
 
@@ -58,16 +50,18 @@ Operation = Generator[Any, Any, Any]
 
 
 @contextmanager
-def write_transaction(connection: "Connection") -> Iterator[tuple["Connection", int]]:
+def write_transaction(connection: DatabaseWrapper) -> Iterator[tuple[DatabaseWrapper, int]]:
     """Open a transaction or a savepoint; the time is the server's."""
     is_outermost = connection.get_autocommit()
+    # Not the connection's attribute, which engines with a pool of their own do not set.
+    level = connection.settings_dict["OPTIONS"].get("isolation_level", 0)
     with _translated_errors(), transaction.atomic(connection.alias):
-        if is_outermost and connection.isolation_level > IsolationLevel.READ_COMMITTED:
+        if is_outermost and level > IsolationLevel.READ_COMMITTED:
             read_committed(connection)  # whatever the project has configured
         yield connection, _now(connection, is_outermost=is_outermost)
 
 
-def write_lock(connection: "Connection") -> AbstractContextManager[tuple["Connection", int]]:
+def write_lock(connection: DatabaseWrapper) -> AbstractContextManager[tuple[DatabaseWrapper, int]]:
     """Run one statement without a transaction or a savepoint; it reads the server's time itself.
 
     That saves three round trips. A service connection, or one with a configured isolation level,
@@ -85,10 +79,10 @@ class OneStatement:
     Its statements reuse one cursor of the driver while nothing observes Django's cursor.
     """
 
-    def __init__(self, connection: "Connection") -> None:
+    def __init__(self, connection: DatabaseWrapper) -> None:
         self._connection, self._state = connection, state_of(connection)
 
-    def __enter__(self) -> tuple["Connection", int]:
+    def __enter__(self) -> tuple[DatabaseWrapper, int]:
         connection, clock = self._connection, timing.clock_in_use()
         if type(connection) is DatabaseWrapper:  # a subclass may prepare each cursor
             connection.close_if_health_check_failed()
@@ -129,12 +123,12 @@ def _translated_errors() -> Iterator[None]:
         raise
 
 
-def yield_to_other_writers(connection: "Connection") -> AbstractContextManager[None]:
+def yield_to_other_writers(connection: DatabaseWrapper) -> AbstractContextManager[None]:
     """Do not pause: other writers do not wait for this one."""
     return nullcontext()
 
 
-def _now(connection: "Connection", *, is_outermost: bool) -> int:
+def _now(connection: DatabaseWrapper, *, is_outermost: bool) -> int:
     """Return the server's time, or that of a test's clock; set any timeouts of the connection.
 
     Some statements read the time themselves, so a test's clock is also stored in a setting that
@@ -153,7 +147,7 @@ def _now(connection: "Connection", *, is_outermost: bool) -> int:
 
 
 @contextmanager
-def service_connection(connection: "Connection", lock_timeout: float) -> Iterator[None]:
+def service_connection(connection: DatabaseWrapper, lock_timeout: float) -> Iterator[None]:
     """Limit the waits of the connection inside the block, also after it has reconnected."""
     state = state_of(connection)
     state.lock_timeout = lock_timeout
@@ -168,7 +162,7 @@ def service_connection(connection: "Connection", lock_timeout: float) -> Iterato
 
 
 @contextmanager
-def borrowed_connection(connection: "Connection", lock_timeout: float | None) -> Iterator[None]:
+def borrowed_connection(connection: DatabaseWrapper, lock_timeout: float | None) -> Iterator[None]:
     """Limit the waits of one of the project's connections inside the block.
 
     Unlike on a service connection, write_lock() still runs its statement without a transaction.
@@ -186,7 +180,7 @@ def borrowed_connection(connection: "Connection", lock_timeout: float | None) ->
 
 
 @contextmanager
-def limited_end(connection: "Connection") -> Iterator[int]:
+def limited_end(connection: DatabaseWrapper) -> Iterator[int]:
     """Limit the idle time of the open transaction, and the wait for answers; yield the time."""
     driver, clock = connection.connection, timing.clock_in_use()
     connection.validate_no_broken_transaction()
@@ -198,7 +192,7 @@ def limited_end(connection: "Connection") -> Iterator[int]:
         vars(driver).pop("wait", None)
 
 
-def extend_timeouts(connection: "Connection", factor: float) -> None:
+def extend_timeouts(connection: DatabaseWrapper, factor: float) -> None:
     """Multiply ANSWER_TIMEOUT for the rest of the open transaction, if its waits are limited."""
     attributes = vars(connection.connection)
     seconds = min(round(ANSWER_TIMEOUT * factor), MAX_WRITE_TIMEOUT)
@@ -208,7 +202,7 @@ def extend_timeouts(connection: "Connection", factor: float) -> None:
 
 
 @receiver(connection_created)
-def _prepare_service(connection: "Connection", **_: Any) -> None:
+def _prepare_service(connection: DatabaseWrapper, **_: Any) -> None:
     if connection.vendor != "postgresql":
         return
     state = state_of(connection)

@@ -117,6 +117,27 @@ def test_restored_replica_is_drained_and_replicated_again(database, recipe):
         recipe.wait_replicated([lost.pk])
 
 
+def test_workers_checkpoints_leave_the_replica_complete(database, recipe, set_constants):
+    set_constants({"worker.upkeep.checkpoints.INTERVAL": 0.01})
+    database.queue("waiting")
+    worker, ids = database.start("--queues=jobs").wait_ready(), []
+
+    for _ in range(2):  # the second time, Litestream finds that the WAL has been restarted
+        with recipe.replicating():
+            for _ in range(4):
+                ids += database.enqueue_many("waiting", 30, "x" * 50_000)
+                recipe.wait_replicated(ids)
+        for _ in range(2):
+            ids += database.enqueue_many("waiting", 1)
+            worker.wait_looks(10)
+
+    with recipe.replicating():
+        recipe.wait_replicated(ids)
+    worker.stop()
+    recipe.restore()
+    assert (database.is_sound(), database.left()) == (True, len(ids))
+
+
 def test_doctor_advises_the_setting_of_the_recipe(database, recipe, monkeypatch):
     monkeypatch.setattr(project_rules, "LARGE_WAL", -1)
 

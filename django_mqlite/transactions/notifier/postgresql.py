@@ -111,6 +111,8 @@ class Listener:
             "target_session_attrs": "read-write",  # a standby has no notifications
             **connection.get_connection_params(),
         }
+        for name in ("MAX_CONNS", "REUSE_CONNS"):  # django-db-geventpool's, which psycopg refuses
+            parameters.pop(name, None)
         if not isinstance(address := get_settings().listen, bool):
             parameters |= {PARAMETERS[name]: value for name, value in address.items()}
         connect = partial(_connect, connection, parameters)

@@ -8,7 +8,7 @@ from django.core.checks import run_checks
 from django.db import connections
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
 
-from django_mqlite.checks.postgresql import checking_threads
+from django_mqlite.checks.postgresql import check_pools, checking_threads
 from django_mqlite.store.database.storage import PostgreSQLStorage
 
 pytestmark = pytest.mark.postgresql_only("the checks are about PostgreSQL")
@@ -129,6 +129,14 @@ def test_pool_needs_a_connection_for_each_thread(monkeypatch, pool, threads, war
 
     with checking_threads(threads) if threads else nullcontext():
         assert ids() == ["mqlite.W023"] * warns
+
+
+@pytest.mark.parametrize(("threads", "warns"), [(5, False), (6, True)])
+def test_gevent_pool_also_needs_the_workers_own_connections(monkeypatch, threads, warns):
+    monkeypatch.setitem(connections["default"].settings_dict["OPTIONS"], "MAX_CONNS", 8)
+
+    with checking_threads(threads):
+        assert [message.id for message in check_pools()] == ["mqlite.W023"] * warns
 
 
 def test_checks_open_no_pool_for_parallel_tests_to_inherit(transactional_db, reported, monkeypatch):

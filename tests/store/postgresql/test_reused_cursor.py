@@ -45,6 +45,16 @@ def end_connection(first) -> None:
     first.sql(f"SELECT pg_terminate_backend({connection.connection.info.backend_pid}, 60000)")
 
 
+def test_engine_need_not_set_an_isolation_level():
+    """Django sets it in get_new_connection(), which an engine with its own pool replaces."""
+    with configured():
+        del connections["default"].isolation_level
+
+        message = enqueue("jobs", 1)
+
+        assert Message.objects.claim("jobs") == [message]
+
+
 @pytest.mark.parametrize(
     "options",
     [
