@@ -35,7 +35,7 @@ CONDA_OR_UV = "micromamba|uv"
 """conda-forge's Python is an optimized build, and runs the tests a fifth faster than pyenv's."""
 
 NEEDS_DJANGO_6_1 = "tests/integration/tasks/test_lifecycle.py::test_task_and_result_can_be_pickled"
-ENGINE_TESTS = "tests/neighbors/test_engines.py"
+OTHER_ENGINE_TESTS = "tests/neighbors/test_engines.py"
 EXIM_TESTS = "tests/neighbors/test_exim.py"
 LITESTREAM_TESTS = "tests/docs/test_litestream.py"
 PARTITION_TESTS = "tests/crash/test_partition.py"
@@ -50,7 +50,7 @@ NEIGHBORS = (
     *("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0"),
     "django-test-migrations~=1.7",
 )
-ENGINES = (
+OTHER_ENGINES = (
     *("django-db-geventpool~=4.0", "gevent", "django-db-connection-pool~=1.2"),
     *("django-postgres-extra~=3.0", "django-pg-zero-downtime-migrations~=0.20"),
     "django-prometheus~=2.5",
@@ -158,7 +158,7 @@ def neighbors(session: nox.Session, django: str) -> None:
     for engine in ({}, POSTGRESQL):
         environment = {"MQLITE_TEST_NEIGHBORS": "1", **engine}
         tests = ("tests/neighbors", "-k", "not test_celery_", "--ignore-glob=*/test_site_*")
-        ignored = (f"--ignore={EXIM_TESTS}", f"--ignore={ENGINE_TESTS}")
+        ignored = (f"--ignore={EXIM_TESTS}", f"--ignore={OTHER_ENGINE_TESTS}")
         pytest(session, *tests, *ignored, "--no-skips", env=environment)
 
 
@@ -166,8 +166,9 @@ def neighbors(session: nox.Session, django: str) -> None:
 def engines(session: nox.Session) -> None:
     """Run workers on the engines that wrap Django's for PostgreSQL; needs PostGIS and GDAL."""
     install(session, OLDEST[1])
-    session.install("--compile", *ENGINES, f"Django~={OLDEST[1]}.0")
-    pytest(session, ENGINE_TESTS, "--no-skips", env={"MQLITE_TEST_NEIGHBORS": "1", **POSTGRESQL})
+    session.install("--compile", *OTHER_ENGINES, f"Django~={OLDEST[1]}.0")
+    environment = {"MQLITE_TEST_NEIGHBORS": "1", **POSTGRESQL}
+    pytest(session, OTHER_ENGINE_TESTS, "--no-skips", env=environment)
 
 
 @nox.session(name="established-site", tags=["extra"])

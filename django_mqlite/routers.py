@@ -147,7 +147,7 @@ def undecided_aliases() -> list[str]:
 
 
 def app_migrated_twice() -> str | None:
-    """Return an app that `migrate` also runs in the queue's database, without its rows."""
+    """Return an app that is migrated in the queue's database although its rows are elsewhere."""
     alias = workers_alias()
     if alias is None or alias == DEFAULT_DB_ALIAS:
         return None

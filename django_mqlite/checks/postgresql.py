@@ -80,8 +80,8 @@ def _check_gevent_pools(threads: int) -> Iterator[CheckMessage]:
         if isinstance(size := settings["OPTIONS"].get("MAX_CONNS", default), int) and size < needed:
             yield Warning(
                 f"The connection pool of database {alias!r} has {size} connections, and a worker "
-                f"with {threads} threads needs {needed}. django-db-geventpool cannot wait for one "
-                "in a thread, so tasks may fail with LoopExit.",
+                f"with {threads} threads needs {needed}. django-db-geventpool cannot wait for a "
+                "free connection in a thread, so tasks may fail with LoopExit.",
                 hint=f"Set OPTIONS['MAX_CONNS'] to {needed} or more. If your workers have fewer "
                 "threads in each process, you can silence this check.",
                 id="mqlite.W023",

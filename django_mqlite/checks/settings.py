@@ -25,7 +25,14 @@ from ..message import new_message
 from ..recurrence import Schedule
 from ..recurrence.cron import Cron
 from ..recurrence.cron_spellings import surprises
-from ..routers import APP_LABEL, PIN_DATABASE, app_migrated_twice, queue_alias, undecided_aliases
+from ..routers import (
+    APP_LABEL,
+    PIN_DATABASE,
+    MqliteOnlyRouter,
+    app_migrated_twice,
+    queue_alias,
+    undecided_aliases,
+)
 from ..store import VENDORS
 from . import checked_connection, routing_error, settings_are_valid
 
@@ -104,7 +111,13 @@ def check_routers(**_: Any) -> list[CheckMessage]:
 
 def check_other_migrations(**_: Any) -> list[CheckMessage]:
     """Check that migrating the queue's own database runs no data migration of another app."""
-    if not settings_are_valid() or routing_error() or not (label := app_migrated_twice()):
+    if not settings_are_valid() or routing_error():
+        return []
+    has_router = any(isinstance(entry, MqliteOnlyRouter) for entry in router.routers)
+    if has_router and get_settings().database is None:
+        hint = "Set it to the alias of the queue's database, or remove the router."
+        return [Error("MqliteOnlyRouter needs MQLITE['DATABASE'].", hint=hint, id="mqlite.E001")]
+    if not (label := app_migrated_twice()):
         return []
     return [
         Warning(

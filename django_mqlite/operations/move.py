@@ -3,7 +3,14 @@
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from django.db import DatabaseError, DataError, IntegrityError, connections, transaction
+from django.db import (
+    DEFAULT_DB_ALIAS,
+    DatabaseError,
+    DataError,
+    IntegrityError,
+    connections,
+    transaction,
+)
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import MoveUnfinished, NotPossible
@@ -190,8 +197,10 @@ def _check_ready(connection: BaseDatabaseWrapper) -> None:
 
 
 def _not_migrated(alias: str, label: str) -> NotPossible:
+    problem = f"Database {alias!r} does not have the current tables of {label}"
+    if alias == DEFAULT_DB_ALIAS:
+        return NotPossible(f"{problem}: run `manage.py migrate`, and check your routers.")
     return NotPossible(
-        f"Database {alias!r} does not have the current tables of {label}: run "
-        f"`manage.py migrate {label} --database {alias}`. Do not omit the app label, or your own "
-        "data migrations may run again on the default database."
+        f"{problem}: run `manage.py migrate {label} --database {alias}`. Do not omit the app "
+        "label, or your own data migrations may run again on the default database."
     )

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import cache, partial
+from pathlib import Path
 from typing import Any
 
 from django.db import connections
@@ -21,13 +22,21 @@ ENGINE = "django_mqlite.sqlite3"
 def prepare_databases() -> None:
     """Protect the files before this process connects, and keep test databases in memory."""
     for settings in connections.settings.values():
-        has_engine = settings["ENGINE"] == ENGINE
-        if has_engine:
+        if settings["ENGINE"] == ENGINE:
             # Django's default, but pytest-django assumes it only for the name of Django's engine.
             settings["TEST"]["NAME"] = settings["TEST"]["NAME"] or ":memory:"
-        may_use_wal = has_engine or asks_for_wal(settings["OPTIONS"])
-        if may_use_wal and (path := file_of(str(settings["NAME"]))):
-            protect(path)
+    for path in wal_databases().values():
+        protect(path)
+
+
+def wal_databases() -> dict[str, Path]:
+    """Return the file of each alias whose settings may choose WAL mode."""
+    return {
+        alias: path
+        for alias, settings in connections.settings.items()
+        if (settings["ENGINE"] == ENGINE or asks_for_wal(settings["OPTIONS"]))
+        and (path := file_of(str(settings["NAME"])))
+    }
 
 
 def watch_files(connection: Any, **_: Any) -> None:

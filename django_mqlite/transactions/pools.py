@@ -49,7 +49,8 @@ def close_connections_and_pools() -> None:
         elif hasattr(connection, "close_pool"):
             connection.close_pool()
     if other_pools := sys.modules.get("dj_db_conn_pool.core"):  # django-db-connection-pool
-        other_pools.pool_container.dispose()
+        for pool in list(other_pools.pool_container.values()):
+            pool.dispose()
 
 
 def _is_pooled(connection: Any) -> bool:

@@ -145,7 +145,7 @@ def test_move_without_the_app_refuses_to_leave_steps_behind(monkeypatch):
 
     assert not Message.objects.using(ALIAS).exists()
     Message.objects.empty_queue(result.task.queue_name)
-    assert "All rows are in" in move()
+    assert "All rows of the queue are in" in move()
 
 
 @pytest.mark.parametrize("alias", [OLD, ALIAS])

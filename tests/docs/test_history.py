@@ -31,6 +31,9 @@ class Product(models.Model):
 class Book(Product):
     details = models.JSONField()
 
+    class Meta:
+        ordering = ["chapter__id"]  # the join repeats a book
+
 
 class Chapter(models.Model):
     book = models.ForeignKey(Book, models.CASCADE)
@@ -158,6 +161,7 @@ def test_second_database_runs_no_data_migration_again(shop):
 
     assert rows(shop) == before
     assert "mqlite.W057" not in output
+    assert ("--database default" in shop.manage("mqlite", "backup", "copy")) != ON_POSTGRESQL
     shop.evaluate("print(Order.objects.create(customer='Alan'))")
     assert work(shop) == ["Alan"]
 
@@ -189,18 +193,23 @@ DATABASES["default"] = {"ENGINE": "django_mqlite.sqlite3", "NAME": BASE_DIR / "d
         before = rows(walk)
 
         follow(walk, "postgresql.md", "before-move")
-        file = (tmp_path / "db.sqlite3").read_bytes()
+        walk.evaluate("print(Order.objects.update(customer='A' * 101))")  # only SQLite allows it
         walk.append(
             "shop/settings.py",
             'DATABASES |= {"sqlite": DATABASES["default"], "default": SERVER}\n'
             'DATABASE_ROUTERS = []\nMQLITE.pop("DATABASE", None)\n',
         )
         walk.append("move_rows.py", script.replace("--from=sqlite", f"--from={alias}"))
+        with pytest.raises(AssertionError, match="value too long"):
+            follow(walk, "postgresql.md", "import move_rows")
+        walk.evaluate("print(Order.objects.using('sqlite').update(customer='Ada'))")
+        file = (tmp_path / "db.sqlite3").read_bytes()
         follow(walk, "postgresql.md", "import move_rows")
         walk.append("shop/settings.py", 'DATABASES = {"default": SERVER}\n')
 
         assert rows(walk) == before
         assert (tmp_path / "db.sqlite3").read_bytes() == file
+        assert not (tmp_path / "move_rows.py").exists()
         walk.manage("mqlite", "doctor")
         assert walk.evaluate("print(Order.objects.create(customer='Alan').pk)") == "2"
         assert work(walk) == ["Ada", "Alan"]

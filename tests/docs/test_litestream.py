@@ -17,6 +17,7 @@ import yaml
 
 from django_mqlite.checks import doctor
 from django_mqlite.monitoring.health import project as project_rules
+from django_mqlite.queue.upkeep.storage import has_litestream
 from tests.support.pages import blocks_of, calls_of
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
@@ -117,22 +118,22 @@ def test_restored_replica_is_drained_and_replicated_again(database, recipe):
         recipe.wait_replicated([lost.pk])
 
 
-def test_workers_checkpoints_leave_the_replica_complete(database, recipe, set_constants):
+def test_replica_is_complete_beside_a_worker_that_would_make_checkpoints(
+    database, recipe, set_constants
+):
     set_constants({"worker.upkeep.checkpoints.INTERVAL": 0.01})
     database.queue("waiting")
     worker, ids = database.start("--queues=jobs").wait_ready(), []
 
-    for _ in range(2):  # the second time, Litestream finds that the WAL has been restarted
+    for _ in range(2):
+        ids += database.enqueue_many("waiting", 1)
+        worker.wait_looks(10)
         with recipe.replicating():
+            assert wait_until(lambda: has_litestream(ALIAS), "Litestream's directory")
             for _ in range(4):
                 ids += database.enqueue_many("waiting", 30, "x" * 50_000)
                 recipe.wait_replicated(ids)
-        for _ in range(2):
-            ids += database.enqueue_many("waiting", 1)
-            worker.wait_looks(10)
 
-    with recipe.replicating():
-        recipe.wait_replicated(ids)
     worker.stop()
     recipe.restore()
     assert (database.is_sound(), database.left()) == (True, len(ids))

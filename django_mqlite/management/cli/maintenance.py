@@ -4,6 +4,8 @@ from argparse import ArgumentParser
 from functools import partial
 from pathlib import Path
 
+from django.db import DEFAULT_DB_ALIAS
+
 from django_mqlite.operations.database_file import (
     BACKUP_ADVICE,
     VACUUM_ADVICE,
@@ -14,6 +16,7 @@ from django_mqlite.operations.database_file import (
 )
 from django_mqlite.operations.move import Move
 from django_mqlite.routers import queue_alias
+from django_mqlite.transactions.notifier import database_path
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import Output, cell
@@ -28,6 +31,11 @@ def _backup(options: Options, output: Output) -> None:
     size = require_file(using, BACKUP_ADVICE).size
     with output.progress("bytes", size) as update:
         written = back_up(using, path, lambda done, total: update(size * done // (total or 1)))
+    if using != DEFAULT_DB_ALIAS and not options["database"] and database_path(DEFAULT_DB_ALIAS):
+        output.note(
+            f"This backup has only the queue's database, {using!r}. For your own rows, also run "
+            "the command with --database default."
+        )
     output.answer(
         {"path": str(path), "bytes": written}, f"{cell(path)} written: {written:,} bytes."
     )
@@ -74,8 +82,8 @@ def _move(options: Options, output: Output) -> None:
         counts = move.run(update)
     text = [
         *(f"{table}: {count:,}" for table, count in counts.items()),
-        f"All rows are in {target!r}, verified by counts and hashes.",
-        f"{source!r} is unchanged. Restart the project only with the queue in {target!r}.",
+        f"All rows of the queue are in {target!r}, verified by counts and hashes.",
+        f"{source!r} is unchanged. Never start a worker on it: it would run the same tasks again.",
     ]
     output.answer({"from": source, "to": target, "rows": counts}, "\n".join(text))
 

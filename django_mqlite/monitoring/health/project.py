@@ -13,6 +13,7 @@ from ...queue.upkeep.storage import (
     DatabaseFile,
     DatabaseServer,
     disk_free,
+    has_litestream,
     mounted_file,
     oldest_transaction,
     wal_bytes,
@@ -20,7 +21,6 @@ from ...queue.upkeep.storage import (
 from ...sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
 from ...sqlite3.options import asks_for_wal
 from ...transactions import ids
-from ...transactions.notifier import database_path
 from ...utils.formatting import format_duration
 from .survey import Survey, Symptom
 
@@ -74,10 +74,7 @@ def large_wal(survey: Survey) -> Iterator[Symptom]:
             "A long read transaction prevents checkpoints: end long transactions and close unused "
             "shells."
         )
-        # Litestream's tables would prove less than its directory: every restored copy has them.
-        names = (path, path.resolve()) if (path := database_path(survey.using)) else ()
-        is_replicated = any(name.with_name(f".{name.name}-litestream").is_dir() for name in names)
-        yield Symptom(text, LITESTREAM_ADVICE if is_replicated else advice)
+        yield Symptom(text, LITESTREAM_ADVICE if has_litestream(survey.using) else advice)
 
 
 def file_is_mounted(survey: Survey) -> Iterator[Symptom]:

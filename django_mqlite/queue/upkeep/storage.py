@@ -99,6 +99,13 @@ def wal_bytes(using: str) -> int | None:
         return 0
 
 
+def has_litestream(using: str) -> bool:
+    """Return whether Litestream replicates the file, and therefore makes its checkpoints."""
+    # Litestream's tables would prove less than its directory: every restored copy has them.
+    names = (path, path.resolve()) if (path := database_path(using)) else ()
+    return any(name.with_name(f".{name.name}-litestream").is_dir() for name in names)
+
+
 def mounted_file(using: str) -> Path | None:
     """Return the database's file if it is mounted into a container without its directory."""
     path = database_path(using)

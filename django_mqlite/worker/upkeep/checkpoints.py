@@ -1,68 +1,82 @@
 """Copy new commits from SQLite's WAL into the database file.
 
 SQLite itself does so only after 1,000 pages, or when the last connection closes. A worker keeps its
-connection open, so on a quiet site the file would be days behind.
+connections open, so on a quiet site the file would be days behind.
 """
 
-import math
 import time
 from contextlib import closing, suppress
+from pathlib import Path
 from typing import Any
 
 from django.db import Error, connections
 
+from ...queue.upkeep.storage import has_litestream
+from ...sqlite3.project import wal_databases
 from ...store import for_connection
-from ...transactions.notifier import database_path
+from ...transactions.notifier import database_path, sidecar
 
 INTERVAL = 2.0
 """Seconds between two checks for new commits."""
 
 
 class Checkpoints:
-    """Make a checkpoint after any commit, except this worker's own heartbeats and sweeps."""
+    """Make a checkpoint after any commit, except this worker's own heartbeats and sweeps.
+
+    That covers the queue's database, and the project's other databases in WAL mode.
+    """
 
     def __init__(self, using: str) -> None:
         self._using = using
-        self._check_at = time.monotonic() + INTERVAL if database_path(using) else math.inf
-        self._version: int | None = None
-        self._due_at, self._retry_in = math.inf, INTERVAL
+        paths = wal_databases()
+        if own := database_path(using):
+            paths = {alias: path for alias, path in paths.items() if path != own} | {using: own}
+        self._wals = {alias: sidecar(path, "-wal") for alias, path in paths.items()}
+        self._copied: dict[str, int] = {}
+        self._check_at = time.monotonic() + INTERVAL
 
     def record_write(self) -> None:
         """Note a commit of this connection, which does not change its `data_version`."""
-        self._version = None
+        self._copied.pop(self._using, None)
 
     def poll(self) -> None:
-        """Make a checkpoint if one is due. A reader can delay it, so it is retried with backoff."""
+        """Make the checkpoints that are due, and repeat those that a reader has cut short."""
         if (now := time.monotonic()) < self._check_at:
             return
         self._check_at = now + INTERVAL
-        connection = connections[self._using]
-        with suppress(Error), connection.wrap_database_errors:  # the next write reports it
-            known, self._version = self._version, for_connection(connection).storage.data_version()
-            if self._version != known:
-                self._due_at, self._retry_in = now, INTERVAL
-            if now >= self._due_at:
-                self._due_at, self._retry_in = now + self._retry_in, self._retry_in * 2
-                if checkpoint(self._using):
-                    self._due_at = math.inf
+        for alias, wal in self._wals.items():
+            with suppress(Error, OSError):  # there is no WAL, or the next write reports the error
+                version = self._version_of(alias, wal)
+                if version != self._copied.get(alias) and checkpoint(alias):
+                    self._copied[alias] = version
+
+    def _version_of(self, alias: str, wal: Path) -> int:
+        """Return a number that a commit changes, without keeping another database open."""
+        if alias != self._using:
+            return wal.stat().st_mtime_ns
+        with (connection := connections[alias]).wrap_database_errors:
+            return for_connection(connection).storage.data_version()
 
 
 def checkpoint(using: str) -> bool:
-    """Make a passive checkpoint, which blocks nobody; return whether nothing is left to copy.
+    """Make a passive checkpoint, which blocks nobody; return whether nothing is left to do.
 
     The WAL-reset bug needs a writer that restarts the WAL while a checkpoint begins. An open read
     transaction rules that out: if it uses the WAL, no writer can restart it, and if it uses only
     the file, the checkpoint changes nothing.
     """
-    driver = connections[using].connection
-    is_wal = _pragma(driver, "journal_mode") == ("wal",)
-    if not is_wal or _pragma(driver, "wal_autocheckpoint") == (0,):  # the project makes its own
+    if has_litestream(using):
         return True
-    with closing(connections.create_connection(using)) as reader:
-        reader.ensure_connection()  # raises if the WAL has been removed
+    copier, reader = connections.create_connection(using), connections.create_connection(using)
+    with closing(copier), closing(reader), copier.wrap_database_errors:
+        copier.ensure_connection()  # raises if the WAL has been removed
+        is_wal = _pragma(copier.connection, "journal_mode") == ("wal",)
+        if not is_wal or _pragma(copier.connection, "wal_autocheckpoint") == (0,):
+            return True
+        reader.ensure_connection()
         reader.connection.execute("BEGIN")
         _pragma(reader.connection, "schema_version")
-        is_busy, frames, copied = _pragma(driver, "wal_checkpoint(PASSIVE)")
+        is_busy, frames, copied = _pragma(copier.connection, "wal_checkpoint(PASSIVE)")
     return not is_busy and frames == copied
 
 

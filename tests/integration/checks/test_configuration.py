@@ -139,6 +139,12 @@ def test_other_migrations_in_the_queues_database_are_reported(
     assert ("mqlite.W057" in messages()) == is_reported
 
 
+def test_router_that_has_no_database_to_reserve_is_an_error(settings):
+    settings.DATABASE_ROUTERS = [MqliteOnlyRouter()]
+
+    assert "needs MQLITE['DATABASE']" in messages()["mqlite.E001"].msg
+
+
 def test_invalid_setting_is_reported_in_a_project_with_the_router(settings):
     settings.DATABASE_ROUTERS = [MqliteRouter()]
     settings.MQLITE = {"DATABASE": "nowhere"}

@@ -3,6 +3,7 @@
 import sqlite3
 import subprocess
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -10,6 +11,7 @@ import pytest
 from django.db import OperationalError, connections
 
 from django_mqlite.conf import sqlite_options
+from django_mqlite.sqlite3.project import wal_databases
 from django_mqlite.worker.upkeep import checkpoints
 from django_mqlite.worker.upkeep.checkpoints import INTERVAL, Checkpoints, checkpoint
 from tests.support import engines
@@ -45,20 +47,26 @@ def site(worker, path):
 
 
 @pytest.fixture
-def polls(worker, monkeypatch):
-    """Poll with a clock of its own; `run()` returns the number of checkpoints in that time."""
+def poller(worker, monkeypatch):
+    """Return a worker's polls, as a function that counts its checkpoints in some seconds."""
     now, made = [0.0], Mock(wraps=checkpoint)
     monkeypatch.setattr(checkpoints, "time", SimpleNamespace(monotonic=lambda: now[0]))
     monkeypatch.setattr(checkpoints, "checkpoint", made)
 
-    def run(seconds):
+    def run(subject, seconds):
         made.reset_mock()
         for _ in range(int(seconds)):
             now[0] += 1
             subject.poll()
         return made.call_count
 
-    subject = Checkpoints("shop")
+    monkeypatch.setattr(checkpoints, "wal_databases", lambda: {"shop": wal_databases()["shop"]})
+    return lambda using: partial(run, Checkpoints(using))
+
+
+@pytest.fixture
+def polls(poller):
+    run = poller("shop")
     assert run(INTERVAL) == 1  # for the commits before the start
     return run
 
@@ -85,25 +93,42 @@ def test_commit_is_copied_once(subprocesses, polls, site, path):
     assert (polls(INTERVAL), in_file(path), polls(3_600)) == (1, 1, 0)
 
 
-def test_checkpoint_is_retried_with_backoff_while_a_reader_prevents_it(polls, site, worker, path):
+def test_checkpoint_that_a_reader_cuts_short_is_repeated(subprocesses, polls, site, worker, path):
+    order(site)
     with closing(worker.Database.connect(path, isolation_level=None)) as reader:
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM orders").fetchall()
         order(site)
 
-        assert polls(3_600) == 11
+        assert polls(10 * INTERVAL) == 10
 
-    assert polls(36_000) == 1
+    assert (polls(INTERVAL), in_file(path), polls(3_600)) == (1, 2, 0)
 
 
-@pytest.mark.parametrize("pragma", ["journal_mode = DELETE", "wal_autocheckpoint = 0"])
-def test_project_that_has_turned_checkpoints_off_gets_none(worker, path, pragma):
-    engines.execute(worker, f"PRAGMA {pragma}")
-    engines.execute(worker, "INSERT INTO orders VALUES (1)")
-    worker.connection.set_trace_callback((statements := []).append)
+def test_other_database_is_copied_but_not_kept_open(
+    subprocesses, poller, site, worker, path, monkeypatch
+):
+    monkeypatch.setattr(checkpoints, "database_path", lambda using: None)  # as on PostgreSQL
+    run = poller("default")
+    order(site)
+
+    assert (run(INTERVAL), in_file(path), run(3_600)) == (1, 1, 0)
+    worker.close()
+    site.close()
+    assert (run(3_600), [file.name for file in path.parent.glob("shop*")]) == (0, [path.name])
+
+
+@pytest.mark.parametrize("owner", ["project", "Litestream"])
+def test_checkpoints_are_left_to_whoever_controls_them(worker, site, path, owner):
+    if owner == "project":
+        worker.settings_dict["OPTIONS"] = {"init_command": "PRAGMA wal_autocheckpoint = 0"}
+    else:
+        path.with_name(f".{path.name}-litestream").mkdir()
+    order(site)
+    changed_at = path.stat().st_mtime_ns
 
     assert checkpoint("shop")
-    assert "wal_checkpoint" not in "".join(statements)
+    assert path.stat().st_mtime_ns == changed_at
 
 
 def test_checkpoint_neither_waits_for_a_writer_nor_blocks_one(worker, site):
@@ -142,7 +167,7 @@ def test_removed_wal_is_not_written_into_the_file(worker, site, path):
     changed_at = path.stat().st_mtime_ns
     path.with_name(f"{path.name}-wal").unlink()
 
-    with pytest.raises((OperationalError, worker.Database.OperationalError), match="removed"):
+    with pytest.raises(OperationalError, match="removed"):
         checkpoint("shop")
 
     assert path.stat().st_mtime_ns == changed_at
