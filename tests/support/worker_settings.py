@@ -30,10 +30,7 @@ if "MQLITE_TEST_PROXY_PORT" in os.environ:
 if "MQLITE_TEST_ROLE" in os.environ:
     DATABASES["default"]["USER"] = os.environ["MQLITE_TEST_ROLE"]
 if "MQLITE_TEST_MOVE_FROM" in os.environ:
-    DATABASES = {
-        "default": {"ENGINE": OWN_ENGINE, "NAME": os.environ["MQLITE_TEST_MOVE_FROM"]},
-        "postgres": DATABASES["default"],
-    }
+    DATABASES["sqlite"] = {"ENGINE": OWN_ENGINE, "NAME": os.environ["MQLITE_TEST_MOVE_FROM"]}
 DEBUG = "MQLITE_TEST_DEBUG" in os.environ
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]
