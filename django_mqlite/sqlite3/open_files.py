@@ -16,7 +16,7 @@ from .paths import SUFFIXES
 
 Identity = tuple[int, int]
 
-NOT_WRITTEN = "This connection can no longer write"
+NOT_WRITTEN = "Recent commits may be lost, and this connection can no longer write"
 MAY_BE_LOST = "This connection's last commit may be lost"
 NOT_OPENED = "No connection can be opened until the process's others are closed"
 

@@ -176,7 +176,6 @@ def test_removed_wal_is_not_written_into_the_file(worker, site, path):
 @pytest.fixture
 def quick(set_constants):
     set_constants({"worker.upkeep.checkpoints.INTERVAL": 0.05})
-    set_constants({"worker.upkeep.registry.WRITE_INTERVAL": 0.1})
 
 
 @pytest.mark.parametrize("command", ["runworker", "runreaper"])
@@ -192,11 +191,13 @@ def test_orders_of_a_quiet_site_survive_the_loss_of_the_wal(database, command, q
     for suffix in ("-wal", "-shm"):  # as `git clean` does
         database.path.with_name(f"{database.path.name}{suffix}").unlink()
 
-    assert worker.exit_code() == 1
+    worker.wait_said("commits may be lost")
+    worker.kill()
     assert (database.scalar("SELECT count(*) FROM orders"), database.is_sound()) == (10, True)
 
 
-def test_workers_own_outcomes_are_copied_but_not_its_heartbeats(database, quick):
+def test_workers_own_outcomes_are_copied_but_not_its_heartbeats(database, quick, set_constants):
+    set_constants({"worker.upkeep.registry.WRITE_INTERVAL": 0.1})
     heartbeat = "SELECT value FROM mqlite_meta WHERE key LIKE 'worker:%'"
     messages = "SELECT count(*) FROM mqlite_messages"
     database.queue("jobs")
