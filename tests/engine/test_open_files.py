@@ -266,7 +266,7 @@ def test_commit_statement_is_refused_once_the_wal_is_removed(shop, path):
     save(shop)
     Path(f"{path}-wal").unlink()
 
-    with pytest.raises(OperationalError, match="commits may be lost.* can no longer write"):
+    with pytest.raises(OperationalError, match=r"commits may be lost.* can no longer write"):
         execute(shop, "COMMIT")
 
 
