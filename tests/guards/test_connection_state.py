@@ -29,8 +29,8 @@ WRAPPER = re.compile(r"(self\._)?(\w+_)?connection|connections\[.*\]|outer|.*\.d
 OTHER_CONNECTIONS = ("sqlite3/connection.py", "mail/sending.py", "celery/transport.py")
 """The files in which `connection` belongs to a driver, to smtplib or to kombu."""
 
-FOREIGN = {"search_path_set_schemas", "engine", "is_open"}
-"""An attribute of django-tenants, and those of the wrapper classes of drain()."""
+FOREIGN = {"search_path_set_schemas", "closeall", "engine", "is_open"}
+"""Attributes of django-tenants, of django-db-geventpool, and of the wrapper classes of drain()."""
 
 
 @cache

@@ -212,10 +212,7 @@ DETAILS = {
 
         To move a queue that has its own database, list MqliteOnlyRouter first in DATABASE_ROUTERS,
         and set MQLITE['DATABASE'] to the target's alias. Then migrate the target, and pass the old
-        alias to --from. Update the setting again if you rename the alias after the move. If the
-        target is your existing default database, it has recorded the queue's migrations without
-        running them: undo that first with `migrate django_mqlite zero --fake`, unless its --plan
-        includes your own migrations.
+        alias to --from. Update the setting again if you rename the alias after the move.
 
         If the move fails, fix the reported cause and run the command again. Until it succeeds,
         every queue operation on the target raises MoveUnfinished. Two queues cannot be merged, so

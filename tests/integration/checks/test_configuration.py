@@ -16,6 +16,7 @@ from django.db import OperationalError, connection, connections, models, router
 
 from django_mqlite import handlers
 from django_mqlite.checks import drift, sqlite
+from django_mqlite.checks.settings import check_other_migrations
 from django_mqlite.handlers import Handler
 from django_mqlite.routers import MqliteOnlyRouter, MqliteRouter
 from django_mqlite.sqlite3.base import DatabaseWrapper as SQLiteWrapper
@@ -136,7 +137,7 @@ def test_other_migrations_in_the_queues_database_are_reported(
     allowed = {label for label in labels if router.allow_migrate(database, label)}
 
     assert allowed == {"django_mqlite", *migrated}
-    assert ("mqlite.W057" in messages()) == is_reported
+    assert [message.id for message in check_other_migrations()] == ["mqlite.W057"] * is_reported
 
 
 def test_router_that_has_no_database_to_reserve_is_an_error(settings):

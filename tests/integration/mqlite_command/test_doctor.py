@@ -169,7 +169,7 @@ def test_large_wal_under_litestream_is_not_blamed_on_a_shell(
     (tmp_path / directory).mkdir()
     file = replace(storage_module.storage("default"), path=tmp_path / "db.sqlite3", wal_size=2**28)
     monkeypatch.setattr(doctor, "storage", lambda using: file)
-    monkeypatch.setattr(project_rules, "database_path", lambda using: file.path)
+    monkeypatch.setattr(storage_module, "database_path", lambda using: file.path)
     monkeypatch.setattr(project_rules, "wal_bytes", lambda using: file.wal_size)
 
     (finding,) = doctor.diagnose("default", thorough=False).findings

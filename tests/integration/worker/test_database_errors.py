@@ -156,10 +156,8 @@ def test_process_whose_file_is_taken_away_logs_that_and_exits(database, command,
     take_away(Path(f"{database.path}{suffix}"), database.beside)
 
     assert worker.exit_code() == 1
-    assert (
-        f"queue.sqlite3{suffix} was replaced or removed, so recent commits may be lost"
-        in worker.output
-    )
+    assert f"queue.sqlite3{suffix} was replaced or removed" in worker.output
+    assert "so recent commits may be lost" in worker.output
     assert "Traceback" not in worker.output
 
 
