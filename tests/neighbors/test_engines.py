@@ -44,3 +44,7 @@ def test_default_gevent_pool_is_enough_for_processes_and_reported_for_threads(pr
 
     assert "mqlite.W023" in project.run("manage.py", "runworker", "--burst")
     assert "mqlite.W023" not in project.visit("engines", "--pool=processes", "--processes=3")
+
+
+def test_default_gevent_pool_is_enough_for_celerys_default_pool(project):
+    test_every_task_runs_once(project, {"ENGINE": GEVENT_POOL}, WORKERS["celery"])
