@@ -40,6 +40,7 @@ ROOT_URLCONF = "shop.urls"
 STATIC_URL = "static/"
 INSTALLED_APPS = ["django.contrib.staticfiles", "django_mqlite", "shop"]
 DATABASES = {"default": {"ENGINE": "django_mqlite.sqlite3", "NAME": "db.sqlite3"}}
+TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}]
 MQLITE = {"QUEUES": {"mail": {}, "default": {}}}
 """,
     "shop/__init__.py": "",
@@ -47,6 +48,7 @@ MQLITE = {"QUEUES": {"mail": {}, "default": {}}}
     "shop/handlers.py": """
 import time
 from pathlib import Path
+from django.template.loader import render_to_string
 from django_mqlite import handler
 from .models import VERSION
 
@@ -54,6 +56,8 @@ from .models import VERSION
 @handler("default", timeout=0.1)
 def handle(message):
     print("handling with", VERSION, flush=True)
+    if message.data == "render":
+        print(render_to_string("mail.txt"), flush=True)
     if message.data == "hang" and message.delivery_count == 1:
         time.sleep(600)
     while message.data == "wait" and not Path("go-on").exists():
@@ -314,6 +318,20 @@ def test_worker_starts_after_migrate_and_stops_on_term(project):
     project.popen.terminate()
 
     assert project.exit_code() == 0
+
+
+def test_worker_renders_an_edited_template_without_a_restart(project):
+    template = project.directory / "shop" / "templates" / "mail.txt"
+    template.parent.mkdir()
+    template.write_text("old template")
+    project.start()
+    project.wait_for_version("first", "render")
+    project.wait_for("old template")
+
+    template.write_text("new template")
+
+    wait_until(lambda: project.get("render") and "new template" in project.output, "the new text")
+    assert project.output.count(" serves ") == 1
 
 
 @pytest.mark.exhaustive
