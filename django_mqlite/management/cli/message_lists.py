@@ -7,11 +7,10 @@ from django.db.models import Q
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.find import PARTS
 from django_mqlite.monitoring.inspection.plain_states import (
+    LISTED_STATES,
     WAITING,
     attach_waits,
     page_of,
-    plain_condition,
-    waiting_parts,
 )
 from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
@@ -24,7 +23,6 @@ from django_mqlite.utils.validation import optional_error_class
 
 from ..terminal.arguments import (
     ERROR_CLASS,
-    LISTED_STATES,
     TASK,
     Options,
     Subcommand,
@@ -72,14 +70,11 @@ def _page(options: Options) -> Page:
     condition = Q(error_class=error_class) if error_class else Q()
     condition &= runs_condition(runs) if runs else Q()
     paging = {"limit": options["limit"], "after": options["after"]}
-    is_indexed = state == WAITING or (not state and runs not in (None, ALL_RUNS))
-    if is_indexed and not (options["group"] or options["task"] or options["search"]):
+    is_searched = state or options["group"] or options["task"] or options["search"]
+    if runs not in (None, ALL_RUNS) and not is_searched:  # an index serves it
         if options["queue"]:
             condition &= Q(queue=Queue.objects.db_manager(stored.db).named(options["queue"]).name)
-        rows = stored.filter(condition).order_by("-pk")
-        return page_of(waiting_parts(rows) if state else [rows], **paging)
-    if state == WAITING:
-        state, condition = None, condition & plain_condition(WAITING)
+        return page_of([stored.filter(condition).order_by("-pk")], **paging)
     return messages.find(
         queue=options["queue"],
         state=state,

@@ -14,6 +14,7 @@ from django.db import connections
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.plain_states import LISTED_STATES, WAITING, stored_state
 from django_mqlite.operations.dead_letters import per_second
 from django_mqlite.queue.support import message_ids
 from django_mqlite.queue.support.task_names import task_path
@@ -119,21 +120,10 @@ def stored_name(text: str) -> str:
     return next((stored for stored, shown in NAMES.items() if shown == text), text)
 
 
-STATE_NAMES = {
-    "ready": State.ACTIVE,
-    "running": State.LOCKED,
-    "waiting": State.DEFERRED,
-    "successful": State.COMPLETED,
-    "failed": State.DEAD_LETTERED,
-    "dead": State.DEAD_LETTERED,
-}
-LISTED_STATES = "ready, running, retrying, scheduled, waiting, blocked, completed, failed"
-
-
 def state(text: str, known: str = LISTED_STATES) -> State:
     """Return a state by its stored name, or by its name in the output, the admin or Django."""
     try:
-        return STATE_NAMES.get(text.lower()) or State(text.lower().replace("-", "_"))
+        return State.DEFERRED if text.lower() == WAITING else stored_state(text)
     except ValueError:
         raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
 

@@ -36,7 +36,15 @@ from ..store.find import find_store
 from ..store.find.lists import LAST_CHARACTER, MAIL_SECTION, Criteria, FrequentSubject, PageCursor
 from ..store.queue_counts import queue_counts_store
 from .explain.message import explain
-from .plain_states import IS_RETRY
+from .plain_states import (
+    IS_RETRY,
+    LISTED_STATES,
+    WAITING,
+    page_of,
+    plain_condition,
+    stored_state,
+    waiting_parts,
+)
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -75,6 +83,16 @@ def _optional_state(state: Any) -> str | None:
     if state is not None and not (isinstance(state, str) and state in set(State)):
         raise ValueError(f"state must be one of {', '.join(State)}, not {safe_repr(state)}")
     return state
+
+
+def _searched_state(state: Any) -> str | None:
+    """Return None, a stored state, WAITING or a key of PARTS; raise ValueError for other values."""
+    if state is None:
+        return None
+    if isinstance(state, str):
+        with suppress(ValueError):
+            return state.lower() if state.lower() in (*PARTS, WAITING) else stored_state(state)
+    raise ValueError(f"state must be one of {LISTED_STATES}, not {safe_repr(state)}")
 
 
 def without_index(matching: models.QuerySet[M]) -> models.QuerySet[M]:
@@ -189,8 +207,9 @@ class FindOperations(Operations[M]):
     ) -> Page:
         """Search for messages and return one page of their ids.
 
-        `state` may also be "retrying" (scheduled after a failed delivery) or "blocked" (active, but
-        behind another message of its group), without a group and a text.
+        `state` is a stored state, or a name that `mqlite list --state` accepts, such as "running".
+        "retrying" (scheduled after a failed delivery) and "blocked" (active, but behind another
+        message of its group) cannot be combined with a group or a text.
         `task` is a Task, its path or its short name. `text` is a sequence number, a message id, a
         correlation id, a task's short name or the beginning of a subject (case-sensitive). `since`
         and `until` are datetimes: the messages enqueued from one up to the other, in the
@@ -214,11 +233,8 @@ class FindOperations(Operations[M]):
         Raises QueueNotFound, and ValueError for an invalid state, task or position.
         """
         limit = checked_integer(limit, "limit")
-        if isinstance(state, str) and state in PARTS:
-            if group is not None or text:
-                raise ValueError(f"state {state!r} cannot be combined with a group or a text")
-        else:
-            state = _optional_state(state)
+        if (state := _searched_state(state)) in PARTS and (group is not None or text):
+            raise ValueError(f"state {state!r} cannot be combined with a group or a text")
         queue = optional_text(queue, "queue")
         group = optional_text(group, "group")
         _check_search_text(text, "text")
@@ -229,6 +245,12 @@ class FindOperations(Operations[M]):
         if queue is not None:
             require_queue(connection, queue)
         first, end = self.ids_enqueued(since, until)
+        if state == WAITING:
+            rows = self.using(self.database) if among is None else among
+            if not (group or task or text or containing or since or until):  # indexes serve it
+                parts = waiting_parts(rows if queue is None else rows.filter(queue=queue))
+                return page_of(parts, limit=limit, after=after)
+            state, among = None, rows.filter(plain_condition(WAITING))
         path, named = task_path(connection, task), searched_tasks(connection, text)
         if path and text:
             among = (self.all() if among is None else among).filter(of_task(path))
@@ -275,11 +297,11 @@ class FindOperations(Operations[M]):
     ) -> Page:
         """Return a page. For frequent subjects, the first page chooses the list of the filters."""
         text, tasks = criteria.text, criteria.tasks
-        page_of = partial(self._page, containing=containing, limit=limit)
+        read = partial(self._page, containing=containing, limit=limit)
         if (text or tasks) and isinstance(after, str) and after.startswith(BY_FILTERS):
             condition = text_condition(text, tasks) if text else of_task(tasks[0])
             among = (self.using(self.database) if among is None else among).filter(condition)
-            page = page_of(criteria._replace(text=None, tasks=()), among=among, after=after[1:])
+            page = read(criteria._replace(text=None, tasks=()), among=among, after=after[1:])
             return replace(page, next=page.next and BY_FILTERS + page.next)
         position, store = _parse_position(after), find_store(self.connection)
         try:
@@ -287,11 +309,11 @@ class FindOperations(Operations[M]):
                 return self._search(criteria, containing, among, limit=limit, position=position)
             ids, following = store.find(criteria, limit=limit, position=position)
         except FrequentSubject as frequent:
-            by_filters = partial(page_of, criteria, after=f"{BY_FILTERS}0-0")
+            by_filters = partial(read, criteria, after=f"{BY_FILTERS}0-0")
             page = by_filters(containing="", among=None)
             if page.searched and frequent.is_dense:
                 # The matches are older, such as the results of a task that no longer runs.
-                return page_of(criteria._replace(is_bounded=False), among=among, after=None)
+                return read(criteria._replace(is_bounded=False), among=among, after=None)
             return by_filters(among=among) if containing or among is not None else page
         return Page(ids=tuple(ids), next=_format_position(following))
 

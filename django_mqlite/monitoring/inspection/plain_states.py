@@ -19,6 +19,15 @@ if TYPE_CHECKING:
 WAITING, NOT_DUE = "waiting", "not_due"
 """The values of the filters for the messages that are shown as waiting, and as scheduled."""
 
+STATE_NAMES = {
+    "ready": State.ACTIVE,
+    "running": State.LOCKED,
+    "successful": State.COMPLETED,
+    "failed": State.DEAD_LETTERED,
+    "dead": State.DEAD_LETTERED,
+}
+LISTED_STATES = "ready, running, retrying, scheduled, waiting, blocked, completed, failed"
+
 IS_RETRY = Q(delivery_count__gt=0) | Q(reply_to=CELERY_RETRY)
 """The scheduled messages that are shown as retrying. Celery's retry() sends a new message."""
 
@@ -56,6 +65,11 @@ def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCou
         )
         for stats in queues
     }
+
+
+def stored_state(name: str) -> State:
+    """Return a state by its stored name, or its name in the admin or Django. Raises ValueError."""
+    return STATE_NAMES.get(name.lower()) or State(name.lower().replace("-", "_"))
 
 
 def plain_condition(state: str) -> Q:

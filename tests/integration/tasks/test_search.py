@@ -219,3 +219,21 @@ def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
 
     assert work_of(Message.objects.filter(reply_to="nobody").count) > 3_000
     assert {n: work for n, work in enumerate(map(work_of, searches)) if work > 1_500} == {}
+
+
+@pytest.mark.parametrize(
+    ("names", "stored"),
+    [("ready active READY", "active"), ("running locked", "locked"), ("waiting", "deferred"),
+     ("failed dead dead-lettered", "dead_lettered"), ("successful completed", "completed")],
+)  # fmt: skip
+def test_find_accepts_the_states_of_the_command_line(make_queue, names, stored):
+    make_queue("jobs", retain_completed=60)
+    Message.objects.enqueue_many("jobs", range(5))
+    _, deferred, failed, completed = Message.objects.claim("jobs", limit=4)
+    deferred.defer()
+    failed.reject("Broken")
+    completed.complete()
+
+    pages = [Message.objects.find(queue="jobs", state=name) for name in names.split()]
+
+    assert {page.ids for page in pages} == {(Message.objects.get(state=stored).pk,)}

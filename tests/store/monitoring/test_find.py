@@ -159,7 +159,7 @@ PLACES = ("", "1", "1-", "-1-2", "1-2-3", "9" * 30 + "-1", "a-b")
     ("filters", "error", "text"),
     [
         ({"queue": "job"}, QueueNotFound, "Did you mean 'jobs'"),
-        ({"state": "asleep"}, ValueError, "state must be one of active, locked"),
+        ({"state": "asleep"}, ValueError, "state must be one of ready, running"),
         ({"limit": 0}, ValueError, "limit"),
         *(({"after": place}, ValueError, "after must be the `next` of a page") for place in PLACES),
     ],
