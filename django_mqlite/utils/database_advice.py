@@ -15,9 +15,17 @@ ADVICE = {
     "permission denied": "grant the user access to the queue's tables and functions",
     "read-only": "connect to the primary server, and check `default_transaction_read_only`",
     "was silent": "check the server and the network, and look for a transaction that locks a table",
+    **dict.fromkeys(
+        ("too many clients", "connection slots are reserved"),
+        "increase `max_connections` of the server, or start fewer workers",
+    ),
+    **dict.fromkeys(
+        ("too many connections", "max_client_conn"),
+        "raise the connection limit of the role, database or pooler, or start fewer workers",
+    ),
     "connection": "check that the database server is running and can be reached",
-    "too many clients": "increase `max_connections` of the server, or start fewer workers",
 }
+"""The first fragment that the error contains decides, so the general ones come last."""
 
 
 def advice(error: BaseException) -> str:

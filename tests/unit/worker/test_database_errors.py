@@ -165,5 +165,21 @@ def test_error_of_sqlite_has_its_own_advice(fail, hint, connect):
     assert hint in advice(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("reply", "hint"),
+    [
+        ("sorry, too many clients already", "max_connections"),
+        ("remaining connection slots are reserved for roles with the SUPERUSER", "max_connections"),
+        ('too many connections for role "shop"', "connection limit"),
+        ("no more connections allowed (max_client_conn)", "connection limit"),
+        ("Connection refused", "server is running"),
+    ],
+)
+def test_refused_connection_has_the_advice_of_its_cause(reply, hint):
+    text = f'connection failed: connection to server at "db", port 5432 failed: FATAL:  {reply}'
+
+    assert hint in advice(OperationalError(text))
+
+
 def test_unknown_error_has_general_advice():
     assert advice(OperationalError("something new")) == "see the error"
