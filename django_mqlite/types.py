@@ -286,6 +286,7 @@ class WorkerRecord:
     `succeeded_at`: the time of its last completion, or suspension of a workflow, in each queue.
     `retry_errors`: the class of the last exception for which each Celery task has called retry().
     `receivers`: the slots in which the receivers of a finished call have run for over a second.
+    `timed_out`: the messages whose code is still running after its timeout and the grace period.
     """
 
     worker: str
@@ -311,6 +312,7 @@ class WorkerRecord:
     prefetch: int = 0
     is_stopping: bool = False
     receivers: int = 0
+    timed_out: tuple[int, ...] = ()
 
 
 class LostRun(NamedTuple):
@@ -356,7 +358,7 @@ class TaskWarning(NamedTuple):
 
     def __str__(self) -> str:
         others = f" The same applies to {self.calls - 1:,} more." if self.calls > 1 else ""
-        return f"#{self.id} ({self.task}) {self.text}.{others}"
+        return f"#{self.id} ({self.task or self.queue}) {self.text}.{others}"
 
 
 class RunWait(NamedTuple):

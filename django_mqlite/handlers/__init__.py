@@ -54,6 +54,8 @@ class Handler:
     function: HandlerFunction
     atomic: bool = False
     timeout_ms: int | None = None
+    """None for the timeout of the queue's handler, or else `default_timeout_ms`; 0 for none."""
+    default_timeout_ms: int | None = None
     retries: RetryPolicy = DEFAULT_POLICY
     location: SourceLocation = field(
         default=SourceLocation("?", 0, None), compare=False, repr=False
@@ -66,6 +68,13 @@ class Handler:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "is_async", inspect.iscoroutinefunction(self.function))
+
+    def timeout_among(self, handlers: Mapping[str, "Handler"]) -> int | None:
+        """Return the timeout that applies to this handler, given those of the queues."""
+        if self.timeout_ms is not None:
+            return self.timeout_ms or None
+        of_queue = handlers.get(self.queue)
+        return (of_queue.timeout_ms if of_queue else None) or self.default_timeout_ms
 
     @property
     def path(self) -> str:

@@ -30,16 +30,17 @@ from .store.discard import discard_store
 
 class DiscardOperations(Operations[M]):
     @operation(retries=True, deletes=True)
-    def cancel(self, id: int | str, *, queue: str | None = None) -> bool:
+    def cancel(self, id: int | str, *, queue: str | None = None, if_ready: bool = False) -> bool:
         """Delete a scheduled message that was never delivered; return False for any other.
 
-        With `queue`, messages of other queues are not deleted either.
+        With `queue`, messages of other queues are not deleted either. With `if_ready`, a message
+        that was never delivered is also deleted if it is active.
         """
         queue = optional_text(queue, "queue")
         if (number := sequence_number(self.connection, id, UNFINISHED, queue)) is None:
             return False
         with write_transaction(self.database) as (connection, _):
-            return discard_store(connection).cancel(number, queue=queue)
+            return discard_store(connection).cancel(number, queue=queue, if_ready=bool(if_ready))
 
     acancel = async_twin(cancel)
 

@@ -26,22 +26,25 @@ def within_max_age(interval: float) -> float:
 
 
 def is_live(record: WorkerRecord, *, now: int) -> bool:
-    """Return whether the worker has updated its record recently.
+    """Return whether the worker has updated its record recently, and is not known to be dead.
 
     A record from the future, left by a clock that was set back, does not count either.
     """
-    return abs(now - record.seen_at) <= LIVE_WITHIN_MS
+    if abs(now - record.seen_at) > LIVE_WITHIN_MS:
+        return False
+    identity = identity_of(record)
+    return not (identity.is_here and identity.is_dead(seen_at=record.seen_at))
 
 
 def live_workers(using: str) -> list[WorkerRecord]:
-    """Return the registered workers that have updated their records recently."""
+    """Return the registered workers that are live."""
     return split_by_life(registered_workers(using))[0]
 
 
 def split_by_life(
     workers: Iterable[WorkerRecord],
 ) -> tuple[list[WorkerRecord], list[WorkerRecord]]:
-    """Return the workers that have updated their records recently, and those that have not."""
+    """Return the workers that are live, and those that are not."""
     now = timing.now_ms()
     split: tuple[list[WorkerRecord], list[WorkerRecord]] = ([], [])
     for worker in workers:
@@ -99,6 +102,7 @@ def parse_worker(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
     try:
         known["queues"] = tuple(known["queues"])
         known["unknown_tasks"] = tuple(known.get("unknown_tasks", ()))
+        known["timed_out"] = tuple(known.get("timed_out", ()))
         known["import_errors"] = tuple(map(str, known.get("import_errors", ())))
         record = WorkerRecord(worker=worker, seen_at=seen_at, **known)
     except (KeyError, TypeError):
@@ -111,7 +115,7 @@ def _has_valid_types(record: WorkerRecord) -> bool:
         all(isinstance(queue, str) for queue in record.queues)
         and all(isinstance(getattr(record, name), kind) for name, kind in FIELD_TYPES.items())
         and all(isinstance(slots, int) for slots in record.queue_slots.values())
-        and all(isinstance(at, int) for at in record.succeeded_at.values())
+        and all(isinstance(n, int) for n in (*record.succeeded_at.values(), *record.timed_out))
     )
 
 

@@ -15,7 +15,8 @@ from ..handlers.known_tasks import CallSkipped, Enqueue
 from ..handlers.middleware import without_middleware
 from ..queue.support.base import get_model
 from ..recurrence import Schedule, properties_of
-from ..types import ScheduleRecord
+from ..store import for_connection
+from ..types import ScheduleRecord, State
 from ..utils.engines import engine_of
 from ..utils.foreign_code import call_guarded, get_logger
 from ..utils.sentry import own_sentry_trace
@@ -164,10 +165,18 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
 
 
 def unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) -> str | None:
-    """Return the state of the previous message if it is unfinished."""
-    if not record.last_id:
+    """Return the state of the previous message if it is unfinished.
+
+    One that has timed out counts as running until its code has stopped.
+    """
+    if not (id := record.last_id):
         return None
-    return schedules_store(connection).unfinished_state(record.last_id)
+    if state := schedules_store(connection).unfinished_state(id):
+        return state
+    if all(lease.id != id for lease in for_connection(connection).cancellations.stored()):
+        return None
+    messages = get_model("Message").objects.using(connection.alias)
+    return None if messages.filter(pk=id, dead_letter_reason="Discarded").exists() else State.LOCKED
 
 
 def error_text(error: Exception) -> str:

@@ -2,6 +2,7 @@
 
 A discard replaces a worker's lease with a row of mqlite_meta, which outlives the dead letter. The
 worker renews it, and it is valid until someone ends it. A *follower* must not start before then.
+A worker does the same when it fails an attempt whose code has outlasted its timeout.
 """
 
 import json

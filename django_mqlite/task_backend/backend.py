@@ -96,8 +96,8 @@ class MqliteBackend(BaseTaskBackend):
     """A task backend that uses the project's own database.
 
     enqueue() joins the caller's transaction on that database. OPTIONS: RESULT_TTL, a timedelta or
-    seconds, how long the result of a successful task is kept (7 days); TYPED_ARGUMENTS,
-    STRICT_ARGUMENTS and EAGER, which are off by default.
+    seconds, how long the result of a successful task is kept (7 days); TIMEOUT, the timeout of
+    tasks that set none; TYPED_ARGUMENTS, STRICT_ARGUMENTS and EAGER, which are off by default.
 
     With EAGER, for tests and development, the process that enqueues a call also runs it, after the
     commit, together with any messages ahead of it in its queue. It does not wait for a backoff or
@@ -124,9 +124,17 @@ class MqliteBackend(BaseTaskBackend):
         """RESULT_TTL in milliseconds, 0 to keep no results. Raises ImproperlyConfigured."""
         if "RESULT_TTL" not in self.options:
             return DEFAULT_RESULT_TTL_MS
-        name = f"TASKS[{self.alias!r}]['OPTIONS']['RESULT_TTL']"
+        return self._duration("RESULT_TTL", minimum=0)
+
+    @cached_property
+    def timeout_ms(self) -> int | None:
+        """TIMEOUT in milliseconds, or None. Raises ImproperlyConfigured."""
+        return None if self.options.get("TIMEOUT") is None else self._duration("TIMEOUT", minimum=1)
+
+    def _duration(self, option: str, *, minimum: int) -> int:
+        name = f"TASKS[{self.alias!r}]['OPTIONS'][{option!r}]"
         try:
-            return milliseconds(self.options["RESULT_TTL"], name)
+            return milliseconds(self.options[option], name, minimum=minimum)
         except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(str(error)) from error
 
@@ -309,7 +317,7 @@ class MqliteBackend(BaseTaskBackend):
             properties["first_queue"] = task.queue_name
         if task.run_after is not None:
             properties["run_after"] = aware_time(task.run_after).isoformat()
-        if options.timeout is not None:
+        if options.timeout:
             properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
         encoded = encode_options(task)
         if "timeout" in encoded and options.timeout == _declared(task, "timeout"):

@@ -16,7 +16,7 @@ class SharedOptions(TypedDict, total=False):
     group_id: str | None
     ttl: Duration | None
     unique: bool | str | None
-    timeout: Duration | None
+    timeout: Duration | Literal[False] | None
     debounce: Duration | None
     debounce_max: Duration | None
 

@@ -29,6 +29,9 @@ class Backend(Protocol):
     def result_ttl_ms(self) -> int: ...
 
     @property
+    def timeout_ms(self) -> int | None: ...
+
+    @property
     def served_queues(self) -> set[str]: ...
 
     def flag(self, name: str) -> bool: ...
@@ -70,11 +73,12 @@ def _check_options(backend: Backend) -> Iterator[CheckMessage]:
                 hint=hint,
                 id="mqlite.E005",
             )
-    try:
-        _ = backend.result_ttl_ms
-    except ImproperlyConfigured as error:
-        hint = "Set RESULT_TTL to a timedelta or a number of seconds."
-        yield Error(f"{error}.", hint=hint, id="mqlite.E005")
+    for name, attribute in (("RESULT_TTL", "result_ttl_ms"), ("TIMEOUT", "timeout_ms")):
+        try:
+            getattr(backend, attribute)
+        except ImproperlyConfigured as error:
+            hint = f"Set {name} to a timedelta or a number of seconds."
+            yield Error(f"{error}.", hint=hint, id="mqlite.E005")
     for name in TASK_FLAGS:
         try:
             backend.flag(name)

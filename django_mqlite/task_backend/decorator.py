@@ -2,7 +2,17 @@
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, Unpack, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    Unpack,
+    overload,
+)
 
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff
@@ -33,6 +43,15 @@ class DeclaredOptions(SharedOptions, total=False):
     former_names: list[str] | tuple[str, ...]
 
 
+if TYPE_CHECKING:
+
+    class ContextTask(MqliteTask[P, R]):
+        """A task with `takes_context`. Only a direct call passes the context."""
+
+        def call(self, context: Any, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+        async def acall(self, context: Any, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
+
+
 class _Decorator(Protocol):
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> MqliteTask[P, R]: ...
@@ -44,9 +63,9 @@ class _ContextDecorator(Protocol):
     @overload
     def __call__(
         self, function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], /
-    ) -> MqliteTask[P, R]: ...
+    ) -> "ContextTask[P, R]": ...
     @overload
-    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> MqliteTask[P, R]: ...
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> "ContextTask[P, R]": ...
 
 
 @overload

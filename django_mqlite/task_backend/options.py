@@ -45,7 +45,7 @@ class TaskOptions:
     message_id: str | None = None
     ttl: Duration | None = None
     unique: bool | str | None = None
-    timeout: Duration | None = None
+    timeout: Duration | Literal[False] | None = None
     retry_on: ExceptionClasses | None = None
     give_up_on: ExceptionClasses | None = None
     atomic: bool | None = None
@@ -77,7 +77,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     group_id: str | None = None,
     ttl: Duration | None = None,
     unique: bool | str | None = None,
-    timeout: Duration | None = None,
+    timeout: Duration | Literal[False] | None = None,
     atomic: bool | None = None,
     schedulable: bool = False,
     limit_key: str | None = None,
@@ -100,7 +100,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     its result and stores nothing. Pass True, or a format string for the arguments, such as
     "report-{0}" or "report-{customer}".
     `timeout`: a timedelta or seconds; an attempt that takes longer fails, as with @handler. It
-    replaces the timeout of the queue's handler.
+    replaces the timeout of the queue's handler and the backend's TIMEOUT; False means none.
     `atomic`: run the task and store its result in one transaction on the queue's database. Not for
     async tasks.
     `schedulable`: let users of the admin create recurring schedules for the task.
@@ -175,7 +175,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     message_id: str | None = None
     ttl: Duration | None = None
     unique: bool | str | None = None
-    timeout: Duration | None = None
+    timeout: Duration | Literal[False] | None = None
     limit_key: str | Literal[False] | None = None
     debounce: Duration | None = None
     debounce_max: Duration | None = None
@@ -191,7 +191,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
         Task.__post_init__(self)  # super() fails: slots=True replaces this class
         for name in DURATIONS:
             value = getattr(self, name)
-            if value is not None:  # normalized, because tasks are compared
+            if _is_duration(name, value):  # normalized, because tasks are compared
                 duration = timedelta(milliseconds=milliseconds(value, name))
                 object.__setattr__(self, name, duration)
 
@@ -292,6 +292,10 @@ if not TYPE_CHECKING:  # a frozen dataclass cannot define these in its body
     MqliteTask.__init__ = refuses_foreign_options("@task")(MqliteTask.__init__)
 
 
+def _is_duration(name: str, value: object) -> bool:
+    return name in DURATIONS and value is not None and not (name == "timeout" and value is False)
+
+
 def _run_after(value: datetime | Duration) -> datetime | None:
     if isinstance(value, datetime):
         return value
@@ -316,7 +320,7 @@ def _overrides(options: dict[str, Any]) -> dict[str, Any]:
 def encode_options(task: AnyTask) -> dict[str, Any]:
     """Return the task's options as JSON values, for workers, which cannot see `.using()`."""
     return {
-        name: value.total_seconds() if name in DURATIONS else value
+        name: value.total_seconds() if _is_duration(name, value) else value
         for name, value in _own_options(task).items()
     }
 
@@ -384,7 +388,7 @@ def _check_values(options: TaskOptions) -> None:
     if not (key is None or key is False or (isinstance(key, str) and key)):
         raise ValueError(f"limit_key must be a format string such as 'tenant-{{0}}', not {key!r}")
     for name in DURATIONS:
-        if name != "backoff" and getattr(options, name) is not None:  # retry_policy() checks it
+        if name != "backoff" and _is_duration(name, getattr(options, name)):  # see retry_policy()
             milliseconds(getattr(options, name), name, minimum=1)
     for name in ("group_id", "message_id"):
         value = getattr(options, name)

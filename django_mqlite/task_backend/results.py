@@ -1,16 +1,21 @@
 """The TaskResult and the TaskContext of this backend."""
 
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, TypedDict, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import connections
 
 from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
+from ..queue.support.base import get_model
 from ..recurrence import schedule_of
 from .calls import Call
 from .compat import (
@@ -122,14 +127,25 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
             update=lambda message: self._copy(_result_of(message)),
         )
 
+    def cancel(self) -> bool:
+        """Delete the call unless it has started; return False if it has, or is no longer stored.
+
+        It joins the caller's transaction. Afterwards, the call has no result.
+        """
+        message = self._message()
+        return message is not None and _model().objects.cancel(message.pk, if_ready=True)
+
+    async def acancel(self) -> bool:
+        """Call cancel() from async code."""
+        return await sync_to_async(self.cancel)()
+
     def discard(self) -> bool:
-        """Cancel the task and update this result; return False if the task has already ended.
+        """Make the task fail and update this result; return False if the task has already ended.
 
         The task fails with the error Discarded, and can be retried. If it is running, a coroutine
         is cancelled; a function runs on, sees `context.should_stop`, and its result is ignored.
         """
-        message = _model().objects.of_task(self.id, self.task.queue_name)
-        if message is None or not self._is_same_call(_result_of(message)):
+        if (message := self._message()) is None:
             return False
         is_discarded = _model().objects.discard(message.pk)
         if message := _model().objects.of_task(self.id, self.task.queue_name):
@@ -139,6 +155,10 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     async def adiscard(self) -> bool:
         """Call discard() from async code."""
         return await sync_to_async(self.discard)()
+
+    def _message(self) -> "Message | None":
+        message = _model().objects.of_task(self.id, self.task.queue_name)
+        return message if message and self._is_same_call(_result_of(message)) else None
 
     def _is_same_call(self, current: "MqliteTaskResult") -> bool:
         """Return False for a call that was enqueued in another queue with the same message_id."""
@@ -160,6 +180,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
 
     message: "Message"
     _batch: BatchLike | None = field(default=None, repr=False, compare=False)
+    _queue_limit: int = field(default=0, repr=False, compare=False)
 
     if TYPE_CHECKING:
 
@@ -178,6 +199,12 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
         properties = self.message.properties
         tick = schedule_of(properties) and properties["scheduled_for"]
         return datetime.fromisoformat(tick) if tick else None
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """True if this attempt reaches the `max_attempts` of the call, its task or its queue."""
+        limit = self.message.max_delivery_count or self._queue_limit or limit_of_queue(self.message)
+        return self.message.delivery_count >= limit
 
     @property
     def should_stop(self) -> bool:
@@ -201,6 +228,18 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     async def aset_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Call set_progress() from async code."""
         await self.message.aset_progress(fraction, text)
+
+
+def limit_of_queue(message: "Message") -> int:
+    """Read the `max_attempts` of the message's queue, in another thread if a coroutine calls."""
+    queues = get_model("Queue").objects.using(message._state.db).filter(name=message.queue)
+    read = queues.values_list("max_delivery_count", flat=True).first
+    with suppress(SynchronousOnlyOperation):
+        return read() or 0
+    with ThreadPoolExecutor(1) as thread:
+        limit = thread.submit(read)
+        thread.submit(connections.close_all)
+    return limit.result() or 0
 
 
 def stored_result(task: AnyTask, id: str) -> MqliteTaskResult:

@@ -38,7 +38,7 @@ from .compat import (
 from .finished import send_succeeded
 from .from_messages import named_task, result_from, shared_backend, task_of
 from .options import TaskOptions, options_of, stored_options
-from .results import BatchLike, MqliteTaskContext, MqliteTaskResult
+from .results import BatchLike, MqliteTaskContext, MqliteTaskResult, limit_of_queue
 from .value_errors import InstanceDoesNotExist, UnknownType
 from .values import decoded
 
@@ -53,11 +53,13 @@ def handler_of(message: "Message") -> Handler:
     task: AnyTask | None = None
     try:
         task = named_task(message)
-        stored = message.queue, (message.properties or {}).get("options")
+        properties = message.properties or {}
+        backend = shared_backend(properties.get("backend", "default"))
+        stored = message.queue, properties.get("options"), backend
         last_task, last_stored, handler = _last_handlers.get(task.func, (None, None, None))
         if handler is None or last_task is not task or last_stored != stored:
             options = replace(options_of(task), **stored_options(message))
-            handler = _new_handler(task, message.queue, options)
+            handler = _new_handler(task, message.queue, options, backend)
             _last_handlers[task.func] = task, stored, handler
     except BaseException as error:
         if is_interrupt(error):
@@ -83,12 +85,12 @@ def _raise_missing_app(message: "Message") -> None:
 
 
 _last_handlers: dict[object, tuple[AnyTask, object, Handler]] = {}
-"""For each function, its task, the queue and the options of its last call, and their handler."""
+"""For each function, its task, the queue, options and backend of its last call, and the handler."""
 
 
-def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
+def _new_handler(task: AnyTask, queue: str, options: TaskOptions, backend: object) -> Handler:
     retries = retry_policy(options.retry_on, options.give_up_on, options.backoff)
-    inner = unwrap(task.func)
+    inner, timeout = unwrap(task.func), options.timeout
     if inner is not task.func and (iscoroutinefunction(inner) or is_generator_function(inner)):
         # Only a call shows whether the wrapper runs the function, and a retry would show the same.
         retries = replace(retries, give_up_on=(*retries.give_up_on, NothingHasRun))
@@ -96,7 +98,8 @@ def _new_handler(task: AnyTask, queue: str, options: TaskOptions) -> Handler:
         queue=queue,
         function=partial(run_async, task) if iscoroutinefunction(task.func) else partial(run, task),
         atomic=bool(options.atomic),
-        timeout_ms=None if options.timeout is None else milliseconds(options.timeout, "timeout"),
+        timeout_ms=None if timeout is None else milliseconds(timeout or 0, "timeout"),
+        default_timeout_ms=getattr(backend, "timeout_ms", None),
         retries=retries,
     )
 
@@ -133,6 +136,9 @@ async def run_async(task: AnyTask, message: "Message", role: Role = NO_ROLE) -> 
     except Exception:
         await sync_to_async(postpone)(message)
         raise
+    if attempt.task.takes_context and message.delivery.code.coroutine is None:
+        # It runs inline, where another connection would not see the transaction of a test.
+        attempt.queue_limit = await sync_to_async(limit_of_queue)(message)
     is_typed = attempt.call.typed_call is not None
     args, kwargs = await sync_to_async(attempt.arguments)() if is_typed else attempt.arguments()
     if is_observed("task_started"):
@@ -170,6 +176,7 @@ class Attempt:
     sender: type
     retain_ms: int
     typed_results: bool
+    queue_limit: int = 0
     _result: MqliteTaskResult | None = None
 
     @classmethod
@@ -187,6 +194,7 @@ class Attempt:
         except TypeError as error:
             raise UnknownTask(message.subject or "", str(error)) from error
         backend = shared_backend(call.backend)
+        _ = backend.timeout_ms  # so that the task does not run without it
         return cls(
             message=message,
             call=call,
@@ -213,7 +221,10 @@ class Attempt:
         if self.task.takes_context:
             add_scheduled_for(self.message, self.call.run_after)
             context = MqliteTaskContext(
-                task_result=self.result, message=self.message, _batch=self.role.batch
+                task_result=self.result,
+                message=self.message,
+                _batch=self.role.batch,
+                _queue_limit=self.queue_limit,
             )
             args = [context, *args]
         return args, kwargs

@@ -34,6 +34,9 @@ OPTIONS = _by_name(
         "ignore_result result_ttl store_results": "set RESULT_TTL in the backend's OPTIONS",
         "failure_ttl": "set MQLITE['FAILED_MAX_AGE']",
         "acks_late reject_on_worker_lost": "remove it, since a task is retried if its worker dies",
+        "on_failure on_success after_return link_error on_retry_exhausted": (
+            "connect a receiver to the signal task_finished, and check task_result.status"
+        ),
         "cron every run_every": "use @periodic(cron=…) or @periodic(every=…) above @task",
     }
 )
@@ -51,7 +54,7 @@ TASK_METHODS = _by_name(
         "s si signature": "use django_mqlite.task_backend.Call({task}, …), or a workflow",
         "map starmap chunks": "use {task}.enqueue_many(…)",
         "AsyncResult": "use {task}.get_result(id)",
-        "revoke": "use {task}.get_result(id).discard()",
+        "revoke": "use {task}.get_result(id).cancel(), or discard() if it may have started",
         "retry": RETRY,
     }
 )
@@ -61,8 +64,7 @@ RESULT_ATTRIBUTES = _by_name(
         "get join get_result": "use result.wait(timeout=…).return_value",
         "aget": "use await result.await_finished(timeout=…), then result.return_value",
         "result value latest_result": "use result.return_value, after result.wait()",
-        "cancel revoke abort": "use result.discard()",
-        "acancel": "use await result.adiscard()",
+        "revoke abort": "use result.cancel(), or result.discard() if it may have started",
         "ready done": "use result.is_finished, after result.refresh()",
         "state get_status successful failed is_failed is_queued is_started": (
             "use result.status, after result.refresh()"
@@ -72,7 +74,7 @@ RESULT_ATTRIBUTES = _by_name(
         "task_id job_id": "use result.id",
         "retries": "use result.attempts",
         "retry requeue": "use Retry in the admin, or `manage.py mqlite retry`",
-        "forget delete": "results are deleted after RESULT_TTL; result.discard() cancels a task",
+        "forget delete": "results are deleted after RESULT_TTL; result.cancel() deletes a call",
     }
 )
 
@@ -81,6 +83,7 @@ CONTEXT_ATTRIBUTES = _by_name(
         "request": "use context.task_result.id and context.attempt",
         "id task_id": "use context.task_result.id",
         "retries": "use context.attempt, which starts at 1",
+        "max_retries max_attempts": "use context.is_last_attempt",
         "retry": RETRY,
         "update_state": "use context.set_progress(fraction, text)",
         "is_aborted should_abort": "use context.should_stop",

@@ -44,6 +44,12 @@ def state_label(state: str) -> str:
     return str(STATES[State(state)]) if state in STATES else state
 
 
+def attempts_of(message: "Message") -> int:
+    """Return the deliveries, without the one that only reported the loss of a Celery task."""
+    is_lost = message.content_type == CELERY and message.dead_letter_reason == "WorkerLost"
+    return max(1, message.delivery_count - 1) if is_lost else message.delivery_count
+
+
 def is_retrying(message: "Message") -> bool:
     """Return whether the message waits for a retry. Celery's retry() sends a new message."""
     is_scheduled = message.state == State.SCHEDULED

@@ -1,10 +1,38 @@
-"""Begin a traceback at the task, instead of at the worker that called it."""
+"""Tracebacks that begin at the task, instead of at the worker that called it."""
 
+from collections.abc import Iterator, Sequence
 from traceback import TracebackException, walk_tb
-from types import TracebackType
+from types import FunctionType, TracebackType
+from typing import NamedTuple
 
 CALLERS = frozenset({"asgiref", "asyncio", "celery", "concurrent", "contextlib", "django_mqlite"})
 """The packages through which a worker calls a task or a handler."""
+
+
+class Place(NamedTuple):
+    """One frame of a stack. It keeps no variable alive, and can be sent to another process."""
+
+    module: str
+    file: str
+    function: str
+    line: int
+
+
+def traceback_of(stack: Sequence[Place]) -> TracebackType | None:
+    """Return a traceback through these places, so that logs and error trackers show them.
+
+    A traceback needs a frame for each place. A generator provides one without running any code.
+    """
+    entry = None
+    for module, file, function, line in reversed(stack):
+        code = _stand_in.__code__.replace(co_filename=file, co_name=function, co_firstlineno=line)
+        frame = FunctionType(code, {"__name__": module})().gi_frame
+        entry = TracebackType(entry, frame, tb_lasti=0, tb_lineno=line)
+    return entry
+
+
+def _stand_in() -> Iterator[None]:
+    yield
 
 
 def task_traceback(error: BaseException) -> TracebackType | None:

@@ -232,6 +232,19 @@ def test_why_names_the_reason_of_each_dead_letter(clock, task, add, fail):
         assert reason in Message.objects.explain(id).text
 
 
+def test_task_that_was_lost_with_its_worker_shows_one_attempt(clock, add, admin_client):
+    add.delay(1, 2)
+    (message,) = Message.objects.claim("celery", worker="killed")
+    release_worker("default", "killed", reason="dead", limit=1)
+
+    drain()
+
+    header, row = mqlite("list", "--state=failed").splitlines()[:2]
+    assert row[header.index("attempts") :].split()[0] == "1"
+    assert "  attempts: 1\n" in mqlite("show", message.pk)
+    assert 'field-attempts">1<' in admin_client.get(LIST.format("deadletter")).text
+
+
 def test_exported_dead_letter_runs_after_its_import(task, tmp_path):
     calls = []
 

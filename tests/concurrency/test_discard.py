@@ -78,14 +78,13 @@ def test_process_of_a_handler_that_ignores_the_discard_is_replaced(
     database, messages, set_constants
 ):
     set_constants({"worker.running.watcher.CANCEL_GRACE_MS": 100})
-    steps = {"started": database.file("started"), "wait_for": database.file("never")}
-    message = database.enqueue("jobs", steps)
+    message = database.enqueue("jobs", {"started": database.file("started"), "blocks": True})
     worker = database.start("--processes=2", "--threads=1")
     wait_started(database)
 
     assert messages.discard(message.pk)
 
-    worker.wait_said("is stuck; this process will exit")
+    worker.wait_said("is stuck; unless it stops, this process exits")
     wait_until(lambda: worker.output.count(" serves ") == 3, "the replacement to serve")
     done = database.enqueue("jobs")
     wait_until(lambda: database.state(done) == "gone", "the next message to be handled")

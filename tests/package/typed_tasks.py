@@ -75,7 +75,10 @@ async def use(any_task: MqliteTask, any_result: MqliteTaskResult, any_call: Call
     if result.progress:
         assert_type(result.progress["fraction"], float)
     assert_type(add.get_result(result.id), MqliteTaskResult[int])
+    assert_type(result.cancel(), bool)
     assert_type(add.call(1), int)
+    assert_type(import_rows.using(timeout=False).call(None, path="a"), list[str])
+    assert_type(await poll.acall(None, "a"), bytes)
     assert_type(add.enqueue_many([Draft(1)])[0].return_value, int)
     assert_type((await (await ping.aenqueue("a")).await_finished()).return_value, float)
     assert_type(post.enqueue({}).return_value, dict[str, Any])
@@ -92,6 +95,7 @@ async def use(any_task: MqliteTask, any_result: MqliteTaskResult, any_call: Call
 def misuse() -> None:
     add.enqueue("1")  # wrong
     add.enqueue()  # wrong
+    poll.call("a")  # wrong
     add.using(priority=1).enqueue(1, c=2)  # wrong
     add.using(pirority=1)  # wrong
     add.using(max_attempts=[3])  # wrong

@@ -239,7 +239,7 @@ def test_stuck_task_fails_and_the_next_one_runs(project, worker, how):
 
     assert console.exit_code() == 0, console.output
     assert project.effects == {"first": 1}
-    is_interrupted = how == "subprocess" or (worker == "pool" and (how == "loop" or psutil.POSIX))
+    is_interrupted = how != "sleep" or (worker == "pool" and psutil.POSIX)
     assert ("is stuck" not in console.output) == is_interrupted, console.output
     assert "TimeoutError" in project.evaluate("DeadLetter.objects.get().errors[0]['class']")
 

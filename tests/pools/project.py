@@ -6,8 +6,10 @@ import json
 import os
 import random
 import resource
+import socket
 import stat
 import sys
+import time
 from contextlib import suppress
 from threading import get_ident
 from traceback import walk_stack
@@ -20,7 +22,8 @@ from django.db import connection
 
 from django_mqlite import Reject, task
 from tests.celery.workers import project as celery
-from tests.celery.workers.project import file, note
+from tests.celery.workers.project import file, note, notes
+from tests.support.worker_app.tasks import ENDLESS
 from tests.support.worker_app.waiting import LONGEST_WAIT, wait_for
 
 from . import probes
@@ -28,6 +31,11 @@ from . import probes
 
 @task
 def call(name, *arguments):
+    return globals()[name](*arguments)
+
+
+@task(timeout=20, max_attempts=1)
+def call_once(name, *arguments):
     return globals()[name](*arguments)
 
 
@@ -82,6 +90,55 @@ def grow_and_wait(name):
     ballast = b"x" * 300_000_000
     wait(name)
     del ballast
+
+
+def hang(how, port):
+    """Hang in the first run only, and note the start and the end of each run."""
+    is_first = "hanging" not in notes()
+    note("hanging" if is_first else "again")
+    try:
+        if is_first:
+            globals()[how](port)
+    finally:
+        note("stopped")
+
+
+def block(port, label):
+    hang("blocked_socket", port)
+
+
+def wait_for_file(name):
+    note(f"waiting for {name}")
+    wait_for(file(name))
+
+
+@task
+async def loop_in_a_coroutine():
+    if "hanging" not in notes():
+        note("hanging")
+        try:
+            while True:  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
+        finally:
+            note("stopped")
+    note("again")
+    note("stopped")
+
+
+def loop(port):
+    while True:
+        time.sleep(0.02)
+
+
+def blocked_socket(port):
+    with socket.create_connection(("127.0.0.1", port)) as stream:
+        stream.recv(1)
+
+
+def slow_query(port):
+    with connection.cursor() as cursor:
+        note("querying")
+        cursor.execute(ENDLESS[connection.vendor])
 
 
 def hold_the_gil():

@@ -62,7 +62,7 @@ def python_block(page: str, containing: str) -> str:
     """Return the only Python block of the page that contains the text, for this Django."""
     text = block_of(page, "python", containing).text
     if find_spec("django.tasks") is None:
-        return text.replace("from django.tasks import", "from django_tasks import")
+        return text.replace("from django.tasks", "from django_tasks")
     return text
 
 

@@ -92,6 +92,10 @@ class Worker:
         """Wait until its output has the text."""
         wait_until(lambda: self.output.count(text) >= count, f"the worker to log {text!r}")
 
+    def wait_stuck(self, clock: conditions.SharedClock) -> None:
+        """Move the clock on until the worker has given up on a handler that has timed out."""
+        wait_until(lambda: "is stuck" in self.output or clock.advance(1), "a stuck handler")
+
     def wait_looks(self, count: int) -> None:
         """Wait until its main thread has slept so many times more."""
         process = psutil.Process(self.pid)

@@ -82,6 +82,21 @@ def test_command_lists_the_waiting_runs(runs, option):
     assert {m["state"] for m in messages} == {"scheduled", "deferred"}
 
 
+def test_find_counts_runs_with_a_deadline_as_waiting(runs):
+    of_task = Message.objects.find(state="waiting", task=order).ids
+
+    assert len(Message.objects.find(state="waiting").ids) == len(SELECTED["runs=waiting"].split())
+    assert set(of_task) == {runs["timed"].pk, runs["endless"].pk}
+
+
+def test_cancel_of_a_result_keeps_every_run_that_has_started(runs):
+    started = [message for name, message in runs.items() if name not in ("task", "batch")]
+
+    results = [order.get_backend().get_result(message.message_id) for message in started]
+
+    assert not any(result.cancel() for result in results)
+
+
 def test_run_with_a_deadline_is_waiting_and_not_scheduled(runs, viewer):
     counts = plain_counts("default", Queue.objects.stats())["default"]
     page = text_of(viewer.get(f"{MESSAGES}?q={runs['timed'].pk}&runs=all"))

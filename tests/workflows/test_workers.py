@@ -160,6 +160,26 @@ def test_work_that_outlasts_its_timeout_is_not_undone(database, shared_clock, lo
     assert effects(database) == ["ship", "mail"]
 
 
+@pytest.mark.rule("14.3")
+def test_blocked_child_keeps_its_lease_and_is_shown_as_timed_out(database, shared_clock):
+    database.queue("default", lock_duration=HOUR)
+    database.queue("jobs", lock_duration=HOUR)
+    neighbour = database.enqueue("jobs", {"wait_for": database.file("end")})
+    run = saga.enqueue(str(database.beside), "child", "blocks")
+    worker = database.start()
+    database.wait_started()
+    child = Message.objects.get(state="locked", queue="default")
+
+    shared_clock.advance(61)
+    worker.wait_stuck(shared_clock)
+
+    wait_until(lambda: "has timed out" in Message.objects.explain(child.pk).text, "the warning")
+    assert (database.state(child), database.state(neighbour)) == ("locked", "locked")
+    (database.beside / "pipe").write_bytes(b"")
+    wait_state(run, "dead_lettered")
+    assert (Message.objects.explain(run.id).code, effects(database)) == ("in_doubt", ["ship"])
+
+
 @pytest.mark.rule("26.41")
 def test_child_whose_worker_is_killed_in_its_last_attempt_is_in_doubt(database):
     run = saga.enqueue(str(database.beside), "child", "go-on")

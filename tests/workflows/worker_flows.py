@@ -1,5 +1,6 @@
 """Workflows for the real workers of test_workers.py."""
 
+import os
 import subprocess
 import sys
 import time
@@ -86,6 +87,10 @@ def work(context, directory, end):
         subprocess.run([sys.executable, "-c", code], check=False)
     elif end == "go-on":
         insist_on(Path(directory, "go-on"))
+    elif end == "blocks":
+        os.mkfifo(pipe := Path(directory, "pipe"))
+        started.touch()
+        pipe.read_bytes()
     else:
         started.touch()
         wait_for_condition(

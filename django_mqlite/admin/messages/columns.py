@@ -20,6 +20,7 @@ from ...monitoring.inspection.plain_states import NOT_DUE, attach_waits
 from ...monitoring.inspection.shown_calls import load_small_calls
 from ...monitoring.inspection.shown_mail import load_envelopes
 from ...types import State
+from ...utils.formatting import attempts_of
 from ..formatting import age, joined, linked, shortened
 from ..marks import state_mark
 from ..words import shown_name
@@ -106,7 +107,7 @@ class MessageColumns(MessagePage):
 
     @admin.display(description=_("attempts"))
     def attempts(self, message: Message) -> int:
-        return message.delivery_count
+        return attempts_of(message)
 
     @admin.display(description=_("enqueued"))
     def enqueued(self, message: Message) -> str:

@@ -161,7 +161,8 @@ class MessagePage(MessageRows):
         if workflow_extensions(message):
             attach_waits(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)
-        if message.state in UNFINISHED or workflow_extensions(message):
+        may_run = message.state in UNFINISHED or message.error_class == "TimeoutError"
+        if may_run or workflow_extensions(message):
             context |= self._explanation(request, message)
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
@@ -186,7 +187,8 @@ class MessagePage(MessageRows):
     def _explanation(self, request: HttpRequest, message: Message) -> dict[str, Any]:
         quote_errors = self._may_quote_errors(request, message)
         explanation = Message.objects.explain(message.pk, quote_errors=quote_errors)
-        if explanation.code in (State.COMPLETED, State.DEAD_LETTERED):
+        has_ended = explanation.code in (State.COMPLETED, State.DEAD_LETTERED)
+        if has_ended and not explanation.facts.get("warnings"):
             return {}  # the head of the page says the same
         named = [explanation.facts.get(fact) for fact in ("head", "longest")]
         for fact in ("holders", "expired", "next"):

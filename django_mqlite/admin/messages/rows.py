@@ -24,6 +24,7 @@ from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import (
     TASK_TYPES,
+    attempts_of,
     debounce_limit,
     format_duration,
     format_time,
@@ -129,7 +130,7 @@ class MessageRows(BaseAdmin):
     @admin.display(description=_("attempts used"))
     def deliveries(self, message: Message) -> str:
         if message.content_type == CELERY:  # its max_retries applies, not the queue's limit
-            return str(message.delivery_count + _celery_retries(message))
+            return str(attempts_of(message) + _celery_retries(message))
         limit = max_attempts(message)
         return gettext("%(count)s of %(limit)s") % {"count": message.delivery_count, "limit": limit}
 

@@ -149,7 +149,7 @@ def _of_calls(request: HttpRequest, admin: MessagePage, situation: Situation) ->
     visible = set(admin.viewable(request, rows).values_list("pk", flat=True))
     for warning in (warning for warning in warnings if warning.id in visible):
         more = gettext("%(count)s more") % {"count": grouped(warning.calls - 1)}
-        name = warning.task.rpartition(".")[2]
+        name = warning.task.rpartition(".")[2] or f"#{warning.id}"
         yield Notice(
             with_code(f"{name} {warning.text}", [name]),
             [_queue(warning.queue), f"#{warning.id}", more * (sees_all and warning.calls > 1)],

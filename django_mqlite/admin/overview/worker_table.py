@@ -83,7 +83,6 @@ def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[s
         "worker": printable(worker.worker),
         "url": urls.of_messages(state=State.LOCKED, worker=worker.worker),
         "is_lost": worker.worker in situation.health.lost_workers,
-        "is_dead": is_dead,
         "is_stopping": worker.is_stopping,
         "host": printable(worker.host),
         "queues": ", ".join(names),

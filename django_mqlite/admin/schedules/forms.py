@@ -165,6 +165,10 @@ class ScheduleFormsAdmin(BaseAdmin):
     def has_delete_permission(self, request: HttpRequest, obj: Any = None) -> bool:
         return self.has_view_permission(request, obj) and self.may(request, "delete_schedule")
 
+    def get_model_perms(self, request: HttpRequest) -> dict[str, bool]:
+        """Leave *Add* to the list, which knows whether a task allows schedules."""
+        return {**super().get_model_perms(request), "add": False}
+
     def is_visible(self, request: HttpRequest, key: str) -> bool:
         """Return whether the user may view the schedule, which may not have a record yet."""
         if not self.has_view_permission(request, Schedule(key=key)):
@@ -186,7 +190,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
             return self._to_list(request, with_code(str(error)), messages.ERROR)
         if not tasks:
-            text = gettext("No task allows schedules: add @task_options(schedulable=True) to one.")
+            text = gettext("No task allows schedules: mark one with @task(schedulable=True).")
             return self._to_list(request, text, messages.WARNING)
         form = ScheduleForm(request.POST if request.method == "POST" else None, tasks=tasks)
         if form.is_valid() and self._saved(form, lambda: self._create(request, form)):

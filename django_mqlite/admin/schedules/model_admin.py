@@ -58,7 +58,6 @@ class ScheduleAdmin(ScheduleFormsAdmin):
         context = {
             **self._schedules(request),
             "search": request.GET.get("q", ""),
-            "add_url": self.url("add") if self.has_add_permission(request) else None,
             "can_pause": self.may(request, "pause_schedule"),
             "can_run": self.may(request, "run_schedule"),
             "can_view_messages": self.may(request, "view_message"),
@@ -76,12 +75,15 @@ class ScheduleAdmin(ScheduleFormsAdmin):
             names = self._names(request)
             page = names[: self.list_per_page]
             statuses = statuses_of(Schedule.objects.connection, page)
-            tasks = self.schedulable_tasks(request) if any(s.options for s in statuses) else set()
+            may_add = self.has_add_permission(request)
+            needs_tasks = may_add or any(status.options for status in statuses)
+            tasks = self.schedulable_tasks(request) if needs_tasks else set()
             rows = [self._row(request, status, tasks) for status in statuses]
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
             return {"rows": [], "error": with_code(str(error))}
         return {
             "rows": rows,
+            "add_url": self.url("add") if may_add and tasks else None,
             "pages": {
                 "first_page_url": self._page_url(request, "") if request.GET.get("after") else None,
                 "next_page_url": self._page_url(request, page[-1]) if names != page else None,

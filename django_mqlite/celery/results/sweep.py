@@ -28,6 +28,7 @@ from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.notifier import notify_results_after_commit
 from ...types import NewMessage
 from ...utils.engines import engine_of
+from ...utils.error_text import stored_failures
 from ...utils.foreign_code import get_logger
 from .. import envelope
 from ..backend import ResultBackend
@@ -133,7 +134,9 @@ def _prepare(using: str, id: str, end_record: str, body: bytes) -> list[Write]:
         return []
     app = app_of_task(facts["task"], envelope.sender_in(body))
     letter = Message.objects.using(using).filter(pk=id)
-    properties = letter.values_list("properties", flat=True).first()
+    properties, errors = letter.values_list("properties", "errors").first() or (None, None)
+    if facts["error_class"] == "TimeoutError" and (failures := stored_failures(errors)):
+        facts["traceback"] = failures[-1].get("traceback", "")  # where the blocked code was
     if not Queue.objects.using(using).filter(name=facts["queue"]).exists():
         facts["queue"] = stored_name(app.conf.task_default_queue)
     for readable in (_unchanged, _without_arguments, _only_the_id):
@@ -212,6 +215,7 @@ def _store_end(app: Any, request: Any, facts: Facts) -> None:
     backend = _backend_of(request, app)
     state = states.REVOKED if _revocation(facts) else states.FAILURE
     options = {"request": request, "call_errbacks": False, "state": state}
+    options["traceback"] = facts.get("traceback")
     options["store_result"] = _is_stored(app.tasks.get(request.get("task")), request, facts)
     record(backend, partial(backend.mark_as_failure, request.id, _error(facts), **options))
 

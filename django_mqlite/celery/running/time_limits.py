@@ -92,4 +92,5 @@ def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
             activity.end_calls()  # or the worker would cancel the queries that record the failure
             activity.kill_processes()
             run.successors.clear()
-            raise TimeLimitExceeded(hard_ms / 1000) from cause
+            exceeded = delivery.timer.at_deadline(TimeLimitExceeded(hard_ms / 1000))
+            raise exceeded from delivery.timer.cause(cause)

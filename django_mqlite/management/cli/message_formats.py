@@ -24,6 +24,7 @@ from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
 from django_mqlite.utils.formatting import (
     TASK_TYPES,
+    attempts_of,
     format_cause,
     is_debounced,
     is_retrying,
@@ -152,7 +153,7 @@ COLUMNS: dict[str, Value] = {
     "failed ago": lambda message: age(message.finished_at),
     "due": lambda message: age(message.visible_at) if message.state == State.SCHEDULED else None,
     "debounced": lambda message: is_debounced(message) or None,
-    "attempts": lambda message: message.delivery_count,
+    "attempts": attempts_of,
 }
 TEXTS: dict[str, Value] = {
     "queue": lambda message: message.queue,

@@ -28,6 +28,7 @@ from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import is_interruption, stored_failures
 from django_mqlite.utils.formatting import (
     TASK_TYPES,
+    attempts_of,
     debounce_limit,
     format_cause,
     format_progress,
@@ -172,6 +173,8 @@ def _fact(name: str, message: Message) -> object:
     match name:
         case "state":
             return listed_state_label(message)
+        case "delivery_count":
+            return attempts_of(message)
         case "progress":
             return format_progress(value)
         case "debounce_until":

@@ -1,12 +1,13 @@
 """The command that lists the registered workers, and the processes that died: workers."""
 
 from argparse import ArgumentParser
+from collections import Counter
 from typing import Any
 
 from django_mqlite import timing
 from django_mqlite.models import Queue
 from django_mqlite.monitoring.statistics.deaths import format_memory, recent_deaths, signal_name
-from django_mqlite.monitoring.statistics.slots import busy_slots
+from django_mqlite.monitoring.statistics.slots import busy_slots, unstopped_calls
 from django_mqlite.queue.workers import identity_of, is_live, registered_workers
 from django_mqlite.timing import iso
 from django_mqlite.types import Death, WorkerRecord
@@ -99,14 +100,12 @@ def _workers(options: Options, output: Output) -> None:
     workers = registered_workers(using)
     states = {worker.worker: _state(worker) for worker in workers}
     alive = [name for name, state in states.items() if state != "dead"]
-    leases = busy_slots(using, alive)
-    receivers = {w.worker: w.receivers for w in workers if w.worker in alive}
+    busy = Counter(busy_slots(using, alive))
+    busy.update({worker.worker: worker.receivers for worker in workers if worker.worker in alive})
+    busy.update(worker for worker in unstopped_calls(using) if worker in alive)
     # The leases beyond the slots are those of prefetched messages.
-    rows = [
-        (w, states[w.worker], min(leases.get(w.worker, 0) + receivers.get(w.worker, 0), w.slots))
-        for w in workers
-    ]
-    deaths = recent_deaths(using, killed=states.keys() - alive)
+    rows = [(w, states[w.worker], min(busy[w.worker], w.slots)) for w in workers]
+    deaths = recent_deaths(using)
     output.answer_table(
         {
             "workers": [_worker_document(*row) for row in rows],

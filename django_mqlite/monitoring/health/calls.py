@@ -39,16 +39,22 @@ def _waits_for_discarded(survey: Survey) -> Iterator[tuple[str, int, Cancellatio
 
 
 def behind_discarded(survey: Survey) -> Iterator[Symptom]:
-    """Yield the queues that wait for a discarded call, because its thread cannot be ended."""
+    """Yield the queues that wait for a discarded or timed-out call that cannot be stopped."""
     text = _(
         "Queue %(queue)s has work that has waited for %(time)s behind #%(id)d, which was discarded "
         "but still runs on worker %(worker)s."
     )
+    of_timeout = _(
+        "Queue %(queue)s has work that has waited for %(time)s behind #%(id)d, which has timed out "
+        "but still runs on worker %(worker)s."
+    )
     advice = _("Restart worker %(worker)s.")
+    timed_out = {id for worker in survey.workers for id in worker.timed_out}
     waits = [(name, max(at, c.discarded_at), c) for name, at, c in _waits_for_discarded(survey)]
     longest = {wait[0]: wait for wait in sorted(waits, reverse=True)}
     for name, since, call in longest.values():
-        yield survey.symptom(text, advice, since, queue=name, id=call.id, worker=call.worker)
+        shown = of_timeout if call.id in timed_out else text
+        yield survey.symptom(shown, advice, since, queue=name, id=call.id, worker=call.worker)
 
 
 def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: Any) -> Symptom:
@@ -90,7 +96,7 @@ def behind_slow(survey: Survey) -> Iterator[Symptom]:
         if survey.is_old(since := max(since, call.locked_at), call.queue):
             words = {"queue": call.queue, "id": call.id, "time": survey.age(call.locked_at)}
             reason = _("has been running for %(time)s")
-            symptom = _behind(survey, reason, since, stack_advice(call), **words)
+            symptom = _behind(survey, reason, since, stack_advice(survey, call), **words)
             waits[call.queue].append(symptom._replace(is_usual=is_usual(survey, call)))
     for symptoms in waits.values():
         yield max(symptoms, key=lambda symptom: (not symptom.is_usual, symptom.lasted_ms))
@@ -129,7 +135,7 @@ def hung(survey: Survey) -> Iterator[Symptom]:
             if survey.is_old(since, queue) and not _is_within_limit(survey, call):
                 words = call._asdict() | {"name": task or queue, "time": survey.age(call.locked_at)}
                 words["usual"] = format_estimate(usual.median_ms)
-                yield survey.symptom(text, stack_advice(call), since, **words)
+                yield survey.symptom(text, stack_advice(survey, call), since, **words)
                 break
 
 
@@ -140,7 +146,7 @@ def _jam(survey: Survey, calls: list[RunningMessage]) -> Iterator[Symptom]:
         own = [call for call in calls if call.worker == worker.worker]
         if len(own) >= worker.slots > 2 and not _is_within_limit(survey, call := own[-1]):
             words = call._asdict() | {"name": call.task or call.queue}
-            yield survey.symptom(text, stack_advice(call), call.active_at, **words)
+            yield survey.symptom(text, stack_advice(survey, call), call.active_at, **words)
 
 
 def _is_within_limit(survey: Survey, call: RunningMessage) -> bool:
@@ -157,6 +163,8 @@ def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
 def warnings(survey: Survey, code: str) -> Iterator[Symptom]:
     running = {call.id: call for call in survey.running}
     advice = rename_advice() if code == "unknown_task" else EVENT_ADVICE
+    if code == "timed_out":
+        advice = _("Give the blocking call its own timeout. To end it now, restart the worker.")
     for warning in (warning for warning in survey.task_warnings if warning.code == code):
-        advice = stack_advice(running[warning.id]) if code == "long_running" else advice
+        advice = stack_advice(survey, running[warning.id]) if code == "long_running" else advice
         yield Symptom(str(warning), advice, warning.queue, warning.task, message=warning.id)

@@ -142,7 +142,8 @@ def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
     # Unless the project has set an age, the last calls of a backlog that moves are not late.
     is_default = name not in survey.queue_ages and survey.slow_age(name) > survey.max_age()
     is_ending = queue.ready <= (slots.total if is_default else slots.free)
-    return max(since, survey.moved_at(name)) if is_paced or is_ending else since
+    is_excused = is_paced or is_ending or survey.keeps_rate(name)
+    return max(since, survey.moved_at(name)) if is_excused else since
 
 
 def backlog(survey: Survey) -> Iterator[Symptom]:
@@ -171,7 +172,7 @@ def backlog(survey: Survey) -> Iterator[Symptom]:
             call = min(calls, key=lambda call: call.active_at)
             words |= {"id": call.id, "ran": survey.age(call.locked_at)}
             text += _(" %(name)s uses %(count)d of the slots; #%(id)d has run for %(ran)s.")
-            advice += f" {stack_advice(call)}" if survey.is_old(call.active_at, name) else ""
+            advice += f" {stack_advice(survey, call)}" * survey.is_old(call.active_at, name)
         trend = trend_of(survey.using, name)
         facts = [trend.forecast if trend else "", majority_of(survey.using, name).text()]
         words |= {"facts": "; ".join(filter(None, facts)), "limit": limits.max_in_flight}
@@ -184,7 +185,9 @@ def subject_of(queue: str, task: str | None) -> str:
     return text % {"queue": queue, "task": task}
 
 
-def stack_advice(call: RunningMessage) -> str:
+def stack_advice(survey: Survey, call: RunningMessage) -> str:
+    if any(call.id in worker.timed_out for worker in survey.live):
+        return _("#%(id)d has timed out, but is blocked: restart its worker.") % {"id": call.id}
     text = _(
         "`manage.py mqlite why %(id)d` shows its stack. If it hangs, restart its worker, and check "
         "that it has a `%(option)s`."

@@ -57,7 +57,7 @@ RULES = (
 
     Rule("unserved", STOPPED, QUEUE, queues.unserved, _("no worker serves queue %(queue)s")),
     Rule("stuck", STOPPED, QUEUE, calls.behind_discarded,
-         _("queue %(queue)s waits for a discarded call")),
+         _("queue %(queue)s waits for code that does not stop")),
     Rule("late", STOPPED, QUEUE, queues.unswept, _("queue %(queue)s is late")),
     Rule("late", STOPPED, QUEUE, queues.unclaimed, _("queue %(queue)s is late")),
     Rule("late", STOPPED, QUEUE, clock.stopped_messages, _("queue %(queue)s is late")),
@@ -92,6 +92,7 @@ RULES = (
     Rule("skipping", SLOW, SCHEDULE, partial(schedules.lost_ticks, is_slow=True),
          _("schedule %(schedule)s drops its ticks")),
 
+    Rule("timed_out", HINT, TASK, partial(calls.warnings, code="timed_out")),
     Rule("long_running", HINT, TASK, partial(calls.warnings, code="long_running")),
     Rule("unknown_task", HINT, TASK, partial(calls.warnings, code="unknown_task")),
     Rule("rejected", HINT, TASK, failures.rejected),

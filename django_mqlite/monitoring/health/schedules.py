@@ -200,7 +200,7 @@ def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
             advice = _("Read `manage.py mqlite why %(id)d`; then run it now or activate it.")
             yield survey.symptom(text, advice, record.last_at, **words)
         elif is_slow and (call := next((c for c in survey.long_calls if c.id == last.id), None)):
-            symptom = survey.symptom(text, stack_advice(call), call.locked_at, **words)
+            symptom = survey.symptom(text, stack_advice(survey, call), call.locked_at, **words)
             yield symptom._replace(is_usual=is_usual(survey, call))
     yield from islice(expiring(survey, is_slow=is_slow, of_ticks=True), MAX_LISTED)
 

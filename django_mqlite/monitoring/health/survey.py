@@ -29,7 +29,7 @@ from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
 from ..store.clock import clock_store
-from ..store.health import STOPS, health_store
+from ..store.health import STOPS, Settles, health_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from ..store.statistics import statistics_store
@@ -171,7 +171,7 @@ class Survey:
         return bool(
             self.serving(queue)
             or any(call.queue == queue and not call.is_of_worker for call in self.running)
-            or not self.is_old(self._settles.get((queue, False), 0), queue)
+            or not self.is_old(self._settles_of(queue)[False].last_at, queue)
         )
 
     def moved_at(self, queue: str) -> int:
@@ -180,10 +180,25 @@ class Survey:
         times += [call.discarded_at for call in self.discarded if call.queue == queue]
         times += [worker.succeeded_at.get(queue, 0) for worker in self.live]
         times = [at for at in times if at <= self.horizon]
-        return max(*times, *(self._settles.get((queue, of_worker), 0) for of_worker in (0, 1)))
+        return max(*times, *(settles.last_at for settles in self._settles_of(queue)))
+
+    def keeps_rate(self, queue: str) -> bool:
+        """Return whether the queue has lately moved at half of its rate or more.
+
+        The tokens of a short period do not show that, because one busy second refills them.
+        """
+        bucket = self.queues[queue].limits.bucket
+        if bucket is None or bucket.rate.period_ms > self._max_age:
+            return False
+        settled = sum(settles.number for settles in self._settles_of(queue))
+        return 2 * settled * bucket.rate.period_ms >= bucket.rate.count * self._max_age
+
+    def _settles_of(self, queue: str) -> list[Settles]:
+        """Return the recent settles of other programs, and those of workers."""
+        return [self._settles.get((queue, of_worker), Settles()) for of_worker in (False, True)]
 
     @cached_property
-    def _settles(self) -> Mapping[tuple[str, int], int]:
+    def _settles(self) -> Mapping[tuple[str, int], Settles]:
         return self._store.last_settles(since=self.now - self._max_age, until=self.horizon)
 
     @cached_property

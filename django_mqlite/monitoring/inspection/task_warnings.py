@@ -1,4 +1,4 @@
-"""Find the calls that are probably in trouble although nothing has failed. Reads only."""
+"""Find the calls that are probably in trouble, beyond what their states show. Reads only."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -9,6 +9,7 @@ from django.utils.translation import gettext as _
 from ... import timing
 from ...extensions import extensions
 from ...extensions.tasks import extension_for, task_content_types
+from ...queue.support.base import get_model
 from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus
 from ...types import UNFINISHED, State, TaskWarning, WorkerRecord
@@ -21,6 +22,7 @@ from ..store.calls import RunningMessage, calls_store
 from ..store.statistics import statistics_store
 
 LONG_RUNNING, UNKNOWN_TASK, UNUSED_EVENT = "long_running", "unknown_task", "unused_event"
+TIMED_OUT = "timed_out"
 
 LONGER_BY_FACTOR, LONGER_BY_MS = 5, 30_000
 """A call is long-running beyond this multiple of its task's 95th percentile, plus this time."""
@@ -39,7 +41,9 @@ def task_warnings(
     using: str, workers: Sequence[WorkerRecord], running: list[RunningMessage], *, has_waiting: bool
 ) -> list[TaskWarning]:
     """Return a warning for each kind of problem, task and queue; `workers` are the live ones."""
-    warnings = list(_long_running(using, running))
+    warnings = list(_timed_out(using, workers))
+    known = {warning.id for warning in warnings}
+    warnings += _long_running(using, (call for call in running if call.id not in known))
     warnings += _unknown_tasks(using, workers) if has_waiting and task_content_types() else ()
     for extension in extensions.values() if has_waiting else ():
         warnings += extension.warnings(using)
@@ -54,6 +58,8 @@ def warnings_about(
     using: str, message: MessageStatus, workers: Sequence[WorkerRecord]
 ) -> Mapping[str, str]:
     """Return the texts of the warnings about one message, by code."""
+    if holder := next((worker for worker in workers if message.id in worker.timed_out), None):
+        return {TIMED_OUT: timed_out_text(holder)}
     if message.state not in UNFINISHED or not extension_for(message.content_type):
         return {}
     if message.state == State.LOCKED:
@@ -70,6 +76,22 @@ def warnings_about(
     if text := _absence(task, message.content_type) or refusal:
         texts[UNKNOWN_TASK] = text
     return texts
+
+
+def _timed_out(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
+    messages = get_model("Message").objects.using(using)
+    for worker in (worker for worker in workers if worker.timed_out):
+        rows = messages.filter(pk__in=worker.timed_out).order_by("pk")
+        for id, queue, task, kind in rows.values_list("pk", "queue", "subject", "content_type"):
+            name = task if extension_for(kind) else ""
+            yield TaskWarning(TIMED_OUT, id, queue, name or "", timed_out_text(worker))
+
+
+def timed_out_text(worker: WorkerRecord) -> str:
+    return _(
+        "has timed out, but its code is blocked on worker %(worker)s; it ends when the blocking "
+        "call returns, or when its process has finished its other work"
+    ) % {"worker": worker.worker}
 
 
 def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[TaskWarning]:

@@ -6,7 +6,7 @@ A dead worker counts nothing, so the process that releases its leases counts the
 import json
 import signal
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -145,14 +145,13 @@ def _recent_deaths(text: str | None, *, now: int) -> dict[str, tuple[int, str, i
     return deaths
 
 
-def recent_deaths(using: str, *, killed: Collection[str] = ()) -> list[Death]:
+def recent_deaths(using: str) -> list[Death]:
     """Return the workers that are gone and the children that died, the newest first. Reads only.
 
-    A worker is gone if it was removed as dead in the last hour, has been silent for a minute, or
-    is among the registered ones that the caller knows to be `killed`.
+    A worker is gone if it was removed as dead in the last hour, or is no longer live.
     """
     now, registered = timing.now_ms(), registered_workers(using)
-    silent = [w for w in registered if w.worker in killed or not is_live(w, now=now)]
+    silent = [w for w in registered if not is_live(w, now=now)]
     gone = [*dead_workers(using, registered), *silent]
     held = _held_runs(using, [worker.worker for worker in gone]) if gone else {}
     stored = _stored(connections[using], now=now)

@@ -6,6 +6,7 @@ from django.db import connections
 
 from ... import timing
 from ...queue.workers import HeldLease, held_leases
+from ...store import for_connection
 from ...types import WorkerRecord
 from ..store.statistics import statistics_store
 
@@ -73,3 +74,8 @@ def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
         return {}
     now = timing.now_ms()
     return dict(statistics_store(connections[using]).busy_slots(workers, now=now))
+
+
+def unstopped_calls(using: str) -> list[str]:
+    """Return the worker of each discarded or timed-out call whose code still uses a slot."""
+    return [call.worker or "" for call in for_connection(connections[using]).cancellations.stored()]

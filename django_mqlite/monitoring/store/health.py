@@ -90,6 +90,11 @@ class DueQueue(NamedTuple):
         return self.limits.keys.max_in_flight if self.limits.keys else 0
 
 
+class Settles(NamedTuple):
+    last_at: int = 0
+    number: int = 0
+
+
 class FailedMessage(NamedTuple):
     """A message that has failed, or else has been postponed. `task` is None for a plain one."""
 
@@ -165,7 +170,7 @@ class Health(MetaRows, Protocol):
 
     # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
     LAST_SETTLES: Statement = Statement(f"""
-        SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS}
+        SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS}, count(*)
           FROM (SELECT queue, lock_token, expires_at FROM mqlite_settlement_receipts
                  WHERE expires_at >= %(since)s + {RECEIPT_LIFE_MS}
                    AND expires_at <= %(until)s + {RECEIPT_LIFE_MS}
@@ -173,10 +178,10 @@ class Health(MetaRows, Protocol):
          GROUP BY 1, 2
     """)
 
-    def last_settles(self, *, since: int, until: int) -> dict[tuple[str, int], int]:
-        """Return the time of the last settle, by queue and by whether a worker has made it."""
+    def last_settles(self, *, since: int, until: int) -> dict[tuple[str, int], Settles]:
+        """Return the recent settles, by queue and by whether a worker has made them."""
         rows = self.LAST_SETTLES.all(self.connection, since=since, until=until)
-        return {row[:2]: row[2] for row in rows}
+        return {row[:2]: Settles(*row[2:]) for row in rows}
 
     def failures(
         self, *, now: int, long_ago: int, died_after: int, limit: int

@@ -42,17 +42,18 @@ class Discard(Subject, Protocol):
     # before: it has a delivery count or `errors`, and cannot be cancelled.
     CANCEL: Statement = Statement("""
         DELETE FROM mqlite_messages
-         WHERE id = %(id)s AND state || '' = 'scheduled' AND delivery_count = 0 AND errors IS NULL
+         WHERE id = %(id)s AND delivery_count = 0 AND errors IS NULL
+           AND (state || '' = 'scheduled' OR %(if_ready)s AND state || '' = 'active')
            AND (CAST(%(queue)s AS text) IS NULL OR queue = CAST(%(queue)s AS text))
     """)
 
-    def cancel(self, id: int, *, queue: str | None) -> bool:
+    def cancel(self, id: int, *, queue: str | None, if_ready: bool = False) -> bool:
         """Delete a scheduled message that was never delivered; return False for any other.
 
-        `queue` restricts it to a message of this queue.
+        `queue` restricts it to a message of this queue, and `if_ready` adds the active ones.
         """
         self.lock_messages([id], to_delete=True)
-        return self.CANCEL.run(self.connection, id=id, queue=queue) > 0
+        return self.CANCEL.run(self.connection, id=id, queue=queue, if_ready=if_ready) > 0
 
     def discard(
         self,

@@ -1,4 +1,4 @@
-"""Keep other messages behind a discarded call until its code has stopped.
+"""Keep other messages behind a discarded or timed-out call until its code has stopped.
 
 store/cancellation_leases.py has the design. Concurrency limits count these leases like any other.
 """
@@ -14,8 +14,6 @@ from ...store.base.rows import CancellationLease, MessageRow
 from ...transactions import write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...utils.error_text import stored_failures
-
-DISCARDED = "django_mqlite.exceptions.Discarded"
 
 RECHECK_MS = 100
 """The delay of a follower that cannot be recalled, because its cancellation lease is in use."""
@@ -59,8 +57,8 @@ def _is_copy(row: MessageRow, lease: CancellationLease) -> bool:
         failures = stored_failures(json.loads(row.errors))
     except (ValueError, RecursionError):  # the claim dead-letters it as unreadable
         return False
-    discard = {"class": DISCARDED, "worker": lease.worker, "failed_at": lease.discarded_at}
-    return any(discard.items() <= failure.items() for failure in failures)
+    ending = {"worker": lease.worker, "failed_at": lease.discarded_at}
+    return any(ending.items() <= failure.items() for failure in failures)
 
 
 def _wait_for(using: str, row: MessageRow, cancellation: CancellationLease) -> None:

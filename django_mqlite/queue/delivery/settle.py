@@ -83,6 +83,8 @@ class Settlement:
     """A callback for a worker's last attempt to write it, which receives whether that succeeded."""
     is_awaited: bool = False
     """True if the handler waits for this completion. Unless it succeeds, the handler repeats it."""
+    is_early: bool = False
+    """True if the code may still run. A cancellation lease then replaces the lease."""
     on_dead_lettered: Callable[[str | None, str], None] | None = None
     """A callback that receives the reason and the description, and sends the signal itself."""
 
@@ -283,10 +285,14 @@ def _settle_one(
 ) -> bool:
     if settlement.outcome is UNSTARTED:
         return _unclaim(connection, settlement.message, lease, now=now)
+    message, cancellations = settlement.message, for_connection(connection).cancellations
+    is_running = settlement.is_early and not message.delivery.has_ended
+    remainders = cancellations.of_leases([lease.id], now=now) if is_running else ()
     result = _settle_in_store(connection, settlement, lease, now=now)
     if result is None or result.repeated:
         return result is not None
-    message = settlement.message
+    for remainder in remainders:
+        cancellations.write(remainder)
     message.state = result.state
     keep_newest_progress(connection, message, now=now)
     send = partial(

@@ -17,7 +17,6 @@ from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
 from ..running.cleanup import sync_state_from_database
-from ..running.executor import timeout_of
 from ..running.handler_calls import run_handler
 from ..running.result import DeliveryResult, delivery_result, failed
 from ..running.surroundings import isolated_context
@@ -135,7 +134,7 @@ def claim(queue: str, using: str, *, worker: str) -> list[Message]:
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
     handler = handler_of(message, handlers)
-    timeout = within_timeout(handler, message, timeout_of(handler, handlers))
+    timeout = within_timeout(handler, message, handler.timeout_among(handlers))
     with timeout as handler, worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
         result = isolated_context().run(_run, message, handler, using)

@@ -45,6 +45,8 @@ class Child:
         """The messages whose start it has not reported, each with its `start_by`."""
         self.discarded: dict[protocol.Token, float] = {}
         """The messages that were discarded, each with the monotonic time of that."""
+        self.overruns: set[protocol.Token] = set()
+        """The messages whose code has outlasted its timeout and the grace period."""
         self.receivers: dict[protocol.Token, Message] = {}
         """The finished messages whose receivers have not returned."""
         self.predecessors: list[dict[protocol.Token, Message]] = []

@@ -268,6 +268,9 @@ class ChildRunner:
                 protocol.Deadline(delivery.token, deadline, delivery.timer.timeout_ms)
             )
 
+    def report_timeout(self, delivery: Delivery, *, overruns: bool) -> None:
+        self._channel.post(protocol.TimedOut(delivery.token, delivery.timer.stack, overruns))
+
     def _beat(self) -> None:
         self._channel.post(protocol.Heartbeat(self._pool.stacks()))
         self._pool.send_stranded_signals()

@@ -4,10 +4,12 @@ A delivery is identified by its lock token. Must not import models.
 """
 
 import struct
+from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...utils.error_text import ErrorDetails
+from ...utils.tracebacks import Place
 from ..options import WorkerOptions
 
 if TYPE_CHECKING:
@@ -112,6 +114,14 @@ class Deadline(NamedTuple):
     token: Token
     deadline: int | None
     timeout_ms: int | None
+
+
+class TimedOut(NamedTuple):
+    """The stack of a delivery at its deadline. The report is repeated if the code `overruns`."""
+
+    token: Token
+    stack: Sequence[Place] | None
+    overruns: bool
 
 
 class Commit(NamedTuple):

@@ -46,8 +46,8 @@ SILENT_AFTER = 5.0
 """Seconds without a heartbeat after which a handler of the child must be holding the GIL."""
 
 RETIRING_SILENT_AFTER = 300.0
-"""The longer limit for a child that has reported a stuck handler. A healthy handler may be holding
-the GIL now, and killing the child would repeat its work."""
+"""The longer limit for a child that has reported an overrun or a stuck handler. A healthy handler
+may be holding the GIL now, and killing the child would repeat its work."""
 
 LONG_SILENT_AFTER = 30.0
 """The limit for a child in which code other than a discarded handler may be holding the GIL."""
@@ -367,7 +367,7 @@ class Supervisor:
         is_hung = silence >= LONG_SILENT_AFTER and not unfinished
         if silence >= patience and (is_hung or child.is_stopped):
             return "it does not respond"
-        if child.is_stuck and silence < RETIRING_SILENT_AFTER:
+        if (child.is_stuck or child.overruns) and silence < RETIRING_SILENT_AFTER:
             return ""
         stuck_before = timing.monotonic_ms() - CANCEL_GRACE_MS
         if any((m.delivery.deadline or math.inf) < stuck_before for m in unfinished):

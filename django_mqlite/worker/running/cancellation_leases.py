@@ -1,4 +1,4 @@
-"""Renew and end the cancellation leases of messages that were discarded while this worker ran them.
+"""Renew and end the cancellation leases of this worker's discarded and overrunning deliveries.
 
 A discard ends the lease, but the handler may still be running. A *cancellation lease* replaces the
 lease until the handler stops, so that the next message of its group does not start beside it.

@@ -87,7 +87,7 @@ class Executor:
         message.delivery.code.use_this_thread()
         close_old_connections()
         with delivery_span(message) as finish:
-            if self._start(message, timeout_of(handler, self.handlers)):
+            if self._start(message, handler.timeout_among(self.handlers)):
                 result = self._handle_interruptibly(handler, message)
             else:
                 result = handle(handler, message, self.using)
@@ -140,7 +140,7 @@ class Executor:
     async def _run_async(
         self, handler: Handler, message: Message, own_thread: DeliveryThread
     ) -> DeliveryResult:
-        message.delivery.start(timeout_of(handler, self.handlers))
+        message.delivery.start(handler.timeout_among(self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:
             return await _wait_for_thread(
@@ -159,12 +159,6 @@ class Executor:
             elif message.delivery.claim.is_lost:  # a call in to_thread() outlives its cancellation
                 await activity.end()
         return result
-
-
-def timeout_of(handler: Handler, handlers: Mapping[str, Handler]) -> int | None:
-    """Return the timeout of a task's handler, or else that of its queue's handler."""
-    of_queue = handlers.get(handler.queue)
-    return handler.timeout_ms or (None if of_queue is None else of_queue.timeout_ms)
 
 
 def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResult:

@@ -81,7 +81,7 @@ def run_handler(handler: Handler, message: Message, using: str) -> object:
     except BaseException as error:  # a middleware may raise before call() has run
         message.delivery.finish()
         if type(error) is Interruption and is_overdue(message):
-            raise message.delivery.timer.error() from error
+            raise message.delivery.timer.error() from None
         raise
 
 
@@ -132,7 +132,7 @@ def call(handler: Handler, message: Message) -> object:
             message.delivery.finish()
     except BaseException as error:
         if is_overdue(message) and not is_interrupt(error):
-            raise message.delivery.timer.error() from error
+            raise message.delivery.timer.error() from message.delivery.timer.cause(error)
         raise
     if is_overdue(message):
         raise message.delivery.timer.error()

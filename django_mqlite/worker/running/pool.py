@@ -6,12 +6,18 @@ A *slot* is the capacity to run one message. It is busy until the receivers of t
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 from threading import Event
 from typing import NamedTuple
 
 from ...models import Message
-from ...queue.delivery.settle import UNSTARTED, Settlement
+from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
 from .prefetch import Prefetch
+from .receivers import Caller, send_aside
+
+REPORT_PATIENCE = 0.2
+"""Seconds that the main loop waits for each report, so that few need connections at once."""
 
 
 class Unfinished(NamedTuple):
@@ -38,21 +44,25 @@ class Pool(ABC):
     save_timeout = 1.0
     """Seconds after the shutdown timeout for which the worker waits while `is_saving`."""
 
-    is_retiring = False
-    """True if this process has to end, because a handler is stuck or no file can be opened."""
-
     given_back = 0
     """The number of unstarted messages that take_finished() has returned, until it is reset."""
 
     may_have_enqueued = False
     """Set when receivers return, so that a burst looks for messages again."""
 
-    def __init__(self, on_finished: Callable[[], None]) -> None:
-        """Call `on_finished`, in any thread, when take_finished() has something to return."""
+    def __init__(self, on_finished: Callable[[], None], call_aside: Caller) -> None:
+        """Call `on_finished`, in any thread, when take_finished() has something to return.
+
+        `call_aside` calls receivers outside the handlers' threads.
+        """
         self.busy = Event()
         """Set when a message is started. The lease renewer waits for it while no handler runs."""
         self.prefetch = Prefetch()
-        self._on_finished = on_finished
+        self.overruns: deque[Message] = deque()
+        """The messages whose code has outlasted its timeout and the grace period, until taken."""
+        self._on_finished, self._call_aside = on_finished, call_aside
+        self._in_reports: set[int] = set()
+        """The dead letters whose receivers run in a thread of their own."""
         # Keyed by id(): after a lost lease two deliveries of one message may run at once.
         self._running: dict[int, Message] = {}
         self._finished: deque[Settlement | Unfinished] = deque()
@@ -87,11 +97,16 @@ class Pool(ABC):
     @property
     def has_receivers(self) -> bool:
         """True until the receivers of all finished messages have returned."""
-        return False
+        return bool(self._in_reports)
 
     def in_receivers(self) -> list[Message]:
         """Return the finished messages that keep a slot for their receivers."""
         return []
+
+    @property
+    def is_retiring(self) -> bool:
+        """True if this process has to end, because a handler is stuck or no file can be opened."""
+        return False
 
     @property
     def is_spent(self) -> bool:
@@ -125,6 +140,22 @@ class Pool(ABC):
     @abstractmethod
     def stacks(self) -> dict[str, list[str]]:
         """Return the stacks of slow handlers, each with the fingerprints of their leases."""
+
+    def reported_aside(self, settlement: Settlement, using: str) -> Settlement:
+        """Return a copy whose receivers get a new thread, as its handler is blocked or dead."""
+        return replace(settlement, on_dead_lettered=partial(self._report_aside, using, settlement))
+
+    def _report_aside(
+        self, using: str, settlement: Settlement, reason: str | None, description: str
+    ) -> None:
+        def send() -> None:
+            self._call_aside(partial(send_dead_lettered, using, settlement, reason, description))
+            self.may_have_enqueued = True
+            self._in_reports.remove(id(settlement))
+            self._on_finished()
+
+        self._in_reports.add(id(settlement))
+        send_aside(using, send, REPORT_PATIENCE)
 
     def lend_slot(self, message: Message) -> None:  # noqa: B027 - a pool need not have receivers
         """Free the slot that a message keeps for its receivers, while its settle is postponed."""

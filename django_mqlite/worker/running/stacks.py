@@ -1,7 +1,7 @@
-"""Sample the stacks of running handlers for the heartbeat. Local variables are never read."""
+"""Sample the stacks of running handlers, for heartbeats and timeouts. No variable is read."""
 
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from itertools import dropwhile
 from traceback import StackSummary, walk_stack
 from types import FrameType
@@ -11,6 +11,7 @@ from ... import timing
 from ...models import Message
 from ...queue.delivery.state import Delivery
 from ...timing import epoch_ms
+from ...utils.tracebacks import Place
 
 MIN_RUN_MS = 1_000
 """Shorter deliveries are not sampled, so a worker with quick tasks stores nothing."""
@@ -31,14 +32,23 @@ def sample_stacks(running: Iterable[Message]) -> dict[str, list[str]]:
     sampled = [message for message in running if epoch_ms(message.claimed_at) <= latest]
     stacks: dict[str, list[str]] = {}
     for message in sorted(sampled, key=lambda message: message.claimed_at)[:MAX_SAMPLED]:
-        text = _formatted(_frames(message.delivery, sys._current_frames()))  # noqa: SLF001
+        text = _formatted(_frames(message.delivery))
         # After the end, the thread may already run another delivery.
         if text and (lease := message.lease_fingerprint) and not message.delivery.has_ended:
             stacks.setdefault(text, []).append(lease)
     return stacks
 
 
-def _frames(delivery: Delivery, threads: Mapping[int, FrameType]) -> list[FrameType]:
+def current_stack(delivery: Delivery) -> list[Place]:
+    """Return the stack of the delivery's code, the outermost frame first."""
+    return [
+        Place(_module(frame), frame.f_code.co_filename, frame.f_code.co_name, frame.f_lineno or 0)
+        for frame in _frames(delivery)
+    ]
+
+
+def _frames(delivery: Delivery) -> list[FrameType]:
+    threads = sys._current_frames()  # noqa: SLF001
     if (coroutine := delivery.code.coroutine) is None:
         return _without_callers(_below(threads.get(delivery.code.thread or 0)))
     if coroutine.cr_running:  # it is blocking the event loop

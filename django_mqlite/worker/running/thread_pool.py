@@ -43,6 +43,8 @@ class Parent(Protocol):
 
     def report_deadline(self, delivery: Delivery) -> None: ...
 
+    def report_timeout(self, delivery: Delivery, *, overruns: bool) -> None: ...
+
 
 class ThreadPool(Pool):
     """A fixed number of slots and as many threads; an async handler moves on to the event loop.
@@ -69,12 +71,11 @@ class ThreadPool(Pool):
         parent: Parent | None = None,
     ) -> None:
         """With `in_main_thread`, no thread is started: the main thread has to call work()."""
-        super().__init__(on_finished)
+        super().__init__(on_finished, send_signals)
         self._slots = threads
         self._using = using
         self._deliver = restoring_signals(self._begin) if in_main_thread else self._begin
         self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
-        self._send_aside = send_signals
         self.signals = SignalQueue(using, self._wake_thread, self._on_signals_sent)
         self._receivers = self.signals.in_slots
         self._run = run
@@ -84,14 +85,15 @@ class ThreadPool(Pool):
         self._parent = parent
         self._watcher = Watcher(
             lambda: self.running,
-            on_stuck=self._give_up,
+            owner=self,
             in_main_thread=in_main_thread,
             is_replaceable=parent is not None,
         )
         self._beside_stuck: set[Delivery] = set()
-        """The healthy deliveries that were running when the first handler became stuck."""
+        """The deliveries that were running when the first handler became stuck."""
         self._in_loop: set[int] = set()
         self._given_up: set[int] = set()
+        self._lacks_files = False
         self._waiting: deque[Message] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()
         """True wakes an idle thread, and False ends one."""
@@ -115,15 +117,25 @@ class ThreadPool(Pool):
             stuck |= self._in_loop
         return [message for message in self.running if id(message) not in stuck]
 
-    def _give_up(self, message: Message) -> None:
-        """Do not wait for the message's handler when the process ends."""
+    def timed_out(self, message: Message, *, overruns: bool) -> None:
+        if self._parent is not None:
+            self._parent.report_timeout(message.delivery, overruns=overruns)
+        elif overruns:
+            self.overruns.append(message)
+            self._on_finished()
+
+    def give_up(self, message: Message) -> None:
+        """Retire until the stuck handler has stopped, and do not wait for it at the exit."""
+        if not self.is_retiring:
+            self._beside_stuck = {other.delivery for other in self.running}
         with message.delivery.guard:
             if not message.delivery.has_ended:
                 self._given_up.add(id(message))
-        if not self.is_retiring:
-            self._beside_stuck = {healthy.delivery for healthy in self.awaited}
-        self.is_retiring = True
         self._on_finished()
+
+    @property
+    def is_retiring(self) -> bool:
+        return self._lacks_files or bool(self._given_up)
 
     @property
     def free(self) -> int:
@@ -138,13 +150,14 @@ class ThreadPool(Pool):
 
     @property
     def has_receivers(self) -> bool:
-        """False if all threads are stuck, so that the process does not wait for one of them."""
-        return bool(self._receivers) and len(self._given_up) < self._slots
+        """Receivers do not count if all threads are stuck, or the process would wait for one."""
+        in_threads = bool(self._receivers) and len(self._given_up) < self._slots
+        return in_threads or bool(self._in_reports)
 
     def _check_open_files(self) -> None:
         """Retire if handlers have leaked so many descriptors that the next ones would fail."""
-        if not (self.is_retiring or can_open_files()):
-            self.is_retiring = True
+        if not (self._lacks_files or can_open_files()):
+            self._lacks_files = True
             self.prefetch.expire()
             self._on_finished()
             logger.error("too many open files; this process will exit after its other work")
@@ -175,7 +188,7 @@ class ThreadPool(Pool):
         if self.signals.unsent and self._threads:
             in_threads = (m for m in self.running if id(m) not in self._in_loop)
             if sum(not m.delivery.has_ended for m in in_threads) >= self._slots:
-                self.signals.send_aside(self._send_aside, 0)
+                self.signals.send_aside(self._call_aside, 0)
 
     def _on_signals_sent(self, message: Message) -> None:
         self.may_have_enqueued = True  # first, or a burst could end
@@ -214,7 +227,7 @@ class ThreadPool(Pool):
         self._is_closed = True
         for _ in range(self._slots):
             self._wakeups.put(False)
-        self.signals.send_aside(self._send_aside, self.save_timeout)
+        self.signals.send_aside(self._call_aside, self.save_timeout)
         if not self.is_busy:
             for thread in self._threads:
                 thread.join()

@@ -5,16 +5,19 @@ Every pool, and an inline delivery, takes the same measures:
 1. At a soft limit, the code receives that limit's exception.
 2. At the timeout or after a discard, a coroutine is cancelled. A function sees its lease as lost,
    and is interrupted if it runs in the main thread. A timeout also ends queries and subprocesses.
-3. CANCEL_GRACE_MS later, the handler is *stuck*: it is interrupted in any thread, its transactions
-   are rolled back, and its process retires.
+3. CANCEL_GRACE_MS later, the handler is interrupted in any thread, and its transactions are rolled
+   back. If it does not stop then, it *overruns*: see `worker/claiming/overruns.py`.
+4. CANCEL_GRACE_MS after its cancellation or interruption, it is *stuck*, and its process retires.
 
-The lease is renewed until the code has stopped, so that no retry starts beside it.
+A lease is renewed until the code has stopped, so that no retry starts beside it.
 """
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from threading import Lock, Thread
+from typing import Protocol
 from weakref import WeakKeyDictionary
 
 from ...exceptions import Discarded, LockLost
@@ -27,11 +30,24 @@ from .handler_calls import is_overdue
 from .handler_connections import abort_transactions
 from .interrupts import interrupt
 from .result import is_settled
+from .stacks import current_stack
 
 CHECK_INTERVAL = 0.05
 
 CANCEL_GRACE_MS = 5_000
 """Milliseconds that a handler has to end after its timeout, or after its message was discarded."""
+
+STOP_MS = 500
+"""Milliseconds that a thread has to react to its interruption, before it counts as overrunning."""
+
+
+class Owner(Protocol):
+    """The pool of the watched deliveries."""
+
+    def timed_out(self, message: Message, *, overruns: bool) -> None:
+        """Receive a delivery at its deadline, and again if its code outlasts the grace period."""
+
+    def give_up(self, message: Message) -> None: ...
 
 
 @dataclass(slots=True)
@@ -39,8 +55,9 @@ class Measures:
     """The steps that the watcher has taken against one delivery, and those that are pending."""
 
     is_warned: bool = False
-    is_timed_out: bool = False
-    is_stuck: bool = False
+    is_past_grace: bool = False
+    overruns_at: float = math.inf
+    stuck_at: float = math.inf
     lease_error: BaseException | None = None
     """The end of the lease, until the handler has been notified of it."""
     discarded_at: int | None = None
@@ -53,17 +70,17 @@ class Watcher:
         self,
         running: Callable[[], Sequence[Message]],
         *,
-        on_stuck: Callable[[Message], None] | None = None,
+        owner: Owner | None = None,
         in_main_thread: bool = False,
         is_replaceable: bool = False,
     ) -> None:
         """Create a watcher for the messages that `running` returns.
 
-        Without `on_stuck`, no handler ever counts as stuck. A handler that ignores a discard counts
+        Without an `owner`, no handler ever counts as stuck. A handler that ignores a discard counts
         as stuck only if the process `is_replaceable`, which means that it is a child.
         """
         self._running = running
-        self._on_stuck = on_stuck
+        self._owner = owner
         self._in_main_thread = in_main_thread
         self._is_replaceable = is_replaceable
         self._measures: WeakKeyDictionary[Delivery, Measures] = WeakKeyDictionary()
@@ -113,8 +130,8 @@ class Watcher:
         is_discarded = isinstance(error, Discarded)
         if error is not None and (is_discarded or not delivery.own_queries):
             measures.lease_error = None
-            if is_settled(message):
-                return
+            if is_settled(message) or (measures.is_past_grace and is_overdue(message)):
+                return  # this worker has ended the lease
             delivery.claim.lose(is_logged=True)
             text = "%s was taken from this worker (%s); the outcome of this attempt will be ignored"
             _log(
@@ -134,11 +151,10 @@ class Watcher:
     def _check_limits(self, message: Message, measures: Measures) -> None:
         delivery = message.delivery
         if (deadline := delivery.deadline) is not None and is_overdue(message):
-            if measures.is_timed_out:
-                self._check_grace(message, measures, since=deadline)
-            else:
-                measures.is_timed_out = True
+            if delivery.timer.stack is None:
                 self._time_out(message)
+            else:
+                self._check_grace(message, measures, since=deadline)
         elif delivery.timer.soft_limit and delivery.is_interruptible and not measures.is_warned:
             limit_ms, error = delivery.timer.soft_limit
             if delivery.timer.elapsed_ms > limit_ms:
@@ -148,6 +164,9 @@ class Watcher:
 
     def _time_out(self, message: Message) -> None:
         delivery = message.delivery
+        delivery.timer.record_stack(current_stack(delivery))
+        if self._owner is not None:
+            self._owner.timed_out(message, overruns=False)
         error, cancel = delivery.timer.error(), delivery.code.cancel
         _stop(delivery, raises=self._in_main_thread or delivery.timer.raises_at_timeout)
         if cancel is not None:
@@ -157,16 +176,28 @@ class Watcher:
             _log(message, "%s: %s", error)
 
     def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
-        delivery = message.delivery
-        is_over = delivery.timer.clock() >= since + CANCEL_GRACE_MS
-        if self._on_stuck and is_over and not measures.is_stuck:
-            measures.is_stuck = True
-            delivery.claim.lose()
-            log = logger.error if delivery.timer.is_overdue else logger.warning
-            log("%s is stuck; this process will exit after its other work", log_name(message))
-            self._on_stuck(message)
-            interrupt(delivery)
-            Thread(target=_roll_back, args=[delivery], name="mqlite-rollback", daemon=True).start()
+        owner, now = self._owner, message.delivery.timer.clock()
+        if owner is None or now < since + CANCEL_GRACE_MS:
+            return
+        if not measures.is_past_grace:
+            _end_grace(message.delivery, measures, now=now)
+        if now >= measures.overruns_at and is_overdue(message):
+            measures.overruns_at = math.inf
+            owner.timed_out(message, overruns=True)
+        if now >= measures.stuck_at:
+            measures.stuck_at = math.inf
+            _log(message, "%s is stuck; unless it stops, this process exits after its other work")
+            owner.give_up(message)
+
+
+def _end_grace(delivery: Delivery, measures: Measures, *, now: int) -> None:
+    measures.is_past_grace = True
+    measures.overruns_at = measures.stuck_at = now
+    if delivery.code.thread is not None and not delivery.code.is_interrupted:
+        measures.overruns_at, measures.stuck_at = now + STOP_MS, now + CANCEL_GRACE_MS
+    delivery.claim.lose()
+    interrupt(delivery)
+    Thread(target=_roll_back, args=[delivery], name="mqlite-rollback", daemon=True).start()
 
 
 def _stop(delivery: Delivery, *, raises: bool) -> None:
@@ -177,9 +208,11 @@ def _stop(delivery: Delivery, *, raises: bool) -> None:
 
 
 def _roll_back(delivery: Delivery) -> None:
-    """Keep a stuck handler from holding locks until its process ends, which may take long."""
-    while not delivery.has_ended:
+    """Keep a handler from holding locks until its code stops, which may take long."""
+    while True:
         with delivery.guard:
+            if delivery.has_ended:  # its threads may run other deliveries now
+                return
             abort_transactions(delivery.code.thread)
             abort_transactions(delivery.code.sync_thread)
         time.sleep(REPEAT_AFTER)

@@ -48,11 +48,17 @@ class WorkerEntry:
         self._process = this_process()
         self._started_at = self._written_at = timing.now_ms()
         self._next_write, self._is_stopping = 0.0, False
+        self._timed_out: tuple[int, ...] = ()
         self._next_sample, self._sampled, self._receivers = 0.0, set[int](), 0
 
-    def set_stopping(self) -> None:
-        """Register the worker as stopping at the next refresh()."""
-        self._next_write, self._is_stopping = 0.0, True
+    def set_stopping(self, is_stopping: bool) -> None:
+        """Register whether the worker is stopping at the next refresh()."""
+        self._next_write, self._is_stopping = 0.0, is_stopping
+
+    def set_timed_out(self, ids: tuple[int, ...]) -> None:
+        """Register the messages whose code overruns its timeout at the next refresh()."""
+        if ids != self._timed_out:
+            self._next_write, self._timed_out = 0.0, ids
 
     def set_queues(self, queues: tuple[str, ...]) -> None:
         """Register the worker for these queues at the next refresh()."""
@@ -109,6 +115,7 @@ class WorkerEntry:
             reaps=options.reaper,
             is_stopping=self._is_stopping,
             receivers=min(self._receivers, slots),
+            timed_out=self._timed_out,
         )
         with self.observer.heartbeat(record, stacks, is_last=is_last) as (full_record, write):
             register(options.using, full_record, write)

@@ -80,7 +80,7 @@ class Site:
         """Let each worker finish its calls, and start a new one 40 s after its exit."""
         for worker in self.workers:
             worker.is_stopping = True
-            worker.entry.set_stopping()
+            worker.entry.set_stopping(True)
 
     def step(self):
         now = self.clock.now_ms()

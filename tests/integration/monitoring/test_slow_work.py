@@ -17,8 +17,9 @@ from django_mqlite.monitoring.health.project import mail_handlers
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.signals import problem_began
+from django_mqlite.utils.process_identity import this_process
 from tests.integration.admin.conftest import make_staff, viewer  # noqa: F401 - fixtures
-from tests.integration.admin.pages import QUEUES, text_of
+from tests.integration.admin.pages import MESSAGES, QUEUES, text_of
 from tests.integration.mqlite_command.calls import answer, failed, mqlite
 from tests.support import task_runs
 from tests.support.operations import claim_as_worker, claim_one, record
@@ -221,6 +222,57 @@ def test_deployment_does_not_make_a_paced_backlog_late(clock, limits, options):
     clock.advance(50)
 
     assert find_problems("default") == []
+
+
+@pytest.mark.parametrize(("per_second", "expected"), [(2, []), (0.5, ["late"])])
+def test_busy_second_does_not_make_a_backlog_at_its_rate_late(clock, per_second, expected):
+    Queue.objects.configure("jobs", rate="2/s")
+    Message.objects.enqueue_many("jobs", range(200))
+    clock.advance(900)
+    for _ in range(int(60 * per_second)):
+        claim_as_worker("jobs")[0].complete()
+        clock.advance(1 / per_second)
+    clock.advance(1)
+
+    claim_as_worker("jobs")
+
+    assert codes(slots=1) == expected
+
+
+def test_killed_worker_of_this_machine_is_not_live():
+    here = this_process()
+    facts = {"host": here.host, "boot_id": here.boot_id, "pid_namespace": here.pid_namespace}
+    register("default", record(pid=here.pid, process_started_at=here.started_at, **facts))
+    register("default", record("killed", pid=2**22 + 1, **facts))
+
+    result = health("default")
+
+    assert (result.live_workers, result.lost_workers) == (1, ("killed",))
+    assert " dead " in mqlite("workers")
+    enqueue("jobs", None)
+    (held,) = Message.objects.claim("jobs", worker="killed")
+    assert Message.objects.explain(held.pk).text.endswith("and is gone")
+
+
+def test_call_that_has_timed_out_is_not_advised_to_get_a_timeout(clock):
+    (blocked,) = start(group_id="a")
+    clock.advance(3_600)
+
+    (problem,) = problems(timed_out=(blocked.pk,))
+
+    assert "has timed out" in problem.advice
+    assert "`timeout`" not in problem.advice
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_overview_and_page_name_the_worker_of_a_timed_out_call(viewer, has_failed):
+    (blocked,) = start(waiting=0)
+    if has_failed:
+        blocked.reject("NotRetried", error=TimeoutError())
+    register("default", record(timed_out=(blocked.pk,)))
+
+    for url in (QUEUES, f"{MESSAGES}{blocked.pk}/change/"):
+        assert "has timed out, but its code is blocked on worker w1" in text_of(viewer.get(url))
 
 
 def test_worker_that_is_stopping_has_no_free_slots(clock, viewer):

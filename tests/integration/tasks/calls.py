@@ -154,6 +154,23 @@ def limited(): ...
 
 
 @task()
+@task_options(timeout=False)
+def unlimited(): ...
+
+
+@task(takes_context=True)
+def fail_to_the_last(context):
+    seen.append(context.is_last_attempt)
+    raise ValueError
+
+
+@task(takes_context=True)
+async def fail_to_the_last_async(context):
+    seen.append(context.is_last_attempt)
+    raise ValueError
+
+
+@task()
 @task_options(unique=True)
 def report(customer, kind="pdf", *, draft=False):
     seen.append((customer, kind, draft))

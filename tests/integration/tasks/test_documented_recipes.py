@@ -1,4 +1,4 @@
-"""The recipes in docs/workflows.md, retries.md, rates.md and schedules.md work as described."""
+"""The recipes of the manual work as described."""
 
 import re
 import sys
@@ -16,6 +16,7 @@ from django_mqlite import task
 from django_mqlite.conf import get_settings
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
+from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import cancel, send
 from tests.support.operations import dead_letter
@@ -307,3 +308,32 @@ def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, settings, 
     assert sorted(keys) == ["tenant-7"] * 3 + ["tenant-8"]
     assert results[0].id == results[1].id
     assert Message.objects.get(queue="default").data["args"] == [1, "Alan"]
+
+
+def test_moved_reminder_is_sent_once_at_its_new_time(reader, make_queue, clock):
+    make_queue("default")
+    exec(python_block("tasks.md", "def set_reminder"), vars(reader))
+    booking = Mock(pk=7, reminder_id="")
+
+    reader.set_reminder(booking, 60)
+    reader.set_reminder(booking, 3_600)
+
+    clock.advance(3_599)
+    assert drain("default") == []
+    clock.advance(1)
+    assert (len(drain("default")), DeadLetter.objects.count()) == (1, 0)
+
+
+def test_user_is_told_once_when_the_task_has_failed_for_good(reader, make_queue, mailoutbox):
+    make_queue("default")
+    recipe = python_block("retries.md", "def apologize")
+    exec(recipe.replace("(email): ...", "(email): 1 / ('good' in email)"), vars(reader))
+    reader.export_orders.enqueue("good@example.com")
+    reader.export_orders.enqueue(email="bad@example.com")
+
+    try:
+        drain("default")
+    finally:
+        signals.task_finished.disconnect(reader.on_finished)
+
+    assert [mail.to for mail in mailoutbox] == [["bad@example.com"]]

@@ -8,7 +8,6 @@ from django.test import override_settings
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.worker.claiming.poison_messages import MAX_WAIT
-from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.launchers import skip_without_containers
 from tests.support.subsets import variations
 from tests.support.waiting import HOUR, PATIENCE, wait_until
@@ -24,7 +23,6 @@ from tests.support.worker_app.tasks import (
 from tests.support.workers import WorkerRouter
 
 OVERDUE = 61
-STUCK = OVERDUE + CANCEL_GRACE_MS / 1_000
 
 
 @pytest.fixture(autouse=True)
@@ -115,7 +113,8 @@ def test_stuck_handler_fails_by_its_policy_and_its_processes_end(
     worker = database.start(f"--processes={processes}", f"--shutdown-timeout={HOUR}")
     orphan = begin(*way)
 
-    shared_clock.advance(STUCK)
+    shared_clock.advance(OVERDUE)
+    worker.wait_stuck(shared_clock)
 
     assert failures(database, 1) == [TIMED_OUT]
     wait_until(lambda: not is_running(orphan), "the subprocess to end")
@@ -127,17 +126,18 @@ def test_stuck_handler_fails_by_its_policy_and_its_processes_end(
 def test_stuck_atomic_task_is_rolled_back_and_fails_by_its_policy(
     database, begin, shared_clock, processes
 ):
-    database.start(f"--processes={processes}")
+    worker = database.start(f"--processes={processes}")
     begin(hang_atomically, "sleep")
 
-    shared_clock.advance(STUCK)
+    shared_clock.advance(OVERDUE)
+    worker.wait_stuck(shared_clock)
 
     assert failures(database, 1) == [TIMED_OUT]
     assert database.left() == 0
 
 
 @pytest.mark.rule("14.4")
-def test_stuck_handler_keeps_its_lease_until_its_neighbours_have_ended(
+def test_worker_of_a_stuck_handler_claims_until_its_neighbours_have_ended(
     database, begin, shared_clock
 ):
     database.queue("jobs", lock_duration=HOUR)
@@ -146,11 +146,11 @@ def test_stuck_handler_keeps_its_lease_until_its_neighbours_have_ended(
     database.wait_started()
     begin(hang, "sleep")
 
-    shared_clock.advance(STUCK)
-    worker.wait_said("is stuck")
+    shared_clock.advance(OVERDUE)
+    worker.wait_stuck(shared_clock)
     database.wait_gone(database.enqueue("jobs"))
 
-    assert database.dead_letters() == []
+    assert failures(database, 1) == [TIMED_OUT]
     database.go_on()
     assert worker.exit_code() == 1
     assert (failures(database, 1), database.state(neighbour)) == ([TIMED_OUT], "gone")

@@ -4,7 +4,7 @@ import pytest
 from django.contrib.auth.models import Group
 
 from django_mqlite import LockLost, Reject, Retry
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus, task
 from django_mqlite.testing import drain
@@ -258,3 +258,16 @@ def test_async_task_cannot_be_atomic():
             task()(atomic)
     finally:
         del atomic._mqlite_task_options
+
+
+@pytest.mark.parametrize("task", [calls.fail_to_the_last, calls.fail_to_the_last_async])
+@pytest.mark.parametrize(("of_call", "attempts"), [(None, 3), (2, 2), (4, 4)])
+def test_only_the_last_attempt_knows_itself_as_such(make_queue, run_all, task, of_call, attempts):
+    make_queue("default", max_delivery_count=3)
+    task.using(max_attempts=of_call).enqueue()
+    run_all()
+
+    DeadLetter.objects.redrive_queue("default")
+    run_all()
+
+    assert calls.seen == [*[False] * (attempts - 1), True] * 2

@@ -113,7 +113,7 @@ def test_foreign_attribute_names_our_attribute(tasks_queue):
 
     for owner, name, advice in (
         (result, "get", "result.wait"),
-        (result, "cancel", "result.discard"),
+        (result, "revoke", "result.cancel"),
         (result, "anything", "has no attribute 'anything'"),
         (echo, "call_local", "echo.call"),
     ):
@@ -129,3 +129,8 @@ def test_result_can_be_copied_and_pickled(tasks_queue):
     assert copy.copy(result) == copy.deepcopy(result) == result
     result = replace(result, task=None)  # django-tasks cannot pickle a task
     assert pickle.loads(pickle.dumps(result)) == result
+
+
+def test_failure_hook_of_celery_names_the_signal():
+    with pytest.raises(TypeError, match=r"no option 'on_failure': .* task_finished"):
+        task(on_failure=print)

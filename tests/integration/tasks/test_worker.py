@@ -9,7 +9,7 @@ from django.test import override_settings
 from django_mqlite.task_backend.compat import TaskResultStatus
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.waiting import HOUR, wait_until
-from tests.support.worker_app.tasks import double, double_async, hang
+from tests.support.worker_app.tasks import double, double_async, fail_until_the_last, hang
 from tests.support.workers import WorkerRouter
 
 
@@ -91,19 +91,19 @@ def test_process_of_a_task_beyond_its_timeout_is_replaced(database, shared_clock
     worker = database.start("--processes=2")
     wait_until(Path(started).exists, "the start of the task")
 
-    shared_clock.advance(1 + CANCEL_GRACE_MS / 1_000)
+    worker.wait_stuck(shared_clock)
 
     wait_until(lambda: is_finished(result), "the end of the task")
 
     assert result.status == TaskResultStatus.FAILED
     assert [error.exception_class.__name__ for error in result.errors] == ["TimeoutError"]
-    assert "is stuck" in worker.output
+    worker.wait_ready(3)
     worker.terminate()
-    assert worker.ended_well()
+    assert worker.exit_code() == 0
 
 
 @pytest.mark.rule("14.4")
-def test_worker_of_a_task_beyond_its_timeout_ends(database, shared_clock):
+def test_worker_carries_on_after_it_has_stopped_a_task(database, shared_clock):
     task = double.using(timeout=0.5, max_attempts=1)
     result = task.enqueue(21, started=database.file("started"), wait=database.file("never"))
 
@@ -111,7 +111,22 @@ def test_worker_of_a_task_beyond_its_timeout_ends(database, shared_clock):
     database.wait_started()
     shared_clock.advance(1 + CANCEL_GRACE_MS / 1_000)
 
-    assert worker.exit_code() == 1
-    assert "ran longer than its timeout, 0.5 s" in worker.output
-    result.refresh()
+    wait_until(lambda: is_finished(result), "the end of the task")
+    shared_clock.advance(CANCEL_GRACE_MS / 1_000)
+
     assert result.status == TaskResultStatus.FAILED
+    following = double.enqueue(21)
+    wait_until(lambda: is_finished(following), "the next task")
+    assert "ran longer than its timeout, 0.5 s" in worker.output
+    worker.terminate()
+    assert worker.exit_code() == 0
+
+
+def test_coroutine_knows_the_last_attempt_of_its_queue(database):
+    database.queue("default", backoff_base=0, max_delivery_count=3)
+    result = fail_until_the_last.enqueue()
+
+    database.start()
+
+    wait_until(lambda: is_finished(result), "the end of the task")
+    assert result.return_value == 3

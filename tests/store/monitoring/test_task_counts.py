@@ -68,7 +68,7 @@ def test_wait_for_the_settle_is_not_run_time(clock):
     clock.advance(2)
     entry, finished = new_entry(), [DeliveryResult(message, None).settlement()]
     pool, options = (
-        SimpleNamespace(take_finished=lambda: finished),
+        SimpleNamespace(overruns=(), take_finished=lambda: finished),
         WorkerOptions(using="default", queues=("jobs",)),
     )
     settles = PendingSettles(

@@ -17,7 +17,7 @@ from django_mqlite.models import Message
 
 from . import unruly  # noqa: F401 - registers its handlers
 from .models import Effect, effect_of
-from .waiting import insist_on, wait_for, wait_for_condition, wait_until_cancelled
+from .waiting import LONGEST_WAIT, insist_on, wait_for, wait_for_condition, wait_until_cancelled
 from .ways import stand_by, start, start_in_coroutine
 
 
@@ -98,6 +98,8 @@ def prepare(message: Message) -> dict[str, Any]:
         wait_until_lost(message, Path(steps["ended"]))
     if "wait_for" in steps:
         wait_for(Path(steps["wait_for"]))
+    if "blocks" in steps:  # no interruption reaches a thread in this call
+        time.sleep(LONGEST_WAIT)
     if "insists_on" in steps:
         insist_on(Path(steps["insists_on"]))
     return steps

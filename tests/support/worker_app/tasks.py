@@ -39,6 +39,13 @@ async def double_async(number):
     return 2 * number
 
 
+@task(takes_context=True)
+async def fail_until_the_last(context):
+    if not context.is_last_attempt:
+        raise ValueError
+    return context.attempt
+
+
 @task()
 def fork(order):
     start(order)

@@ -62,10 +62,11 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
         text = _("is running on %(holder)s, attempt %(delivery_count)d of %(max_delivery_count)d")
     workers = {worker.worker: worker for worker in context.workers}
     holder = workers.get(message.locked_by or "")
+    holder_is_live = None if holder is None else context.is_live(holder)
     if holder is not None:
         text += _("; that worker was last seen %(seen)s ago")
+        text += "" if holder_is_live else _(", and is gone")
         words["seen"] = format_duration(now - holder.seen_at)
-    holder_is_live = None if holder is None else context.is_live(holder)
     return explanation_of(message, "leased", text, words, **facts, worker_lives=holder_is_live)
 
 

@@ -40,7 +40,7 @@ def explain_active(message: MessageStatus, context: ExplainContext) -> Explanati
     if message.paused:
         return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
     if context.cancellation:
-        return _behind_discarded(message, context.cancellation)
+        return _behind_code(message, context.cancellation, context)
     if context.limits.room == 0:
         return _with_majority(_at_limit(message, context, _queue_limit(context)), context)
     if context.key and context.key.code != "key_turn":
@@ -76,8 +76,14 @@ def _ahead_text(context: ExplainContext) -> str:
     return text % {"before": _format_ahead(context)}
 
 
-def _behind_discarded(message: MessageStatus, call: CancellationLease) -> Explanation:
+def _behind_code(
+    message: MessageStatus, call: CancellationLease, context: ExplainContext
+) -> Explanation:
     text = _("waits until the code of the discarded #%(discarded)d has stopped on %(worker)s")
+    if any(call.id in worker.timed_out for worker in context.workers):
+        text = _("waits until the timed-out attempt of #%(discarded)d has stopped on %(worker)s")
+        if call.id == message.id:  # a warning follows with the details
+            text = _("is retried when its previous attempt has stopped")
     return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
 
 
@@ -102,7 +108,7 @@ def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -
 def explain_scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
         if context.cancellation:
-            return _behind_discarded(message, context.cancellation)
+            return _behind_code(message, context.cancellation, context)
         if context.key:
             return _at_limit(message, context, context.key)
         return _not_due(message, context.now)

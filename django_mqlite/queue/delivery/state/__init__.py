@@ -134,6 +134,7 @@ class Delivery:
         """Start the timeout over, even if it has expired, and withdraw a due interruption."""
         with self.guard:
             self.timer.restart(self.timer.timeout_ms)
+            self.timer.record_stack(None)
             self.code.withdraw_interruption()
             self._report_deadline()
 

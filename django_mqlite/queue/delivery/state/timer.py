@@ -1,9 +1,12 @@
 """The time limits of a delivery, and the time that its code has used."""
 
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, TypeVar
 
 from ....timing import monotonic_ms
+from ....utils.tracebacks import Place, traceback_of
+
+E = TypeVar("E", bound=BaseException)
 
 SLOW_QUERY_MS = 100
 """The package's own queries count towards a timeout if they are quicker than this. Otherwise a
@@ -38,6 +41,9 @@ class Timer:
     has_limit = False
     """True once the timer has started with a timeout or a soft limit."""
 
+    stack: Sequence[Place] | None = None
+    """The stack of the code at the deadline, once the watcher has noticed the timeout."""
+
     _started_at = 0
     """The time on `clock` of the last start, plus the waits since then that are not timed."""
 
@@ -68,7 +74,18 @@ class Timer:
     def error(self) -> TimeoutError:
         """Return the error with which the delivery fails if it is overdue."""
         seconds = (self.timeout_ms or 0) / 1_000
-        return TimeoutError(f"the attempt {TIMED_OUT}, {seconds:g} s")
+        return self.at_deadline(TimeoutError(f"the attempt {TIMED_OUT}, {seconds:g} s"))
+
+    def at_deadline(self, error: E) -> E:
+        """Return the error with a traceback that shows where the code was at the deadline."""
+        return error.with_traceback(traceback_of(self.stack or ()))
+
+    def cause(self, late_error: BaseException | None) -> BaseException | None:
+        """Return the error with which overdue code has ended, unless the stack says more."""
+        return None if self.stack else late_error
+
+    def record_stack(self, stack: Sequence[Place] | None) -> None:
+        self.stack = stack
 
     def use_clock(self, clock: Callable[[], int]) -> None:
         self.clock = clock

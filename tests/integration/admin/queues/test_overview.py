@@ -313,7 +313,7 @@ def test_workers_are_shown_and_those_that_are_gone_marked(viewer, queue, clock):
     page = text_of(viewer.get(QUEUES))
 
     assert cells(page, "host-a:4711") == ["host", "jobs, a, b, c, 2 more", "4", "2", "–", "5 s ago"]
-    assert "gone: not seen for a minute" in row(page, "host-b:1")
+    assert "gone: died or stopped responding" in row(page, "host-b:1")
     assert "gone" not in row(page, "host-a:4711")
     assert "warn 1 worker is gone" in notices(page)
 

@@ -164,9 +164,13 @@ def test_change_keeps_the_arguments_that_the_user_cannot_see(make_staff):
 
 
 def test_add_page_without_schedulable_tasks_names_the_option(editor, settings):
+    assert ADD in editor.get(ADD.removesuffix("add/")).text
     settings.MQLITE = {}
 
-    assert "add @task_options(schedulable=True)" in text_of(editor.get(ADD, follow=True))
+    response = editor.get(ADD, follow=True)
+
+    assert "mark one with @task(schedulable=True)" in text_of(response)
+    assert ADD not in response.text + editor.get("/admin/").text
 
 
 def test_list_is_paged_and_searched_with_bounded_queries(editor):

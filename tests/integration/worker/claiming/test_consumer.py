@@ -48,7 +48,7 @@ class FakePool(Pool):
     is_saving = False
 
     def __init__(self, threads):
-        super().__init__(on_finished=lambda: None)
+        super().__init__(on_finished=lambda: None, call_aside=lambda send: send())
         self.threads = threads
 
     @property
@@ -490,6 +490,9 @@ class FakeEntry:
 
     def delivery_ended(self, message, ended_ms, outcome):
         self.states.append((message.pk, message.state))
+
+    def set_timed_out(self, ids):
+        pass
 
     def count_receivers(self, sample):
         pass

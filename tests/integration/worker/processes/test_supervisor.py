@@ -334,12 +334,11 @@ def test_child_beyond_its_timeout_is_replaced_and_its_message_retried(
     shared_clock.advance(OVERDUE)
     if queue == "limited":
         wait_until(database.beside.joinpath("told").exists, "the handler to see its lost lease")
-    shared_clock.advance(GRACE)
+    worker.wait_stuck(shared_clock)
 
     database.wait_gone(message)
     database.wait_started(2)
     worker.wait_said(f"message #{message.pk} of {queue} will be delivered again: TimeoutError")
-    assert "is stuck" in worker.output
     worker.stop()
 
 
@@ -380,12 +379,13 @@ def test_stuck_handler_ends_a_worker_of_one_process(database, shared_clock, queu
     worker = database.start(f"--queues={queue}", f"--shutdown-timeout={HOUR}")
     database.wait_started()
 
-    shared_clock.advance(OVERDUE + GRACE)
+    shared_clock.advance(OVERDUE)
+    worker.wait_stuck(shared_clock)
 
     assert worker.exit_code() == 1
     assert f"#{message.pk} of {queue} will be delivered again: TimeoutError" in worker.output
-    assert "is stuck" in worker.output
-    assert "Traceback" not in worker.output
+    assert worker.output.count("Traceback") == 1
+    assert "unruly.py" in worker.output
     (again,) = database.claim(queue)
     assert (again.pk, again.delivery_count, again.interruptions) == (message.pk, 2, 0)
 
@@ -401,12 +401,15 @@ def test_neighbour_of_an_overdue_handler_finishes_beside_the_replacement(databas
     worker = database.start("--processes=2", "--threads=2", "--queues=jobs,limited")
     database.wait_started()
 
-    shared_clock.advance(OVERDUE + GRACE)
+    shared_clock.advance(OVERDUE)
+    worker.wait_stuck(shared_clock)
 
     worker.wait_ready(3)
     database.wait_gone(database.enqueue("jobs"))
 
-    assert {row_of(database, message) for message in [*neighbours, limited]} == {("locked", 1, 0)}
+    assert {row_of(database, message) for message in neighbours} == {("locked", 1, 0)}
+    database.wait_state(limited, "scheduled")
+    assert not database.beside.joinpath("started.2").exists()
     database.go_on()
     database.wait_empty()
     assert database.deliveries() == [1] * 4

@@ -47,7 +47,8 @@ def stuck():
 def watcher(running, stuck, monkeypatch):
     """The watcher of a child, which polls only when the test says so."""
     monkeypatch.setattr(Watcher, "_run", lambda watcher: None)
-    return Watcher(running.copy, on_stuck=stuck.append, is_replaceable=True)
+    owner = SimpleNamespace(give_up=stuck.append, timed_out=lambda message, overruns: None)
+    return Watcher(running.copy, owner=owner, is_replaceable=True)
 
 
 @pytest.fixture
