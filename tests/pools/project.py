@@ -130,6 +130,13 @@ def loop(port):
         time.sleep(0.02)
 
 
+def failing_cleanup(port):
+    try:
+        loop(port)
+    finally:
+        raise ValueError("the cleanup has failed")
+
+
 def blocked_socket(port):
     with socket.create_connection(("127.0.0.1", port)) as stream:
         stream.recv(1)

@@ -4,11 +4,13 @@ import socket
 from contextlib import closing
 
 import pytest
+from django.db import connections
 
 from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.monitoring.health import health
+from django_mqlite.store import for_connection
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
-from tests.celery.workers.project import note, notes
+from tests.celery.workers.project import errback, note, notes
 from tests.integration.mqlite_command.calls import answer
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.workers import ALIAS
@@ -50,7 +52,9 @@ class Scene:
         arguments = ("hang", how, self.port)
         options = {"timeout": TIMEOUT, "max_attempts": 1, **options}
         if self.pool.name.startswith("celery"):
-            project.call_in_celery.apply_async(arguments, time_limit=TIMEOUT)
+            project.call_in_celery.apply_async(
+                arguments, time_limit=TIMEOUT, link_error=errback.s()
+            )
         elif self.pool.name != "async":
             project.call.using(**options).enqueue(*arguments)
         elif how == "loop":
@@ -94,6 +98,10 @@ class Scene:
         return self.worker.exit_code()
 
 
+def cancellation_leases():
+    return for_connection(connections[ALIAS]).cancellations.stored()
+
+
 @pytest.fixture
 def scene(pool, shared_clock):
     with closing(socket.create_server(("127.0.0.1", 0))) as server:
@@ -118,6 +126,7 @@ def test_timeout_is_on_time_shows_the_hang_and_spares_the_others(scene, pool, da
         result = project.call_in_celery.AsyncResult(message.correlation_id)
         wait_until(result.failed, "the result")
         assert f", in {how}" in result.traceback
+        wait_until(lambda: "errback TimeLimitExceeded" in notes(), "the errback")
     assert DeadLetter.objects.redrive([message.pk])
     scene.run_quick_task()
     if how == "blocked_socket" and pool.name not in IN_MAIN_THREAD:
@@ -128,6 +137,21 @@ def test_timeout_is_on_time_shows_the_hang_and_spares_the_others(scene, pool, da
     assert scene.finish() == 0
     assert (scene.runs, scene.healthy_runs) == (["hanging", "stopped", "again", "stopped"], 2)
     assert "Interruption" not in error["traceback"] + scene.worker.output
+    assert error["traceback"].count("Traceback") == 1
+    errbacks = [line for line in notes() if line.startswith("errback")]
+    assert errbacks == (["errback TimeLimitExceeded"] if pool.name.startswith("celery") else [])
+
+
+@pools("processes", "celery threads")
+def test_timeout_keeps_an_error_that_the_task_raises_afterwards(scene, database):
+    message = scene.hang("failing_cleanup")
+
+    scene.clock.advance(TIMEOUT + 0.1)
+
+    traceback = wait_until(lambda: database.row(message)["errors"], "the failure")[0]["traceback"]
+    assert "ValueError: the cleanup has failed" in traceback
+    assert ", in loop" in traceback.rpartition("project.py")[2]
+    assert "Interruption" not in traceback
 
 
 @pytest.mark.rule("14.3")
@@ -231,3 +255,32 @@ def test_exit_of_a_stuck_worker_releases_the_retry(scene, pool, database):
     assert "exits with 1, to end code that it could not stop" in scene.worker.output
     database.wait_state(message, "completed")
     assert scene.runs == ["hanging", "again", "stopped"]
+
+
+@pytest.mark.rule("14.4")
+@pools("threads")
+def test_shutdown_succeeds_if_the_stuck_code_stops_during_it(scene, database):
+    scene.wait_for_failure(scene.hang("blocked_socket"))
+    scene.worker.wait_stuck(scene.clock)
+    scene.worker.terminate()
+    scene.worker.wait_said("starting no new work")
+
+    scene.peer.close()
+
+    wait_until(lambda: not cancellation_leases(), "the end of the code")
+    database.go_on()
+    assert scene.worker.exit_code() == 0
+
+
+@pytest.mark.rule("14.3")
+@pools("threads", "children")
+def test_retry_waits_for_blocked_code_longer_than_one_lease(scene):
+    scene.wait_for_failure(scene.hang("blocked_socket", max_attempts=2))
+
+    for _ in range(3):
+        before = cancellation_leases()
+        scene.clock.advance(HOUR / 2)
+        wait_until(lambda before=before: cancellation_leases() != before, "a renewal")
+    scene.run_quick_task()
+
+    assert (scene.runs, len(cancellation_leases())) == (["hanging"], 1)

@@ -15,6 +15,7 @@ from ...models import Message
 from ...queue.delivery.state.timer import SoftLimit
 from ...utils.foreign_code import is_interrupt
 from ...worker.running.cancellation import Activity, current_activity
+from ...worker.running.interrupts import own_error
 from ..envelope import TASK_LIMITS, TIME_LIMITS, limit_ms
 from ..monitoring.nodes import celery_worker
 from ..runs import TaskRun
@@ -93,4 +94,4 @@ def call_within_limits(run: TaskRun, body: Callable[[], Any]) -> Any:
             activity.kill_processes()
             run.successors.clear()
             exceeded = delivery.timer.at_deadline(TimeLimitExceeded(hard_ms / 1000))
-            raise exceeded from delivery.timer.cause(cause)
+            raise exceeded from own_error(delivery, cause)

@@ -23,7 +23,7 @@ from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
 from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
 from .forks import ForkGuard, end_forked_children
-from .interrupts import Interruption
+from .interrupts import Interruption, own_error
 from .middleware import await_in_middleware, call_in_middleware
 from .result import COMPLETION, DeliveryResult, delivery_result, failed
 
@@ -132,7 +132,7 @@ def call(handler: Handler, message: Message) -> object:
             message.delivery.finish()
     except BaseException as error:
         if is_overdue(message) and not is_interrupt(error):
-            raise message.delivery.timer.error() from message.delivery.timer.cause(error)
+            raise message.delivery.timer.error() from own_error(message.delivery, error)
         raise
     if is_overdue(message):
         raise message.delivery.timer.error()

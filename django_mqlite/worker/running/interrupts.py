@@ -14,6 +14,8 @@ from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
 
+from django.db import OperationalError
+
 from ...queue.delivery.state import Delivery, Phase
 from ...utils.platforms import system
 
@@ -51,6 +53,15 @@ _signalled: list[Delivery] = []
 
 class Interruption(BaseException):
     """End a handler. This is not a TimeoutError, which network code catches and retries."""
+
+
+def own_error(delivery: Delivery, error: BaseException | None) -> BaseException | None:
+    """Return the error of overdue code, unless it is the interruption or a cancelled query."""
+    if delivery.timer.stack and isinstance(error, Interruption | OperationalError):
+        return None
+    if error is not None and isinstance(error.__context__, Interruption):
+        BaseException.__setattr__(error, "__context__", None)  # the class may be frozen
+    return error
 
 
 def use_signal() -> None:

@@ -80,10 +80,6 @@ class Timer:
         """Return the error with a traceback that shows where the code was at the deadline."""
         return error.with_traceback(traceback_of(self.stack or ()))
 
-    def cause(self, late_error: BaseException | None) -> BaseException | None:
-        """Return the error with which overdue code has ended, unless the stack says more."""
-        return None if self.stack else late_error
-
     def record_stack(self, stack: Sequence[Place] | None) -> None:
         self.stack = stack
 
