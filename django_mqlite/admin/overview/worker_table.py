@@ -78,16 +78,16 @@ def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[s
     more = len(worker.queues) - len(names)
     if more:
         names.append(gettext("%(count)s more") % {"count": grouped(more)})
-    is_dead = worker in situation.dead
+    is_lost = worker.worker in situation.health.lost_workers
     return {
         "worker": printable(worker.worker),
         "url": urls.of_messages(state=State.LOCKED, worker=worker.worker),
-        "is_lost": worker.worker in situation.health.lost_workers,
+        "is_lost": is_lost,
         "is_stopping": worker.is_stopping,
         "host": printable(worker.host),
         "queues": ", ".join(names),
         "slots": grouped(worker.slots),
-        "busy": "–" if is_dead else grouped(worker.in_flight),
+        "busy": "–" if is_lost or worker in situation.dead else grouped(worker.in_flight),
         "memory": format_memory(worker.memory),
         "age": rough(situation.now - worker.seen_at),
     }

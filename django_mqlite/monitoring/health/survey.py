@@ -213,7 +213,9 @@ class Survey:
 
     @cached_property
     def task_warnings(self) -> list[TaskWarning]:
-        return task_warnings(self.using, self.live, self.running, has_waiting=self.may_have_waiting)
+        gone = {worker.worker for worker in self.silent}
+        running = [call for call in self.running if call.worker not in gone]
+        return task_warnings(self.using, self.live, running, has_waiting=self.may_have_waiting)
 
     @cached_property
     def heads(self) -> Mapping[str, BlockingHead]:

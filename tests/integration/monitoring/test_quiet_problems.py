@@ -18,7 +18,7 @@ from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, tex
 from tests.integration.mqlite_command.calls import mqlite
 from tests.integration.tasks import calls
 from tests.support import task_runs
-from tests.support.operations import record, register_counted
+from tests.support.operations import claim_as_worker, record, register_counted
 from tests.workflows.shown import order, started
 
 # ruff: noqa: F811 - the fixtures above
@@ -114,6 +114,19 @@ def test_call_without_evidence_is_listed_but_no_warning(clock, viewer, seconds, 
 
     assert health("default").task_warnings == ()
     assert listed(viewer.get(MESSAGES, {"state": "locked"})) == [message.pk]
+
+
+@pytest.mark.parametrize("seconds", [90, 4_000], ids=["valid lease", "expired lease"])
+def test_call_of_a_worker_that_is_gone_is_not_reported_as_slow(clock, seconds):
+    register("default", record("w1"))
+    task_runs.record("shop.tasks.resize", [(1, 2_000, False)] * 3)
+    task_runs.enqueue_call("shop.tasks.resize")
+    (message,) = claim_as_worker("jobs")
+
+    clock.advance(seconds)
+
+    assert health("default").task_warnings == ()
+    assert "usually takes" not in message.explain().text
 
 
 def test_calls_of_one_task_share_a_warning(clock):

@@ -48,6 +48,8 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
         result = app.explain(
             using, message, result, now=context.now, reaper_runs=context.reaper_runs
         )
+    if result.code == "lease_expired" or result.facts.get("worker_lives") is False:
+        return result  # the call is not slow: its worker is gone
     if warnings := warnings_about(using, message, list(filter(context.is_live, context.workers))):
         added = (_(". Warning: it %(problem)s") % {"problem": text} for text in warnings.values())
         facts = {**result.facts, "warnings": list(warnings)}

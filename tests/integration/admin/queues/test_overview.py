@@ -300,6 +300,16 @@ def test_counts_link_to_messages_only_with_permission(make_staff, strict_queue, 
     assert "/message/" not in page
 
 
+def test_overdue_scheduled_message_is_called_due_and_not_ready(viewer, queue, clock):
+    Message.objects.enqueue("jobs", None, delay=60)
+    clock.advance(300)
+
+    page = text_of(viewer.get(QUEUES))
+
+    assert cells(page, "jobs")[READY : OLDEST + 1] == ["0", "4 min"]
+    assert "Ready Oldest due" in texts(page)
+
+
 # Workers
 
 
@@ -314,6 +324,7 @@ def test_workers_are_shown_and_those_that_are_gone_marked(viewer, queue, clock):
 
     assert cells(page, "host-a:4711") == ["host", "jobs, a, b, c, 2 more", "4", "2", "–", "5 s ago"]
     assert "gone: died or stopped responding" in row(page, "host-b:1")
+    assert cells(page, "host-b:1")[3] == "–"
     assert "gone" not in row(page, "host-a:4711")
     assert "warn 1 worker is gone" in notices(page)
 
