@@ -129,7 +129,8 @@ class MqliteBackend(BaseTaskBackend):
     @cached_property
     def timeout_ms(self) -> int | None:
         """TIMEOUT in milliseconds, or None. Raises ImproperlyConfigured."""
-        return None if self.options.get("TIMEOUT") is None else self._duration("TIMEOUT", minimum=1)
+        timeout = self.options.get("TIMEOUT")
+        return None if timeout is None or timeout is False else self._duration("TIMEOUT", minimum=1)
 
     def _duration(self, option: str, *, minimum: int) -> int:
         name = f"TASKS[{self.alias!r}]['OPTIONS'][{option!r}]"
@@ -360,7 +361,7 @@ class MqliteBackend(BaseTaskBackend):
         if first is None:
             raise TaskResultDoesNotExist(
                 f"{duplicate.message_id!r} was already enqueued within the dedup_window of queue "
-                f"{duplicate.queue!r}; the task has ended and its result is no longer kept."
+                f"{duplicate.queue!r}; that call was cancelled, or its result is no longer kept."
             )
         return readable_result(first)
 

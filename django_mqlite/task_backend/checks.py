@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Protocol
 
 from django.apps import apps
+from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning
 from django.core.exceptions import ImproperlyConfigured
 
@@ -42,6 +43,7 @@ def check_backend(backend: Backend) -> list[CheckMessage]:
     return [
         *check_installed(),
         *_check_options(backend),
+        *_check_misplaced_options(backend.alias),
         *_check_queue_names(backend),
         *_check_windows(backend),
         *_check_tasks(backend),
@@ -84,6 +86,13 @@ def _check_options(backend: Backend) -> Iterator[CheckMessage]:
             backend.flag(name)
         except ImproperlyConfigured as error:
             yield Error(f"{error}.", hint=f"Set {name} to True or False.", id="mqlite.E005")
+
+
+def _check_misplaced_options(alias: str) -> Iterator[CheckMessage]:
+    for name in getattr(settings, "TASKS", {}).get(alias, ()):
+        if name in TASK_OPTIONS:
+            hint = f"Move it into TASKS[{alias!r}]['OPTIONS']."
+            yield Warning(f"TASKS[{alias!r}][{name!r}] has no effect.", hint=hint, id="mqlite.W058")
 
 
 def _check_queue_names(backend: Backend) -> Iterator[CheckMessage]:

@@ -15,6 +15,7 @@ from django.db import connections
 from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
+from ..message.task_properties import WORKFLOW_ROLE
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
 from .calls import Call
@@ -131,8 +132,11 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         """Delete the call unless it has started; return False if it has, or is no longer stored.
 
         It joins the caller's transaction. Afterwards, the call has no result.
+        Raises TypeError for a batch, whose tasks would still run.
         """
         message = self._message()
+        if message is not None and (message.properties or {}).get(WORKFLOW_ROLE) == "batch":
+            raise TypeError("To cancel a batch, use django_mqlite.workflows.cancel(result.id).")
         return message is not None and _model().objects.cancel(message.pk, if_ready=True)
 
     async def acancel(self) -> bool:

@@ -53,8 +53,10 @@ PUBLIC: dict[str, dict[str, str]] = {
         "ReturnValueRefused": "",
     },
     "django_mqlite.task_backend.results": {
-        "MqliteTaskResult": "wait await_finished discard",
-        "MqliteTaskContext": "set_progress scheduled_for should_stop lease_lost batch",
+        "MqliteTaskResult": "wait await_finished cancel discard",
+        "MqliteTaskContext": (
+            "set_progress scheduled_for is_last_attempt should_stop lease_lost batch"
+        ),
     },
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel resume Call"),

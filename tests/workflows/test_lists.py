@@ -97,6 +97,15 @@ def test_cancel_of_a_result_keeps_every_run_that_has_started(runs):
     assert not any(result.cancel() for result in results)
 
 
+def test_cancel_of_the_result_of_a_batch_names_the_function_for_that():
+    result = batch([Call(child, 1)], then=Call(child, 2))
+
+    with pytest.raises(TypeError, match=r"workflows\.cancel"):
+        result.cancel()
+
+    assert Message.objects.count() == 2
+
+
 def test_run_with_a_deadline_is_waiting_and_not_scheduled(runs, viewer):
     counts = plain_counts("default", Queue.objects.stats())["default"]
     page = text_of(viewer.get(f"{MESSAGES}?q={runs['timed'].pk}&runs=all"))

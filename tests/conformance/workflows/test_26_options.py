@@ -171,6 +171,19 @@ def test_timeout_starts_over_with_each_step_and_covers_no_child(clock, caplog, m
     assert "after its timeout" not in caplog.text
 
 
+def test_default_timeout_applies_to_each_step(clock, settings):
+    settings.TASKS = {"default": {**settings.TASKS["default"], "OPTIONS": {"TIMEOUT": 60}}}
+
+    def flow_of(flow):
+        for name, seconds in (("a", 40), ("b", 40), ("c", 61)):
+            clock.advance(seconds)
+            flow.step(name, note, name)
+
+    start(flow_of)
+
+    assert (type(deliver()), done) == (TimeoutError, ["a", "b"])
+
+
 def test_timeout_still_limits_the_code_between_two_steps(clock):
     start(lambda flow: [clock.advance(61), flow.step("a", note, "a")], timeout=60)
 

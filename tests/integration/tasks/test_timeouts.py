@@ -111,11 +111,14 @@ def test_most_specific_timeout_applies(
     assert result.task.get_result(result.id).task == result.task
 
 
-@pytest.mark.parametrize(("timeout", "status"), [(None, "FAILED"), (False, "SUCCESSFUL")])
+@pytest.mark.parametrize(
+    ("default", "timeout", "status"),
+    [(60, None, "FAILED"), (60, False, "SUCCESSFUL"), (False, None, "SUCCESSFUL")],
+)
 def test_default_timeout_fails_a_task_unless_it_is_exempt(
-    tasks_queue, set_tasks, perform, clock, timeout, status
+    tasks_queue, set_tasks, perform, clock, default, timeout, status
 ):
-    set_tasks(OPTIONS={"TIMEOUT": 60})
+    set_tasks(OPTIONS={"TIMEOUT": default})
 
     result = perform(lambda: clock.advance(61) and None, timeout=timeout, max_attempts=1)
 
@@ -134,6 +137,14 @@ def test_invalid_default_timeout_is_reported_and_runs_nothing(
     (error,) = calls.note.get_backend().check()
     assert (error.id, "['TIMEOUT']" in error.msg) == ("mqlite.E005", True)
     assert (calls.seen, Message.objects.get().state) == ([], "scheduled")
+
+
+def test_default_timeout_outside_the_options_is_reported(set_tasks):
+    set_tasks(TIMEOUT=5)
+
+    (warning,) = calls.note.get_backend().check()
+
+    assert (warning.id, "['TIMEOUT']" in warning.msg) == ("mqlite.W058", True)
 
 
 @pytest.mark.rule("14.9")
