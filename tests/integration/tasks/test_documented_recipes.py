@@ -324,7 +324,10 @@ def test_moved_reminder_is_sent_once_at_its_new_time(reader, make_queue, clock):
     assert (len(drain("default")), DeadLetter.objects.count()) == (1, 0)
 
 
-def test_user_is_told_once_when_the_task_has_failed_for_good(reader, make_queue, mailoutbox):
+def test_user_is_told_once_when_the_task_has_failed_for_good(
+    reader, make_queue, mailoutbox, settings
+):
+    settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
     make_queue("default")
     recipe = python_block("retries.md", "def apologize")
     exec(recipe.replace("(email): ...", "(email): 1 / ('good' in email)"), vars(reader))
