@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, T
 from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import connections
+from django.db import Error, connections
 
 from .. import timing
 from ..extensions.tasks import extension_for
@@ -131,7 +131,8 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     def cancel(self) -> bool:
         """Delete the call unless it has started; return False if it has, or is no longer stored.
 
-        It joins the caller's transaction. Afterwards, the call has no result.
+        It joins the caller's transaction. Afterwards, the call has no result, and a batch or a
+        workflow that waits for it counts it as failed.
         Raises TypeError for a batch, whose tasks would still run.
         """
         message = self._message()
@@ -235,10 +236,13 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
 
 
 def limit_of_queue(message: "Message") -> int:
-    """Read the `max_attempts` of the message's queue, in another thread if a coroutine calls."""
+    """Read the `max_attempts` of the message's queue.
+
+    Another thread does it for a coroutine, and if the caller's transaction or connection is broken.
+    """
     queues = get_model("Queue").objects.using(message._state.db).filter(name=message.queue)
     read = queues.values_list("max_delivery_count", flat=True).first
-    with suppress(SynchronousOnlyOperation):
+    with suppress(SynchronousOnlyOperation, Error):
         return read() or 0
     with ThreadPoolExecutor(1) as thread:
         limit = thread.submit(read)

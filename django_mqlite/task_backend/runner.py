@@ -122,6 +122,8 @@ def run(task: AnyTask | BaseException, message: "Message", role: Role = NO_ROLE)
     except Exception:
         postpone(message)
         raise
+    if attempt.needs_queue_limit:
+        attempt.queue_limit = limit_of_queue(message)
     args, kwargs = attempt.arguments()
     if is_observed("task_started"):
         _send_started(attempt)
@@ -136,8 +138,7 @@ async def run_async(task: AnyTask, message: "Message", role: Role = NO_ROLE) -> 
     except Exception:
         await sync_to_async(postpone)(message)
         raise
-    if attempt.task.takes_context and message.delivery.code.coroutine is None:
-        # It runs inline, where another connection would not see the transaction of a test.
+    if attempt.needs_queue_limit:
         attempt.queue_limit = await sync_to_async(limit_of_queue)(message)
     is_typed = attempt.call.typed_call is not None
     args, kwargs = await sync_to_async(attempt.arguments)() if is_typed else attempt.arguments()
@@ -204,6 +205,11 @@ class Attempt:
             retain_ms=backend.result_ttl_ms,
             typed_results=backend.conversion.typed,
         )
+
+    @property
+    def needs_queue_limit(self) -> bool:
+        """True for a context in drain(), where no other connection sees the test's transaction."""
+        return self.task.takes_context and not self.message.delivery.claim.is_in_worker
 
     @property
     def result(self) -> MqliteTaskResult:

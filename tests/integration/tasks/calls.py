@@ -170,6 +170,16 @@ async def fail_to_the_last_async(context):
     raise ValueError
 
 
+@task(takes_context=True)
+@task_options(atomic=True)
+def break_transaction(context):
+    try:
+        for _ in range(2):
+            Group.objects.create(name="twice")
+    finally:
+        seen.append(context.is_last_attempt)
+
+
 @task()
 @task_options(unique=True)
 def report(customer, kind="pdf", *, draft=False):

@@ -2,6 +2,7 @@
 
 import pytest
 from django.contrib.auth.models import Group
+from django.db import IntegrityError
 
 from django_mqlite import LockLost, Reject, Retry
 from django_mqlite.models import DeadLetter, Message
@@ -271,3 +272,14 @@ def test_only_the_last_attempt_knows_itself_as_such(make_queue, run_all, task, o
     run_all()
 
     assert calls.seen == [*[False] * (attempts - 1), True] * 2
+
+
+def test_last_attempt_is_known_in_a_broken_transaction(make_queue, run_all):
+    make_queue("default", max_delivery_count=2)
+    result = calls.break_transaction.enqueue()
+
+    run_all()
+
+    result.refresh()
+    assert [error.exception_class for error in result.errors] == [IntegrityError] * 2
+    assert calls.seen == [False, True]

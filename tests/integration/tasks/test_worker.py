@@ -9,7 +9,13 @@ from django.test import override_settings
 from django_mqlite.task_backend.compat import TaskResultStatus
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.waiting import HOUR, wait_until
-from tests.support.worker_app.tasks import double, double_async, fail_until_the_last, hang
+from tests.support.worker_app.tasks import (
+    break_transaction_until_the_last,
+    double,
+    double_async,
+    fail_until_the_last,
+    hang,
+)
 from tests.support.workers import WorkerRouter
 
 
@@ -122,9 +128,10 @@ def test_worker_carries_on_after_it_has_stopped_a_task(database, shared_clock):
     assert worker.exit_code() == 0
 
 
-def test_coroutine_knows_the_last_attempt_of_its_queue(database):
+@pytest.mark.parametrize("task", [fail_until_the_last, break_transaction_until_the_last])
+def test_last_attempt_is_known_where_the_task_cannot_query(database, task):
     database.queue("default", backoff_base=0, max_delivery_count=3)
-    result = fail_until_the_last.enqueue()
+    result = task.enqueue()
 
     database.start()
 

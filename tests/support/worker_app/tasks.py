@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psutil
 from asgiref.sync import sync_to_async
-from django.db import connection
+from django.db import connection, transaction
 
 from django_mqlite.models import Message
 from django_mqlite.task_backend import task_options
@@ -43,6 +43,15 @@ async def double_async(number):
 async def fail_until_the_last(context):
     if not context.is_last_attempt:
         raise ValueError
+    return context.attempt
+
+
+@task(takes_context=True)
+def break_transaction_until_the_last(context):
+    with transaction.atomic(using=Message.objects.database):
+        transaction.set_rollback(True, using=Message.objects.database)
+        if not context.is_last_attempt:
+            raise ValueError
     return context.attempt
 
 
