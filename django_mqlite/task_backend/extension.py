@@ -5,12 +5,13 @@ from typing import TYPE_CHECKING, Any
 
 from ..extensions import Extension
 from ..extensions.tasks import imported_backends
+from ..handlers import get_handlers
 from ..message import TASK, timeout_ms_of
 from .backend import MqliteBackend, prepare_call
 from .catalog import defined_tasks, known_tasks
 from .compat import is_observed, task_backends
 from .finished import report_failure
-from .from_messages import lacks_task, readable_result
+from .from_messages import lacks_task, readable_result, shared_backend
 from .runner import handler_of
 
 if TYPE_CHECKING:
@@ -36,8 +37,10 @@ class TaskExtension(Extension):
 
     def declared_limit_ms(self, message: "Message") -> int:
         if any(task.module_path == message.subject for task in defined_tasks()):
-            return handler_of(message).timeout_ms or 0
-        return timeout_ms_of(message) or 0  # a stored name must not be imported
+            return handler_of(message).timeout_among(get_handlers()) or 0
+        # A stored name must not be imported.
+        backend = shared_backend((message.properties or {}).get("backend", "default"))
+        return timeout_ms_of(message) or backend.timeout_ms or 0
 
     def observes_completions(self) -> bool:
         return is_observed("task_finished")

@@ -383,6 +383,21 @@ def test_monitoring_knows_a_timeout_that_was_declared_later(deploy, option, limi
     assert declared_limit_ms(Message.objects.get()) == limit_ms
 
 
+@pytest.mark.parametrize(
+    ("option", "is_imported", "limit_ms"),
+    [("", True, 60_000), ("", False, 60_000), ("timeout=False", True, 0)],
+)
+def test_monitoring_knows_the_default_timeout(deploy, settings, option, is_imported, limit_ms):
+    text = f"from django_mqlite import task\n@task(queue_name='jobs', {option})\ndef report(): ..."
+    deploy({"store_app/tasks": text})
+    settings.TASKS = {"default": {**settings.TASKS["default"], "OPTIONS": {"TIMEOUT": 60}}}
+    importlib.import_module("store_app.tasks").report.enqueue()
+
+    deploy({"store_app/tasks": text if is_imported else ""})
+
+    assert declared_limit_ms(Message.objects.get()) == limit_ms
+
+
 def test_schedule_of_a_task_needs_the_backend(deploy, monkeypatch):
     deploy({"store_app/tasks": REPORT})
     schedule = all_schedules()["report"]
