@@ -28,13 +28,13 @@ IN_MAIN_THREAD = ("processes", "celery prefork")
 class Scene:
     """A worker with a long healthy task in each process that has threads."""
 
-    def __init__(self, pool, clock, server):
+    def __init__(self, pool, clock, server, arguments):
         self.pool, self.clock, self.server = pool, clock, server
         self.database = pool.database
         self.port = server.getsockname()[1]
         for queue in ("default", "celery"):
             self.database.queue(queue, backoff_base=0, lock_duration=HOUR)
-        self.worker = pool.start(MORE_SLOTS.get(pool.name, "--threads=4"))
+        self.worker = pool.start(MORE_SLOTS.get(pool.name, "--threads=4"), *arguments)
         for count in (1, 2):
             pool.call(project.wait, "healthy")
             wait_until(lambda count=count: self.healthy_runs == count, "a healthy task")
@@ -103,10 +103,10 @@ def cancellation_leases():
 
 
 @pytest.fixture
-def scene(pool, shared_clock):
+def scene(request, pool, shared_clock):
     with closing(socket.create_server(("127.0.0.1", 0))) as server:
         server.settimeout(PATIENCE)
-        yield (scene := Scene(pool, shared_clock, server))
+        yield (scene := Scene(pool, shared_clock, server, getattr(request, "param", ())))
     if hasattr(scene, "peer"):
         scene.peer.close()
 
@@ -263,6 +263,22 @@ def test_shutdown_succeeds_if_the_stuck_code_stops_during_it(scene, database):
     scene.wait_for_failure(scene.hang("blocked_socket"))
     scene.worker.wait_stuck(scene.clock)
     scene.worker.terminate()
+    scene.worker.wait_said("starting no new work")
+
+    scene.peer.close()
+
+    wait_until(lambda: not cancellation_leases(), "the end of the code")
+    database.go_on()
+    assert scene.worker.exit_code() == 0
+
+
+@pytest.mark.rule("14.4")
+@pytest.mark.parametrize("scene", [["--max-messages=5"]], indirect=True)
+@pools("threads")
+def test_last_message_ends_the_worker_normally_if_the_stuck_code_stops(scene, database):
+    scene.wait_for_failure(scene.hang("blocked_socket"))
+    scene.worker.wait_stuck(scene.clock)
+    scene.run_quick_task()
     scene.worker.wait_said("starting no new work")
 
     scene.peer.close()
