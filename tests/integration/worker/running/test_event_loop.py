@@ -170,16 +170,22 @@ def test_descriptors_and_memory_do_not_grow_with_the_messages(database, count):
     )
     database.go_on()
 
+    def count_descriptors() -> int:
+        """Leave out the database file's: SQLite keeps those of a checkpoint, to reuse them."""
+        kept = sum(file.path.endswith(".sqlite3") for file in process.open_files())
+        assert kept < 10
+        return process.num_fds() - kept
+
     def handle(count) -> tuple[int, float]:
         for queue in queues:
             database.enqueue_many(queue, count // 2)
         database.wait_empty(seconds=300)
-        return process.num_fds(), process.memory_info().rss / 2**20
+        return count_descriptors(), process.memory_info().rss / 2**20
 
     descriptors, megabytes = handle(600)
     _, megabytes_later = handle(count)
 
     # The worker opens some files for a moment, for example to send a notification.
-    wait_until(lambda: process.num_fds() <= descriptors, "the descriptors to be closed")
+    wait_until(lambda: count_descriptors() <= descriptors, "the descriptors to be closed")
     assert megabytes_later - megabytes < 5
     worker.stop()
