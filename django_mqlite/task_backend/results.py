@@ -238,7 +238,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
 def limit_of_queue(message: "Message") -> int:
     """Read the `max_attempts` of the message's queue.
 
-    Another thread does it for a coroutine, and if the caller's transaction or connection is broken.
+    The query runs in another thread if the caller is a coroutine, or its connection is unusable.
     """
     queues = get_model("Queue").objects.using(message._state.db).filter(name=message.queue)
     read = queues.values_list("max_delivery_count", flat=True).first

@@ -208,7 +208,7 @@ class Attempt:
 
     @property
     def needs_queue_limit(self) -> bool:
-        """True for a context in drain(), where no other connection sees the test's transaction."""
+        """True if the limit must be read in advance: other threads cannot see a test's rows."""
         return self.task.takes_context and not self.message.delivery.claim.is_in_worker
 
     @property

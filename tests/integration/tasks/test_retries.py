@@ -283,3 +283,14 @@ def test_last_attempt_is_known_in_a_broken_transaction(make_queue, run_all):
     result.refresh()
     assert [error.exception_class for error in result.errors] == [IntegrityError] * 2
     assert calls.seen == [False, True]
+
+
+@pytest.mark.django_db(transaction=False)
+@pytest.mark.parametrize("task", [calls.break_transaction, calls.fail_to_the_last_async])
+def test_drain_knows_the_last_attempt_of_an_uncommitted_queue(make_queue, task):
+    make_queue("default", max_delivery_count=2)
+    task.enqueue()
+
+    drain("default")
+
+    assert calls.seen == [False, True]
