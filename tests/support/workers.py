@@ -422,8 +422,10 @@ def database(tmp_path, migrated, django_db_blocker) -> Iterator[WorkerDatabase]:
 
 
 @pytest.fixture
-def shared_clock(tmp_path, monkeypatch) -> Iterator[conditions.SharedClock]:
+def shared_clock(tmp_path, monkeypatch, set_constants) -> Iterator[conditions.SharedClock]:
     """The clock of the test and of the workers that it starts. Only the test moves it."""
+    # A claim that happens to meet a renewal postpones its message, and that delay would never pass.
+    set_constants({"queue.delivery.cancellation_leases.RECHECK_MS": 0})
     path = tmp_path / "shared-clock"
     path.write_bytes(bytes(8))
     clock = conditions.SharedClock(path)
