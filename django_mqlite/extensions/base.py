@@ -106,7 +106,7 @@ class Extension:
         return False
 
     def declared_limit_ms(self, message: "Message") -> int:
-        """Return the time limit of the call or its task, or 0. A default does not count."""
+        """Return the time limit of the call or its task, or 0. Celery's defaults do not count."""
         return 0
 
     def queues(self) -> Iterable[str]:
