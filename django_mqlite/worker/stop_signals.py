@@ -8,14 +8,11 @@ import asyncio
 import math
 import signal
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import cache, wraps
 from multiprocessing.process import BaseProcess
 from subprocess import CalledProcessError, Popen, TimeoutExpired
 from typing import Any
-from weakref import WeakValueDictionary
 
 import psutil
 
@@ -23,9 +20,9 @@ from ..queue.delivery.state import Delivery
 from ..utils.error_text import chain_of, members_of
 from ..utils.foreign_code import call_guarded
 from .shutdown import Shutdown
-from .subprocesses import UNREADABLE, started_processes
+from .subprocesses import UNREADABLE
 
-Method = Callable[..., Any]
+Process = Popen[Any] | BaseProcess
 
 STOP_CODES = (-signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGTERM, 128 + signal.SIGINT)
 """The exit codes after TERM or INT, as Python and a shell report them."""
@@ -36,43 +33,55 @@ SIGNAL_DELAY = 2.0
 EXIT_TIMEOUT = 1.0
 """Seconds to wait for the exit code of a process that has begun to exit."""
 
+MAX_PROCESSES = 10
+"""The number of a delivery's latest processes that are kept, with any pipes that are still open."""
+
 REASON = "the signal that stopped the worker also ended a subprocess"
 
 
 class Subprocesses:
-    """The processes of one delivery. It keeps only their pids, so that their pipes are freed."""
+    """The latest processes of one delivery."""
 
     def __init__(self, delivery: Delivery, shutdown: Shutdown) -> None:
         self.delivery, self.shutdown = delivery, shutdown
-        self.running: dict[int, tuple[int, ...]] = {}
-        """The stop codes of each process whose end the handler has not seen yet."""
         self.stopped_at = -math.inf
-        """The monotonic time at which it last saw a stop code."""
-        self.has_sent_signal = False
+        """The monotonic time at which a stop code was last read."""
+        self._latest: list[tuple[int, Process]] = []
+
+    def add(self, process: Process) -> None:
+        """Keep the process. Read the known codes now, so that they excuse no later failure."""
+        running = []
+        for pid, earlier in self._latest:
+            if (code := getattr(earlier, "returncode", None)) is None:
+                running.append((pid, earlier))
+            else:
+                self._record(earlier, code)
+        self._latest = [*running, (process.pid or 0, process)][-MAX_PROCESSES:]
 
     def may_explain(self, error: BaseException) -> bool:
         if self.delivery.timer.is_overdue or self.delivery.claim.is_lost:
             return False
         # The processes of a thread without the delivery's context show only in the error.
-        is_unknown = self.stopped_at == -math.inf and not self.has_sent_signal
-        if is_unknown and call_guarded(lambda: _has_stop_code(error), lambda _: False):
+        if call_guarded(lambda: _has_stop_code(error), lambda _: False):
             self.stopped_at = time.monotonic()
-        return self.stopped_at > -math.inf or any(map(_has_ended, list(self.running)))
+        return self.stopped_at > -math.inf or any(_has_ended(pid) for pid, _ in self._latest)
 
     def collect(self) -> None:
-        """Read the missing exit codes: the handler may have failed at a closed pipe."""
-        for process in map(started_processes.get, filter(_has_ended, list(self.running))):
-            with suppress(TimeoutExpired, ValueError, OSError):
-                if isinstance(process, BaseProcess):
-                    process.join(EXIT_TIMEOUT)
-                elif isinstance(process, Popen):
-                    process.wait(EXIT_TIMEOUT)
+        """Wait for the remaining codes, because the handler may have failed at a closed pipe."""
+        latest, self._latest = self._latest, []
+        for pid, process in latest:
+            if not _has_ended(pid):
+                self._latest.append((pid, process))
+                continue
+            with suppress(TimeoutExpired, ValueError, OSError):  # ValueError: it has been closed
+                self._record(process, _exit_code(process))
+
+    def _record(self, process: Process, code: int | None) -> None:
+        if code in _stop_codes(getattr(process, "args", "")):
+            self.stopped_at = time.monotonic()
 
 
 _current: ContextVar[Subprocesses | None] = ContextVar("mqlite_subprocesses", default=None)
-
-_owners: WeakValueDictionary[int, Subprocesses] = WeakValueDictionary()
-"""The owner of each pid, because a process pool waits for its processes in another thread."""
 
 
 def watch_delivery(delivery: Delivery, shutdown: Shutdown | None) -> None:
@@ -80,11 +89,9 @@ def watch_delivery(delivery: Delivery, shutdown: Shutdown | None) -> None:
     _current.set(None if shutdown is None else Subprocesses(delivery, shutdown))
 
 
-def watch_process(process: Any) -> None:
+def watch_process(process: Process) -> None:
     if (subprocesses := _current.get()) is not None:
-        _wrap_methods()
-        subprocesses.running[process.pid] = _stop_codes(getattr(process, "args", ""))
-        _owners[process.pid] = subprocesses
+        subprocesses.add(process)
 
 
 def interrupt_if_stopped(error: BaseException) -> bool:
@@ -136,52 +143,8 @@ def _has_ended(pid: int) -> bool:
         return False
 
 
-@cache
-def _wrap_methods() -> None:
-    """Observe exit codes, and the handler's own signals. Python has no hook for either."""
-    for kind, name, wrap in (
-        (Popen, "poll", _recording_exit),
-        (Popen, "wait", _recording_exit),
-        (Popen, "send_signal", _recording_signal),
-        (BaseProcess, "join", _recording_exit),
-        (BaseProcess, "terminate", _recording_signal),
-        (asyncio.subprocess.Process, "wait", _recording_async_exit),
-        (asyncio.subprocess.Process, "send_signal", _recording_signal),
-        (asyncio.subprocess.Process, "terminate", _recording_signal),
-    ):
-        method = getattr(kind, name)
-        setattr(kind, name, wraps(method)(wrap(method)))
-
-
-def _recording_exit(method: Method) -> Method:
-    def call(process: Any, /, *args: Any, **kwargs: Any) -> Any:
-        result = method(process, *args, **kwargs)
-        with suppress(ValueError):  # another thread has closed multiprocessing's process
-            _record_exit(process.pid, getattr(process, "exitcode", result))
-        return result
-
-    return call
-
-
-def _recording_async_exit(method: Method) -> Method:
-    async def call(process: Any) -> Any:
-        _record_exit(process.pid, code := await method(process))
-        return code
-
-    return call
-
-
-def _record_exit(pid: int, code: int | None) -> None:
-    owner = None if code is None else _owners.pop(pid, None)
-    if owner and code in owner.running.pop(pid, ()):
-        owner.stopped_at = time.monotonic()
-
-
-def _recording_signal(method: Method) -> Method:
-    def call(process: Any, /, *args: Any, **kwargs: Any) -> Any:
-        if (owner := _owners.get(process.pid)) and not _has_ended(process.pid):
-            owner.running.pop(process.pid, None)
-            owner.has_sent_signal = True
-        return method(process, *args, **kwargs)
-
-    return call
+def _exit_code(process: Process) -> int | None:
+    if isinstance(process, BaseProcess):
+        process.join(EXIT_TIMEOUT)
+        return process.exitcode
+    return process.wait(EXIT_TIMEOUT)

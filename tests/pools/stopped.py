@@ -7,6 +7,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing import get_context
 
 from django_mqlite import Reject, task
+from django_mqlite.worker.stop_signals import MAX_PROCESSES
 from django_mqlite.workflows import StepFailed, workflow
 from tests.celery.workers import project as celery
 from tests.celery.workers.project import file, note
@@ -32,7 +33,8 @@ def like_ffmpeg():
 
 def own_error():
     if subprocess.call(program()):
-        subprocess.run(["true"], check=True)  # a cleanup
+        for _ in range(MAX_PROCESSES + 1):  # a cleanup
+            subprocess.run(["true"], check=True)
         raise Reject("Unreadable")
 
 
@@ -72,18 +74,21 @@ def failing_with_a_helper():
         try:
             failing()
         finally:
-            helper.terminate()
+            helper.kill()
 
 
 def like_ssh():
     subprocess.run(program(last="exit 255"), check=True)
 
 
-def terminating():
+def terminating(end=subprocess.Popen.terminate):
     tolerant()
-    process = subprocess.Popen(["sleep", "600"])
-    process.terminate()
+    end(process := subprocess.Popen(["sleep", "600"]))
     raise subprocess.CalledProcessError(process.wait(), process.args)
+
+
+def killing():
+    terminating(subprocess.Popen.kill)
 
 
 def failing_long_after_a_signal():

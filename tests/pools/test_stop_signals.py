@@ -117,7 +117,7 @@ def test_success_and_celery_task_without_acks_late_are_not_repeated(pool, databa
 def test_other_failures_during_a_shutdown_count(pool, database, set_constants):
     set_constants({DELAY: 0})
     ways = "failing", "failing_with_a_helper", "failing_long_after_a_signal", "like_ssh"
-    for way in (*ways, "terminating"):
+    for way in (*ways, "killing"):
         stopped.plain.enqueue(way)
     worker, _ = start(pool, 5)
 
@@ -127,6 +127,19 @@ def test_other_failures_during_a_shutdown_count(pool, database, set_constants):
 
     assert worker.exit_code() == 0
     assert counts(database) == [("dead_lettered", 1, 0)] * 5
+
+
+@pools("threads")
+def test_own_terminate_looks_like_the_shutdown(pool, database):
+    stopped.plain.enqueue("terminating")
+    worker, _ = start(pool, 1)
+
+    worker.terminate()
+    worker.wait_said("starting no new work")
+    database.go_on()
+
+    assert worker.exit_code() == 0
+    assert counts(database) == [("active", 0, 1)]
 
 
 @pools("threads")
