@@ -73,7 +73,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_tracing",
     "integration/monitoring/test_bad_input", "integration/monitoring/test_causes",
     "integration/testing/test_drain",
-    "integration/operations/",
+    "integration/operations/", "integration/test_patches",
     "integration/worker/claiming/test_consumer",
     "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",
@@ -158,7 +158,7 @@ def slow_search_ms():
 def private_outages():
     """Keep the database errors of one test from raising an alert in another."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("django_mqlite.monitoring.alerts.shared_times.temporary_directories", list)
+        patch.setattr("django_mqlite.monitoring.alerts.time_stamps.temporary_directories", list)
         yield
 
 

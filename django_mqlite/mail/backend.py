@@ -173,8 +173,9 @@ def _must_bypass_queue() -> bool:
 
 def _is_error_report() -> bool:
     """Return whether the caller is mail_admins() or a log handler."""
+    senders = mail.__name__, "django_mqlite.monitoring.alerts.mail"
     return any(
         frame.f_globals is vars(logging)
-        or (frame.f_globals is vars(mail) and frame.f_code.co_name == "mail_admins")
+        or (frame.f_code.co_name == "mail_admins" and frame.f_globals.get("__name__") in senders)
         for frame, _ in walk_stack(currentframe())
     )

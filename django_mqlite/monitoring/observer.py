@@ -206,7 +206,7 @@ class WorkerMonitor(Observer):
 
     def start_failed(self, error: Exception) -> None:
         with closing(OutageAlert(self._using)) as outage:
-            outage.record_failure(error)
+            outage.record_failed_start(error)
 
     def worker_stopped(self) -> None:
         if self._alerts:

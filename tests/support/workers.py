@@ -22,7 +22,7 @@ from django.db import connections
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.monitoring.alerts.shared_times import SharedTimes, temporary_directories
+from django_mqlite.monitoring.alerts.time_stamps import TimeStamp, temporary_directories
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.settings import ENGINE
 from tests.support import postgresql, sqld
@@ -398,7 +398,8 @@ def at_alias(name: str, beside: Path, **settings: Any) -> Iterator[WorkerDatabas
         database.end_workers()
         database.close()
         for directory in temporary_directories():
-            shutil.rmtree(directory / SharedTimes(ALIAS).name, ignore_errors=True)
+            for path in directory.glob(TimeStamp(ALIAS, "*").name):
+                path.unlink()
         del connections[ALIAS]
         del connections.settings[ALIAS]
 

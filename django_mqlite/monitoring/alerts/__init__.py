@@ -2,7 +2,6 @@
 
 import time
 from collections import deque
-from collections.abc import Sequence
 from contextlib import suppress
 
 from django.db import Error, InterfaceError, OperationalError
@@ -11,7 +10,6 @@ from django.utils import translation
 from ... import timing
 from ...conf import get_settings
 from ...queue.workers import live_workers, within_max_age
-from ...types import WorkerRecord
 from ..health import lasting_problems
 from ..health.rules import Problem
 from ..statistics.deaths import dead_workers
@@ -92,7 +90,6 @@ class Alerts:
 
     def _check(self) -> None:
         watching = [worker for worker in live_workers(self._using) if worker.alerts]
-        self._outage.rank = _machine_rank(self._worker, watching)
         # Prefer workers that have run for most of an interval (900 ms for each of its seconds). One
         # that keeps crashing would always be the newest, and might die before each check.
         lasting_ms = self._interval * 900
@@ -132,15 +129,7 @@ class Alerts:
 
     def close(self) -> None:
         """Wait a moment for the announcements."""
-        self._outage.forget_if_short()
         self._outage.close()
         self._announcer.wait()
         with suppress(Error):  # the next worker repeats the mail
             self._store_answers()
-
-
-def _machine_rank(worker: str, workers: Sequence[WorkerRecord]) -> int:
-    """Return the number of machines or containers with a newer worker than this worker's own."""
-    newest_first = sorted(workers, key=lambda w: (w.started_at, w.worker), reverse=True)
-    machines = {w.worker: (w.host, w.boot_id, w.pid_namespace) for w in newest_first}
-    return [*dict.fromkeys(machines.values())].index(machines[worker]) if worker in machines else 0

@@ -6,6 +6,7 @@ from threading import Event
 from typing import Any
 
 import django
+from django.conf import settings
 from django.core import mail
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
@@ -90,8 +91,7 @@ class StrictSender(AdminEmailHandler):
     def send_mail(self, subject: Any, message: Any, *args: Any, **kwargs: Any) -> None:
         self.mqlite_sending.set()
         try:
-            html = kwargs.get("html_message")
-            mail.mail_admins(subject, message, html_message=html, **_backend_options(self))
+            mail_admins(self, subject, message, kwargs.get("html_message"))
         except Exception as error:  # noqa: BLE001 - the project's mail backend
             self.mqlite_outcome.set_result(error)
         else:
@@ -103,11 +103,26 @@ class StrictSender(AdminEmailHandler):
             return mail.get_connection(self.email_backend)
 
 
-def _backend_options(handler: Any) -> dict[str, Any]:
+def mail_admins(handler: Any, subject: str, text: str, html: str | None) -> None:
+    """Send the same mail as Django's function of this name, which ignores the backend's answer.
+
+    The package's mail backend recognizes the name, and does not queue the mail.
+    """
+    admins: Any = settings.ADMINS
+    to = [admin[1] if isinstance(admin, list | tuple) else admin for admin in admins]
+    subject = f"{settings.EMAIL_SUBJECT_PREFIX}{subject}"
+    email = mail.EmailMultiAlternatives(subject, text, settings.SERVER_EMAIL, to)
+    if html:
+        email.attach_alternative(html, "text/html")
+    if to and _backend_of(handler).send_messages([email]) == 0:
+        raise RuntimeError("the email backend has sent nothing")
+
+
+def _backend_of(handler: Any) -> Any:
     if django.VERSION < (6, 1):
         backend = handler.connection()
         backend.fail_silently = False  # a subclass may have created it
-        return {"connection": backend}
+        return backend
     if handler.email_backend:
-        return {"connection": import_string(handler.email_backend)()}
-    return {"using": handler.using}
+        return import_string(handler.email_backend)()
+    return vars(mail)["mailers"][handler.using or "default"]

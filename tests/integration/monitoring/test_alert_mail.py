@@ -94,6 +94,17 @@ def test_refused_alert_is_logged_and_arrives_once(
     assert [line.levelname for line in caplog.records].count("ERROR") == 1
 
 
+def test_alert_that_the_backend_does_not_send_is_repeated(inbox, check_after, monkeypatch, caplog):
+    with monkeypatch.context() as patch:
+        patch.setattr(f"{SMTP}.send_messages", lambda backend, emails: 0)
+        check_after(61)
+    assert "was not mailed: RuntimeError('the email backend has sent nothing')" in caplog.text
+
+    check_after(15, 15, 4_000)
+
+    assert len(inbox) == 1
+
+
 def test_handler_with_its_own_channel_gets_the_alert_once(inbox, check_after, monkeypatch):
     class Chat(AdminEmailHandler):
         def send_mail(self, subject, *args, **kwargs):

@@ -10,13 +10,11 @@ from django.db import OperationalError, connection
 from django.test import RequestFactory
 
 from django_mqlite.http import health as view
-from django_mqlite.monitoring.alerts import Alerts, announcer, shared_times
+from django_mqlite.monitoring.alerts import Alerts, announcer, time_stamps
 from django_mqlite.monitoring.alerts.outage import OutageAlert
-from django_mqlite.queue.workers import register
 from django_mqlite.signals import problem_began
 from django_mqlite.worker.claiming import startup
 from tests.integration.monitoring.test_alert_mail import inbox  # noqa: F401
-from tests.integration.monitoring.test_problems import record
 from tests.integration.monitoring.test_production import open_shop  # noqa: F401
 from tests.support.systems import posix_only
 from tests.support.waiting import PATIENCE, wait_until
@@ -35,19 +33,19 @@ def places(tmp_path, monkeypatch):
     places = [tmp_path / "memory", tmp_path / "disk"]
     for place in places:
         place.mkdir()
-    monkeypatch.setattr(shared_times, "temporary_directories", lambda: places)
+    monkeypatch.setattr(time_stamps, "temporary_directories", lambda: places)
     return places
 
 
 @pytest.fixture
 def fail(places, admins, clock):
-    """Return a function that lets a worker fail after each pause; by default, a new one."""
+    """Return a function that lets a worker fail after each pause; by default, at its start."""
 
     def fail(*pauses, worker=None):
         for seconds in pauses:
             clock.advance(seconds)
             with closing(worker or OutageAlert("default")) as alert:
-                alert.record_failure(FULL)
+                (alert.record_failure if worker else alert.record_failed_start)(FULL)
 
     return fail
 
@@ -66,7 +64,7 @@ def test_restart_loop_is_mailed_once_after_a_minute(fail, mailoutbox, caplog, se
 
     fail(1)
     (mail,) = mailoutbox
-    fail(2, *[300] * 15)
+    fail(2, *[300] * 11)
     recover()
     recover()
 
@@ -82,7 +80,7 @@ def test_separate_short_outages_are_not_mailed(fail, mailoutbox, between):
     if between == "a recovery":
         recover()
 
-    fail({"a recovery": 20, "a long pause": 601, "a clock change": -7_200}[between], 50)
+    fail({"a recovery": 20, "a long pause": 611, "a clock change": -7_200}[between], 50)
 
     assert mailoutbox == []
     fail(10)
@@ -138,7 +136,25 @@ def test_outage_that_returns_is_mailed_after_an_hour(fail, mailoutbox):
     assert len(mailoutbox) == 1
     fail(300, 300)
 
+    assert len(mailoutbox) == 2
+
+
+def test_long_outage_is_mailed_again_each_hour(fail, mailoutbox):
+    fail(0, 60, *[300] * 23)
+
     assert [mail.subject.split()[-1] for mail in mailoutbox] == ["begun", "continues"]
+
+
+def test_outage_within_the_hour_is_announced_once_without_a_mail(fail, mailoutbox, caplog):
+    fail(0, 60)
+    recover()
+    caplog.clear()
+
+    for _ in range(2):
+        fail(0, 60, 60, worker=OutageAlert("default"))
+
+    assert len(mailoutbox) == 1
+    assert [line.levelname for line in caplog.records] == ["WARNING"]
 
 
 def test_refused_mail_is_repeated_by_the_next_start(fail, inbox):
@@ -146,7 +162,7 @@ def test_refused_mail_is_repeated_by_the_next_start(fail, inbox):
 
     fail(0, 60, 2, 2)
     assert (inbox.refusals, inbox) == (1, [])
-    fail(15, 30, 300)
+    fail(60, 60, 300)
 
     assert len(inbox) == 1
 
@@ -161,37 +177,39 @@ def test_either_directory_is_enough(fail, places, mailoutbox, kept):
     assert len(mailoutbox) == 1
 
 
-def test_without_files_a_running_worker_mails_and_its_successors_do_not(fail, places, mailoutbox):
+def test_without_files_each_process_mails_once(fail, places, mailoutbox):
     places.clear()
 
     fail(0, 60, 200, worker=OutageAlert("default"))
     assert len(mailoutbox) == 1
-    fail(200, 200)
+    fail(200)
+
+    assert len(mailoutbox) == 2
+
+
+def test_temporary_directory_in_memory_does_not_drop_the_mail(fail, places, mailoutbox):
+    places[1] = places[0]  # TMPDIR=/dev/shm
+
+    fail(0, 60, 200)
 
     assert len(mailoutbox) == 1
 
 
-def test_process_that_holds_the_lock_is_not_waited_for(fail, mailoutbox):
-    fail(0)
-
-    with shared_times.SharedTimes("default").lock():
-        fail(60)
-
-    assert mailoutbox == []
-
-
 @posix_only
 @pytest.mark.parametrize("kind", ["link", "other user"])
-def test_foreign_directory_is_not_used(fail, places, tmp_path, monkeypatch, kind):
+def test_foreign_file_is_neither_read_nor_written(places, tmp_path, monkeypatch, kind):
+    stamp, target = time_stamps.TimeStamp("default", "due"), tmp_path / "target"
+    path = places.pop() / stamp.name
+    places[0] = path.parent
+    target.touch()
     if kind == "link":
-        (tmp_path / "target").mkdir()
-        (places[0] / shared_times.SharedTimes("default").name).symlink_to(tmp_path / "target")
+        path.symlink_to(target)
     else:
-        monkeypatch.setattr(shared_times.system, "user_id", lambda: 54_321)
+        path.hardlink_to(target)
+        monkeypatch.setattr(time_stamps.system, "user_id", lambda: 54_321)
 
-    fail(0)
-
-    assert [*(places[0] / shared_times.SharedTimes("default").name).iterdir()] == []
+    assert (stamp.read(), stamp.write(7_000)) == (0, False)
+    assert target.stat().st_mtime != 7
 
 
 def test_receiver_that_waits_for_the_database_does_not_delay_the_mail(
@@ -211,24 +229,6 @@ def test_receiver_that_waits_for_the_database_does_not_delay_the_mail(
 
     problem_began.disconnect(receive)
     assert len(mailoutbox) == 1
-
-
-@pytest.mark.django_db
-def test_further_machines_mail_fifteen_minutes_apart(admins, clock, mailoutbox):
-    workers, minutes = [Alerts("default", f"w{number}") for number in range(10)], []
-    for number in range(10):
-        register("default", record(f"w{number}", host=f"host-{number}", alerts=True))
-    for worker in workers * 2:
-        worker.poll()
-
-    for minute in range(35):
-        for worker in workers:
-            worker.database_failed(FULL, seconds=minute * 60)
-            worker._outage.close()
-        minutes += [minute] * (len(mailoutbox) - len(minutes))
-        clock.advance(60)
-
-    assert minutes == [1, 16, 31]
 
 
 @pytest.mark.django_db

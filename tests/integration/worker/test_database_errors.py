@@ -245,8 +245,9 @@ def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch
     assert len(attempts) == 4  # after 0, 25, 50 and 75 s
     own = [record for record in caplog.records if record.thread not in others]
     failures = [record.getMessage() for record in own if record.levelno >= logging.WARNING]
-    assert len(failures) == 1, failures
-    assert "check its free space and the system log" in failures[0]
+    warning, alert = failures
+    assert "check its free space and the system log" in warning
+    assert alert.startswith("problem database_fails has begun")
 
 
 @pytest.mark.django_db(transaction=True)
