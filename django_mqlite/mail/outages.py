@@ -5,8 +5,8 @@ from random import random
 from typing import NamedTuple
 
 from .. import timing
-from ..exceptions import Retry
 from ..models import Message
+from ..queue.delivery.settle import NotStarted
 from ..utils.foreign_code import get_logger
 from .failures import Failure
 from .stored import StoredEmail
@@ -82,13 +82,14 @@ class Outage:
         if self._until:
             logger.info("the mail server accepts mail again")
 
-    def postpone(self, mail: Mail) -> None:
-        """Raise Retry during a pause."""
+    def postponement(self, mail: Mail) -> NotStarted | None:
+        """Return the mail's outcome if a pause applies to it."""
         now = timing.now_ms()
         is_paused = 0 < self._until - now <= MAX_PAUSE_MS  # the clock may have been set back
         if is_paused and (self._affects_all or mail.kind in self._kinds):
             text = f"not attempted, because another mail has just failed with {self._cause}"
-            raise Retry(text, delay=self._delay_ms(mail.message, now) / 1_000, counts=False)
+            return NotStarted(delay_ms=round(self._delay_ms(mail.message, now)), reason=text)
+        return None
 
     def _delay_ms(self, message: Message, now: int) -> float:
         """Return the postponement, which is short at first: another worker may send the mail.

@@ -15,7 +15,9 @@ from ..exceptions import Reject
 from ..message.mail import MAIL_QUEUE, address_of, is_mail_queue, read_envelope
 from ..models import Message
 from ..queue.delivery.continuations import replacing_completion
+from ..queue.delivery.settle import NotStarted
 from ..types import Abandonment, Completion, HandlerResult, Rejection
+from ..utils.blame import JudgedError
 from ..utils.error_text import RedactedError, is_interruption, stored_failures
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
@@ -38,15 +40,18 @@ UNCONFIRMED_DELAYS_MS = (60_000, 600_000)
 MAY_HAVE_SENT = ("WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted")
 """The errors of deliveries that ended without an outcome."""
 
-DOUBTS = re.compile(r"; unconfirmed attempts: (\d+)$")
-"""The end of an error's text, which passes the count on: a message keeps only its last errors."""
+DOUBTS = "unconfirmed"
+"""The key under which each error passes the count on: a message keeps only its last errors."""
+
+DOUBTS_IN_TEXT = re.compile(r"; unconfirmed attempts: (\d+)$")
+"""The place of that count in the errors that releases up to 0.6.0 have stored."""
 
 MIN_ROUND_SIZE = 100
 
 servers = Servers()
 
 
-class MailUnconfirmed(Exception):
+class MailUnconfirmed(JudgedError):
     """The server may have accepted the mail, so a retry can send another copy."""
 
 
@@ -60,6 +65,8 @@ def send_stored_mail(message: Message) -> HandlerResult:
     if (doubts := _unknown_outcomes(message, envelope)) > len(UNCONFIRMED_DELAYS_MS):
         return _unconfirmed("not attempted again", None, doubts, is_final=True)
     attempt = _send(message, body, envelope)
+    if isinstance(attempt, NotStarted):
+        return HandlerResult(outcome=attempt)
     if attempt.failure is not None:
         return _failed(attempt.failure, doubts)
     if not attempt.sent:
@@ -76,14 +83,16 @@ def _unknown_outcomes(message: Message, envelope: Mapping[str, Any]) -> int:
         number = error.get("delivery", 0)  # an interrupted delivery is repeated under its number
         if number > following or (number == following and not is_interruption(error)):
             break
-        if carried := DOUBTS.search(error.get("message", "")):
+        if isinstance(error.get(DOUBTS), int):
+            return count + int(error[DOUBTS])
+        if carried := DOUBTS_IN_TEXT.search(error.get("message", "")):
             return count + int(carried[1])
         count += error.get("class", "").rpartition(".")[2] in MAY_HAVE_SENT
         following = number
     return count + int(envelope.get("unconfirmed", 0))
 
 
-def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt:
+def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt | NotStarted:
     """Offer the mail to its next recipients. If some of them stop it, offer it to the others."""
     candidates = recipients = envelope["recipients"]
     failures, refused, deferred = [], list[str](), list[str]()
@@ -95,7 +104,8 @@ def _send(message: Message, body: bytes, envelope: Mapping[str, Any]) -> Attempt
         backend = real_backend(envelope["mailer"])
         server = servers.of(backend)
         mail = Mail(message, address_of(envelope["from"]), offered, email)
-        attempt = server.send(mail, backend)
+        if isinstance(attempt := server.send(mail, backend), NotStarted):
+            return attempt
         attempt.unanswered += candidates[len(offered) :]
         if attempt.failure is None:
             attempt.refused += refused
@@ -191,7 +201,8 @@ def _failed(failure: Failure, doubts: int) -> HandlerResult:
     if failure.verdict >= Verdict.UNCONFIRMED:
         is_final = failure.verdict == Verdict.UNREADABLE or doubts >= len(UNCONFIRMED_DELAYS_MS)
         return _unconfirmed(description, failure.error, doubts + 1, is_final=is_final)
-    error = RedactedError(_with_doubts(failure.summary, doubts))
+    error = RedactedError(failure.summary)
+    error.facts = {DOUBTS: doubts} if doubts else None
     error.__cause__, error.is_expected = failure.error, failure.is_expected and not doubts
     if failure.verdict == Verdict.REFUSED:
         reason = UNCONFIRMED if doubts else REFUSED  # the server may be refusing a second copy
@@ -202,14 +213,10 @@ def _failed(failure: Failure, doubts: int) -> HandlerResult:
 def _unconfirmed(
     text: str, cause: Exception | None, doubts: int, *, is_final: bool
 ) -> HandlerResult:
-    error = MailUnconfirmed(_with_doubts(text, doubts))
-    error.__cause__ = cause
+    error = MailUnconfirmed(text)
+    error.__cause__, error.facts = cause, {DOUBTS: doubts}
     if is_final:
         return HandlerResult(outcome=Rejection(reason=UNCONFIRMED, description=text), error=error)
     return HandlerResult(
         outcome=Abandonment(delay_ms=UNCONFIRMED_DELAYS_MS[doubts - 1]), error=error
     )
-
-
-def _with_doubts(text: str, doubts: int) -> str:
-    return f"{text}; unconfirmed attempts: {doubts}" if doubts else text

@@ -13,6 +13,7 @@ from django.core.mail.backends import smtp as django_smtp
 from .. import timing
 from ..conf import declared_config, get_settings
 from ..models import Message
+from ..queue.delivery.settle import NotStarted
 from ..queue.delivery.under_lease import has_other_messages
 from . import smtp
 from .attempt import Attempt, offer
@@ -32,13 +33,6 @@ MAILS_PER_SESSION = 10
 
 ACCOUNT = ("host", "port", "username", "password", "use_tls", "use_ssl", "ssl_certfile")
 """The options of an SMTP backend that its connection depends on."""
-
-
-class NotConnected(Exception):
-    """No session could be opened."""
-
-    def __init__(self, failure: Failure) -> None:
-        self.failure = failure
 
 
 @dataclass(slots=True)
@@ -103,14 +97,13 @@ class Server:
         self._full_until = self._capacity = 0
         self._outage, self._refusals = Outage(), Refusals()
 
-    def send(self, mail: Mail, backend: Any) -> Attempt:
-        """Offer the mail on an open connection, or else on one of `backend`. Raises Retry."""
+    def send(self, mail: Mail, backend: Any) -> Attempt | NotStarted:
+        """Offer the mail on an open connection, or else on one of `backend`."""
         new = Session(backend, _context_of(mail.message, backend))
         while True:
-            try:
-                session, attempt = self._acquire(mail, new), None
-            except NotConnected as error:
-                return Attempt(failure=error.failure)
+            session, attempt = self._acquire(mail, new), None
+            if not isinstance(session, Session):
+                return session
             try:
                 attempt = offer(mail.email(), session.backend, timeout=session.timeout)
                 if session is new or not _is_stale(attempt):
@@ -133,11 +126,12 @@ class Server:
             return failure
         return failure._replace(verdict=Verdict.DEFERRED, summary=f"{failure.summary}; {reason}")
 
-    def _acquire(self, mail: Mail, new: Session) -> Session:
-        """Return an idle session, or open the new one. Raises NotConnected and Retry."""
+    def _acquire(self, mail: Mail, new: Session) -> Session | Attempt | NotStarted:
+        """Return an idle session or the new one; without a session, return the mail's result."""
         while True:
             with self._changed:
-                self._outage.postpone(mail)
+                if postponement := self._outage.postponement(mail):
+                    return postponement
                 if _is_smtp(new.backend) and not (self._idle or self._may_open(mail.message)):
                     self._changed.wait()
                     continue
@@ -145,8 +139,8 @@ class Server:
                 self._in_use += 1
                 self._is_opening |= idle is None
             if idle is None:
-                if self._open(mail, new):
-                    return new
+                if result := self._open(mail, new):
+                    return result
             elif idle.context == new.context:
                 return idle
             else:
@@ -161,8 +155,8 @@ class Server:
         )
         return not self._in_use or not (self._is_opening or is_full)
 
-    def _open(self, mail: Mail, session: Session) -> bool:
-        """Return False if the server refuses a further connection, but another one is working."""
+    def _open(self, mail: Mail, session: Session) -> Session | Attempt | None:
+        """Return None if the server refuses a further connection, but another one is working."""
         is_open = False
         try:
             session.backend.open()
@@ -173,15 +167,15 @@ class Server:
             with self._changed:
                 if _is_smtp(session.backend) and (others := self._in_use + len(self._idle) - 1):
                     self._capacity, self._full_until = others, timing.now_ms() + MAX_PAUSE_MS
-                    return False
+                    return None
                 self._outage.record(mail, failure, affects_all=True)
-            raise NotConnected(failure) from None
+            return Attempt(failure=failure)
         finally:
             with self._changed:
                 self._is_opening = False
                 self._in_use -= not is_open
                 self._changed.notify_all()
-        return True
+        return session
 
     def _release(self, session: Session, attempt: Attempt | None) -> None:
         is_kept = self._keeps_connections and attempt is not None and session.prepare_next(attempt)

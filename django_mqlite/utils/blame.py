@@ -27,6 +27,8 @@ class JudgedError(Exception):
     """An error of the package that is expected or not, depending on its cause."""
 
     is_expected = False
+    facts: dict[str, int] | None = None
+    """Further keys of the stored error."""
 
 
 def is_expected(error: object) -> bool:

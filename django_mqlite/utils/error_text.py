@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Any, TypeGuard
+from typing import Any, TypeGuard, cast
 
 from ..exceptions import Interrupted, Retry
 from .blame import EXPECTED, JudgedError, is_expected
@@ -38,6 +38,7 @@ class ErrorDetails:
     parts: tuple[str, ...] = ()
     """The frames and messages of the traceback, which a log has to escape separately."""
     is_expected: bool = False
+    facts: dict[str, int] | None = None
 
 
 class RedactedError(JudgedError):
@@ -67,6 +68,7 @@ def formattable(error: BaseException) -> BaseException:
 def details_json(error: ErrorDetails, **facts: Any) -> str:
     """Return the texts from describe_error() as JSON: class, message, traceback and `facts`."""
     texts = {"class": error.kind, "message": error.message, "traceback": error.traceback}
+    facts |= error.facts or {}
     return json.dumps(texts | facts | ({EXPECTED: True} if error.is_expected else {}))
 
 
@@ -96,6 +98,7 @@ def describe_error(error: BaseException | str) -> ErrorDetails:
         short=short,
         parts=kept,
         is_expected=is_expected(error),
+        facts=cast("JudgedError", error).facts if issubclass(type(error), JudgedError) else None,
     )
 
 

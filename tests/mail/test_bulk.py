@@ -252,6 +252,20 @@ def test_pauses_grow_until_a_success_and_are_logged_once(server, as_worker, cloc
     assert "not attempted" not in caplog.text
 
 
+def test_mail_that_waits_for_a_pause_costs_no_token(server, as_worker, settings, clock):
+    declare(settings, {MAIL_QUEUE: {"rate": "20/h"}})
+    server.max_connections = 0  # it greets with 421
+    addresses = send_many(10)
+    drain(retries=False)
+    server.max_connections = None
+
+    for _ in range(30):
+        clock.advance(1)
+        drain(retries=False)
+
+    assert sorted(received(server)) == addresses
+
+
 @pytest.mark.parametrize(
     ("waited", "priority", "delay"),
     [(0, 0, 1), (7, 0, 7), (100, 0, 10), (1_000, 0, 50), (1_000, -1, 250), (100_000, 0, 600)],

@@ -11,7 +11,7 @@ from django_mqlite.message.mail import MAIL, MAIL_QUEUE, read_envelope
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.testing import drain
-from tests.support.operations import reap
+from tests.support.operations import claim_one, reap
 
 from .conftest import ANN, BOB, DROP, EVE, LATE, LOST, SECRET, parsed, send, unsent
 
@@ -135,6 +135,27 @@ def test_lost_confirmations_are_counted_across_long_outages(server):
     drain()
 
     assert (server.recipients, unsent()) == ([[ANN]] * 3, {"MailUnconfirmed": [ANN]})
+
+
+def test_count_of_lost_confirmations_is_not_in_the_text(server):
+    server.replies["DATA"] = [LOST, "451 Later"] * 9
+    send()
+
+    drain()
+
+    errors = DeadLetter.objects.get().errors
+    assert [error["unconfirmed"] for error in errors] == [1, 1, 2, 2, 3]
+    assert errors[1]["message"] == "SMTP 451"
+
+
+def test_count_that_an_earlier_release_has_stored_still_applies(server):
+    server.replies["DATA"] = [LOST] * 9
+    send()
+    claim_one(MAIL_QUEUE).abandon(delay=0, error="SMTP 451; unconfirmed attempts: 2")
+
+    drain()
+
+    assert (server.recipients, unsent()) == ([[ANN]], {"MailUnconfirmed": [ANN]})
 
 
 def test_lost_confirmations_are_counted_for_the_remaining_recipients(server):

@@ -9,7 +9,7 @@ from django.db import OperationalError, connection, models
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
-from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.queue.workers import register
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import Released
@@ -29,9 +29,9 @@ def claim_as_worker(queue: Queue | str, limit: int = 1) -> list[Message]:
     return Message.objects.settle_and_claim([], [str(queue)], **options)[1]
 
 
-def give_back(*messages: Message, outcome: NotStarted = UNSTARTED) -> list[bool | None]:
+def give_back(*messages: Message, outcome: NotStarted | None = None) -> list[bool | None]:
     """Return claimed messages that have not started, as a worker does."""
-    settlements = [Settlement(message, outcome) for message in messages]
+    settlements = [Settlement(message, outcome or NotStarted()) for message in messages]
     return list(Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")[0])
 
 

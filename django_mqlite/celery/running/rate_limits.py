@@ -5,7 +5,7 @@ from functools import partial
 
 from celery.utils.time import rate
 
-from ...exceptions import Reject, Retry
+from ...exceptions import Reject
 from ...models import Message
 from ...queue.delivery.settle import NotStarted, Settlement, restoring_states
 from ...queue.delivery.under_lease import holds_lease, retrying
@@ -57,8 +57,8 @@ def _postpone(using: str, run: TaskRun, interval: int) -> bool:
         retry_at = min(token_at if is_near else max(token_at, last + interval), now + LONGEST_WAIT)
         records.set_rate(name, taken, max(last, retry_at))
         records.forget_postponements(message.pk)
-        run.outcome = NotStarted(delay_ms=math.ceil((retry_at - now) / 1000))
-        cause = Retry(f"the task's rate_limit is {run.task.rate_limit}")
-        Message.objects.db_manager(using).settle(message, run.outcome, error=cause)
+        reason = f"the task's rate_limit is {run.task.rate_limit}"
+        run.outcome = NotStarted(delay_ms=math.ceil((retry_at - now) / 1000), reason=reason)
+        Message.objects.db_manager(using).settle(message, run.outcome)
     message.delivery.mark_settled(suspended=True)
     return True

@@ -55,13 +55,15 @@ ContextValues = Mapping[ContextVar[Any], object]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotStarted(Abandonment):
-    """An uncounted retry of a message whose code has not run, so its rate tokens are refunded."""
+    """The outcome of a message whose code has not run. It costs no attempt and no rate token.
 
+    Without a delay, the message returns to its place with no trace and no signal.
+    """
+
+    delay_ms: int | None = 0
     counts: bool = False
-
-
-UNSTARTED = NotStarted(delay_ms=0)
-"""The outcome of a claimed message that has not started. It leaves no trace and sends no signal."""
+    reason: str = ""
+    """The text for the log if the wait is intended, and so has no error."""
 
 
 @dataclass(slots=True)
@@ -92,6 +94,10 @@ class Settlement:
     def counts(self) -> bool:
         """False for a delivery that its handler asked not to count."""
         return not isinstance(self.outcome, Abandonment) or self.outcome.counts
+
+    @property
+    def undoes_claim(self) -> bool:
+        return isinstance(self.outcome, NotStarted) and not self.outcome.delay_ms
 
     def __post_init__(self) -> None:
         if self.details is None and self.error is not None:
@@ -283,7 +289,7 @@ def report_completed(
 def _settle_one(
     connection: BaseDatabaseWrapper, settlement: Settlement, lease: Lease, *, now: int
 ) -> bool:
-    if settlement.outcome is UNSTARTED:
+    if settlement.undoes_claim:
         return _unclaim(connection, settlement.message, lease, now=now)
     message, cancellations = settlement.message, for_connection(connection).cancellations
     is_running = settlement.is_early and not message.delivery.has_ended
@@ -404,6 +410,8 @@ def _error_document(settlement: Settlement, now: int) -> str | None:
 def _description(settlement: Settlement) -> str:
     if isinstance(settlement.outcome, Rejection):
         return settlement.outcome.description
+    if isinstance(settlement.outcome, NotStarted) and settlement.outcome.reason:
+        return settlement.outcome.reason
     return (settlement.details.short if settlement.details else "") or "no reason given"
 
 

@@ -24,7 +24,7 @@ from ... import timing
 from ...handlers import get_handlers
 from ...models import Message
 from ...queue.delivery.progress import write_newest_progress
-from ...queue.delivery.settle import UNSTARTED, Settlement
+from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
 from ...queue.support.base import plain_instances
 from ...transactions.notifier import database_path
@@ -199,7 +199,7 @@ class ChildRunner:
                 if settlement.is_awaited:
                     self._report_commit(settlement)
                     continue
-                if settlement.outcome is UNSTARTED:  # the main process has taken it back
+                if settlement.undoes_claim:  # the main process has taken it back
                     continue
                 self._has_run = True
                 # Retire before reporting the end, or the main process could send another message.

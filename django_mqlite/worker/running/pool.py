@@ -12,7 +12,7 @@ from threading import Event
 from typing import NamedTuple
 
 from ...models import Message
-from ...queue.delivery.settle import UNSTARTED, Settlement, send_dead_lettered
+from ...queue.delivery.settle import NotStarted, Settlement, send_dead_lettered
 from .prefetch import Prefetch
 from .receivers import Caller, send_aside
 
@@ -32,7 +32,7 @@ def unstarted(message: Message) -> Settlement:
 
     If it were released as interrupted, a Celery task would count as lost although it never started.
     """
-    return Settlement(message, UNSTARTED)
+    return Settlement(message, NotStarted())
 
 
 class Pool(ABC):
@@ -191,7 +191,7 @@ class Pool(ABC):
             if isinstance(outcome, Unfinished) or not outcome.is_awaited:
                 del self._running[id(outcome.message)]
                 self._free_slot(outcome.message)
-            self.given_back += isinstance(outcome, Settlement) and outcome.outcome is UNSTARTED
+            self.given_back += isinstance(outcome, Settlement) and outcome.undoes_claim
         return outcomes
 
     @abstractmethod

@@ -10,7 +10,7 @@ from django_mqlite.limits import Bucket, Rate
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.refunds import refunded
-from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted
+from django_mqlite.queue.delivery.settle import NotStarted
 from django_mqlite.worker.claiming import poison_messages
 from django_mqlite.worker.inline.worker import deliver
 from tests.support.operations import (
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.django_db, pytest.mark.rule("17.4"), pytest.mark.usefi
 
 each_rate = pytest.mark.parametrize("option", ["rate", "rate_per_key"])
 each_outcome = pytest.mark.parametrize(
-    "outcome", [UNSTARTED, NotStarted(delay_ms=1)], ids=["at once", "postponed"]
+    "outcome", [NotStarted(), NotStarted(delay_ms=1)], ids=["at once", "postponed"]
 )
 
 

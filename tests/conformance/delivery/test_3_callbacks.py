@@ -9,7 +9,7 @@ from django_mqlite import QueueNotFound, enqueue, enqueue_many, signals
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.round_trip import mark_successors
-from django_mqlite.queue.delivery.settle import UNSTARTED, NotStarted, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rules import MAX_ERRORS
 from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
@@ -103,7 +103,7 @@ def test_batch_answers_for_each_settlement(queue):
 
     assert settle_together(*[Settlement(done, Completion())] * 2) == [True, True]
     assert settle_together(Settlement(unclaimed, Completion())) == [False]
-    assert settle_together(Settlement(unclaimed, UNSTARTED)) == [False]
+    assert settle_together(Settlement(unclaimed, NotStarted())) == [False]
     assert settle_together(*(Settlement(m, Abandonment()) for m in (unclaimed, failed))) == [
         False,
         True,
@@ -125,7 +125,7 @@ def test_only_a_first_delivery_with_the_same_body_is_a_successor():
         ([Deferral()], False),
         ([Completion(), Completion()], False),
         ([Completion(), Deferral()], True),
-        ([UNSTARTED], True),
+        ([NotStarted()], True),
     ],
 )
 def test_several_statements_lock_their_messages_first(

@@ -8,7 +8,7 @@ from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
 from django_mqlite.queue.delivery.continuations import replacing_completion
-from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.queue.delivery.turns import recall
 from django_mqlite.transactions.notifier import BY_VENDOR
 from django_mqlite.types import Abandonment, Completion, Deferral, NewMessage
@@ -50,7 +50,7 @@ def by_lease(message, outcome):
         ({}, {}, DONE, NOBODY),
         ({}, {}, Deferral(), NOBODY),
         ({}, {}, Abandonment(), WORKERS),
-        ({}, {}, UNSTARTED, WORKERS),
+        ({}, {}, NotStarted(), WORKERS),
         ({}, {"group_id": "g"}, DONE, WORKERS),
         ({"rate": "9/s"}, {}, DONE, NOBODY),
         ({"max_in_flight": 1}, {}, DONE, WORKERS),

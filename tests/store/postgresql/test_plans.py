@@ -10,7 +10,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.monitoring.store.calls import ORDERS, PostgreSQLCalls
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
-from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.queue.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import MessageRow
@@ -161,7 +161,7 @@ def use_prefetch():
     enqueue_many("jobs", range(6))
     _, claimed = messages.settle_and_claim([], ["jobs"], limit=2, worker="w", prefetch=64)
     assert len(claimed) == 6
-    unstarted = [Settlement(message, UNSTARTED) for message in claimed]
+    unstarted = [Settlement(message, NotStarted()) for message in claimed]
     assert all(messages.settle_and_claim(unstarted, [], limit=0, worker="w")[0])
     with write_transaction("default") as (_, now):
         first = MessageRow(id=0, queue="unique", state="locked")

@@ -4,7 +4,7 @@ import pytest
 
 from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery.settle import UNSTARTED, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from tests.support.operations import claim_as_worker, claim_ids, give_back
 from tests.support.sessions import Caller
 
@@ -39,7 +39,7 @@ def test_refund_does_not_overwrite_an_open_claim(unstarted):
 
 
 def test_refund_is_postponed_after_a_lock_timeout(unstarted):
-    settlements, claimer = [Settlement(unstarted, UNSTARTED, skips_row_in_use=True)], Caller()
+    settlements, claimer = [Settlement(unstarted, NotStarted(), skips_row_in_use=True)], Caller()
     claimer.inside(take_two_tokens)
 
     during, _ = Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")
