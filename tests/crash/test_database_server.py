@@ -23,7 +23,6 @@ from django_mqlite.transactions import service_connection
 from django_mqlite.transactions.notifier.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.types import Completion
-from django_mqlite.worker.claiming.connection_budget import warn_about_connections
 from example_project.postgresql import Server, running_server
 from example_project.serve import is_listening
 from tests.http.serving import Client, free_port, lease_of, start_server
@@ -240,20 +239,6 @@ def test_handlers_keep_no_spare_session_behind_a_pooler(database, pooler, monkey
     run_handler(work, using=ALIAS)
 
     assert (names, len(clients)) == ([("shop",)] * 3, 3)
-
-
-@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
-@pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
-def test_connection_limit_is_not_reported_behind_a_pooler(database, pooler, caplog, monkeypatch):
-    warn_about_connections(ALIAS, processes=100, threads=8)
-    database.close()
-    monkeypatch.setitem(connections[ALIAS].settings_dict, "HOST", "127.0.0.1")
-    monkeypatch.setitem(connections[ALIAS].settings_dict, "PORT", pooler)
-
-    warn_about_connections(ALIAS, processes=200, threads=8)
-
-    assert connections[ALIAS].connection.info.port == pooler
-    assert ["needs up to 803" in message for message in caplog.messages] == [True]
 
 
 @pytest.mark.rule("25.3")

@@ -80,12 +80,6 @@ EXPECTED = {
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority>?)",
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id<?)",
     },
-    "clock.FUTURE_MESSAGES": {
-        BY_ID,
-        LEASES,
-        "INDEX mqlite_messages_active (queue=?)",
-        "INDEX mqlite_messages_scheduled (queue=? AND visible_at>?)",
-    },
     "health.DUE_QUEUES": {
         HEADS,
         LIVE_LEASES,

@@ -9,7 +9,7 @@ from django_mqlite.operations.store import sqlite_file
 from django_mqlite.store import VENDORS
 from django_mqlite.store.base import postgresql_locks
 from django_mqlite.store.base.statement import Statement
-from django_mqlite.store.database import connection_limits, transactions
+from django_mqlite.store.database import transactions
 from tests.support.source import PACKAGE, module_of, python_files
 
 PARAMETER = re.compile(r"%\((\w+)\)s")
@@ -18,7 +18,7 @@ PARAMETER = re.compile(r"%\((\w+)\)s")
 # Modules whose statements belong to no subject. `transactions` has statements for both databases.
 MODULES = {
     "sqlite": (sqlite_file, transactions),
-    "postgresql": (connection_limits, postgresql_locks, transactions),
+    "postgresql": (postgresql_locks, transactions),
 }
 
 

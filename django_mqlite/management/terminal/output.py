@@ -20,12 +20,12 @@ from django.utils.timezone import localtime
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.handlers.vocabulary import worded
+from django_mqlite.management.terminal.progress_bar import progress_bar
 from django_mqlite.operations.causes import count_messages
 from django_mqlite.operations.confirmed import PendingChange
 from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.database_advice import advice
 from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
-from django_mqlite.worker.processes.progress_bar import progress_bar
 
 from .table import Cell, Column, TableStyle, format_table, truncated
 

@@ -1,16 +1,12 @@
-"""The checks for work that has stopped because the clock ran ahead and was then set back."""
+"""The check for schedules that have stopped because the clock ran ahead and was then set back."""
 
-from collections import defaultdict
 from collections.abc import Iterator
 
 from django.utils.translation import gettext as _
 
 from ...schedules.records import waits_for_clock
 from ...schedules.statuses import future_schedules
-from ...types import State
 from ...utils.formatting import format_time
-from ..inspection.explain.context import commands_for
-from ..store.clock import FutureMessage
 from .schedules import MAX_EXAMINED, MAX_LISTED
 from .survey import Survey, Symptom
 
@@ -34,35 +30,3 @@ def stopped_schedules(survey: Survey) -> Iterator[Symptom]:
         listed = ", ".join(names[:MAX_LISTED]) + ", …" * (len(names) > MAX_LISTED)
         time = format_time(min(positions.values()), now=survey.now)
         yield survey.symptom(text, advice, schedule=names[0], names=listed, time=time)
-
-
-def stopped_messages(survey: Survey) -> Iterator[Symptom]:
-    text = _(
-        "Queue %(queue)s has work that waits, and the clock was set back: #%(id)d is dated "
-        "%(time)s."
-    )
-    advice: dict[str, str] = {
-        State.ACTIVE: _("Start `%(command)s`."),
-        State.SCHEDULED: _("If the work is due, run `manage.py mqlite run-now %(ids)s`."),
-        State.LOCKED: _("If its worker is gone, run `manage.py mqlite release %(ids)s`."),
-    }
-    stopped: dict[str, list[FutureMessage]] = defaultdict(list)
-    for message in survey.future_messages:
-        if _is_stopped(survey, message):
-            stopped[message.queue].append(message)
-    for queue, messages in stopped.items():
-        first = messages[0]
-        ids = [str(message.id) for message in messages if message.state == first.state]
-        words = {"queue": queue, "id": first.id, "ids": " ".join(ids), **commands_for(queue)}
-        words["time"] = format_time(first.written_at, now=survey.now)
-        yield survey.symptom(text, advice[first.state], None, **words)
-
-
-def _is_stopped(survey: Survey, message: FutureMessage) -> bool:
-    if message.state == State.SCHEDULED:
-        # Two hours matter to a retry after a minute, but not to a reminder for next week.
-        return message.written_at - survey.now > message.visible_at - message.written_at
-    if message.state == State.LOCKED:
-        return all(worker.worker != message.worker for worker in survey.live)
-    # Claims ignore the date, but the rule `unserved` would wait for it.
-    return not (survey.has_consumer(message.queue) or survey.is_restarting(message.queue))

@@ -60,7 +60,6 @@ RULES = (
          _("queue %(queue)s waits for code that does not stop")),
     Rule("late", STOPPED, QUEUE, queues.unswept, _("queue %(queue)s is late")),
     Rule("late", STOPPED, QUEUE, queues.unclaimed, _("queue %(queue)s is late")),
-    Rule("late", STOPPED, QUEUE, clock.stopped_messages, _("queue %(queue)s is late")),
     Rule("stuck", STOPPED, QUEUE, calls.behind_stopped,
          _("queue %(queue)s is stuck behind a call")),
     Rule("late", SLOW, QUEUE, queues.backlog, _("queue %(queue)s has a backlog")),

@@ -28,7 +28,6 @@ from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
-from ..store.clock import clock_store
 from ..store.health import STOPS, Settles, health_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
@@ -105,7 +104,6 @@ class Survey:
         with transaction.atomic(using) if is_server else nullcontext():
             self._store.avoid_jit()
             self.queues = self._store.due_queues(now=self.now)
-            self.future_messages = clock_store(self.connection).future_messages(after=self.horizon)
             self.failures = self._store.failures(
                 now=self.now,
                 long_ago=self.now - self._max_age - 1,

@@ -8,7 +8,6 @@ from ..base.rows import FileFacts, ServerFacts
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
 from ..base.subject import Subject
-from .connection_limits import CLIENTS
 
 
 class Storage(Subject, Protocol):
@@ -72,6 +71,13 @@ OLDEST_SECONDS = """(SELECT coalesce(max(extract(epoch FROM clock_timestamp() - 
                      UNION ALL
                     SELECT prepared FROM pg_prepared_xacts
                      WHERE database = current_database()) AS transactions)"""
+
+
+# Without pg_read_all_stats, the backend_type of other roles' sessions is NULL. Their database and
+# role are visible, and the server's own processes lack one or both.
+CLIENTS = """pg_stat_activity
+             WHERE datid IS NOT NULL AND usesysid IS NOT NULL
+               AND coalesce(backend_type, 'client backend') = 'client backend'"""
 
 
 class PostgreSQLStorage(PostgreSQL, Storage):

@@ -1,7 +1,6 @@
 """The limits of a worker that runs handlers in its own process: --max-messages and --max-memory."""
 
 import sys
-from collections.abc import Callable
 
 from ..options import WorkerOptions
 from ..upkeep.memory_limit import Memory
@@ -15,7 +14,6 @@ class Allowance:
 
     def __init__(self, options: WorkerOptions) -> None:
         self.claimed = 0
-        self.on_claimed: Callable[[int], None] = lambda claimed: None
         self._limit = (not options.children and options.max_messages) or sys.maxsize
         self._memory = Memory(None if options.children else options.max_memory_mb)
         self._is_embedded = options.embedded
@@ -40,4 +38,3 @@ class Allowance:
 
     def add(self, count: int) -> None:
         self.claimed += count
-        self.on_claimed(self.claimed)

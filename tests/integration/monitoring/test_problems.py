@@ -660,7 +660,7 @@ def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
             check(name)
         counts.append(len(queries))
 
-    assert counts == [1, 9 + 4 * (connection.vendor == "postgresql")]
+    assert counts == [1, 8 + 4 * (connection.vendor == "postgresql")]
     assert not {query["sql"].split()[0] for query in queries} & {"INSERT", "UPDATE", "DELETE"}
 
 

@@ -1,4 +1,4 @@
-"""After a clock that ran ahead is corrected, stopped work is reported, and the advice works."""
+"""After a clock that ran ahead is corrected, stopped schedules are reported, with advice."""
 
 import re
 from email import message_from_string, policy
@@ -15,8 +15,7 @@ from django_mqlite.timing import moment
 from tests.conformance.schedules.test_12_rewind import HOURS, YEAR, ahead, start  # noqa: F401
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support import task_runs
-from tests.support.operations import activate, claim_one, record
-from tests.support.stepped_worker import SteppedWorker
+from tests.support.operations import claim_one, record
 from tests.support.waiting import wait_until
 from tests.support.workers import WorkerRouter
 
@@ -97,39 +96,6 @@ def test_end_of_daylight_saving_time_is_silent(start, clock):
         assert codes() == []
 
 
-WAITS = {
-    "delay": lambda: (claim_one("jobs").complete(), enqueue("jobs", {}, delay=10)),
-    "retry": lambda: claim_one("jobs").abandon(delay=10, error=OSError()),
-    "lease of a client": lambda: claim_one("jobs"),
-    "lease of a worker": lambda: SteppedWorker("jobs").poll(),
-}
-
-
-@pytest.mark.parametrize("wait", WAITS)
-def test_wait_that_began_in_the_future_is_a_problem(jobs, clock, wait):
-    enqueue("jobs", {})
-    with ahead(clock):
-        WAITS[wait]()
-
-    assert follow_advice().queue == "jobs"
-    assert claim_one("jobs")
-
-
-def test_key_whose_token_is_in_the_future_is_a_problem(db, clock, make_queue):
-    make_queue("jobs", rate_per_key="1/min")
-    for _ in range(2):
-        enqueue("jobs", {}, limit_key="a")
-    with ahead(clock):
-        claim_one("jobs").complete()
-        assert not Message.objects.claim("jobs")
-
-    follow_advice()
-    assert not Message.objects.claim("jobs")
-    clock.advance(60)
-    activate()
-    assert claim_one("jobs")
-
-
 def test_work_that_the_clock_does_not_stop_is_silent(jobs, clock):
     enqueue("jobs", {}, delay=YEAR)
     with ahead(clock, HOURS):
@@ -138,16 +104,6 @@ def test_work_that_the_clock_does_not_stop_is_silent(jobs, clock):
         Message.objects.claim("jobs", worker="w1")
 
     assert codes() == []
-
-
-def test_ready_work_from_the_future_needs_a_worker(jobs, clock):
-    with ahead(clock):
-        register("default", record())
-        enqueue("jobs", {})
-
-    (problem,) = find_problems("default")
-
-    assert "runworker" in problem.advice
 
 
 @pytest.mark.parametrize("rate", [None, "1/s"])

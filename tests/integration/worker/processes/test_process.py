@@ -1,7 +1,5 @@
 """One process of a worker, inside the test: what it handles, leaves behind and returns."""
 
-import io
-import sys
 import threading
 from pathlib import Path
 
@@ -106,25 +104,3 @@ def test_process_at_a_limit_waits_longer_than_shutdown_timeout(
 
     row = row_of(Message.objects.get(pk=message))
     assert (row["state"], row["delivery_count"], row["interruptions"]) == ("completed", 1, 0)
-
-
-class Terminal(io.StringIO):
-    def isatty(self):
-        return True
-
-
-@pytest.mark.parametrize(
-    ("stdout", "burst", "is_shown"),
-    [(Terminal, True, True), (io.StringIO, True, False), (Terminal, False, False)],
-    ids=["burst on a terminal", "burst in a pipe", "no burst"],
-)
-def test_progress_is_shown_for_bursts_on_terminals(queue, monkeypatch, stdout, burst, is_shown):
-    enqueue_many("jobs", [1, 2])
-    stream = stdout()
-    monkeypatch.setattr(sys, "stdout", stream)
-
-    run_handler(lambda message: None, burst=burst, max_messages=2)
-
-    text = stream.getvalue()
-    assert ("2/2" in text) == is_shown
-    assert text.endswith("\r\x1b[K") == is_shown
