@@ -22,7 +22,7 @@ from .extensions import optional_apps, register_extension
 from .extensions.mail import register_mail
 from .extensions.tasks import imported_backends, task_content_types
 from .handlers.vocabulary import worded
-from .logs import enable_loggers, escape_tracebacks
+from .logs import enable_loggers, filter_own_logs
 from .monitoring.extension import MonitoringExtension
 from .other_apps import adapt_other_apps
 from .queue.delivery.failure_logs import connect_logging
@@ -31,8 +31,12 @@ from .queue.upkeep.loaddata import keep_ids, reserve_original_id
 from .queue.workers import running_workers
 from .routers import record_startup_alias
 from .schedules.extension import SchedulesExtension
-from .sqlite3.introspection import adapt_introspection
-from .sqlite3.project import prepare_databases, watch_files
+from .sqlite3.project import (
+    adapt_introspection,
+    prepare_connection,
+    prepare_databases,
+    queue_aliases,
+)
 from .store import VENDORS
 from .topics.match_counts import TopicsExtension
 from .transactions.django_internals import is_test_run
@@ -70,24 +74,20 @@ class MqliteConfig(AppConfig):
         # Importing the checks registers them.
         from .checks import registry  # noqa: F401, PLC0415
         from .models import DeadLetter, Dedup, Message, MetaEntry  # noqa: PLC0415
-        from .models.permissions import adapt_permission_forms  # noqa: PLC0415
 
         timing.allows_naive = lambda: not settings.USE_TZ
         connect_logging()
         enable_loggers()
-        escape_tracebacks()
+        filter_own_logs()
         imported_backends()  # this package's backend registers its extension
         register_mail()
         adapt_other_apps()
-        adapt_permission_forms()
         _name_for_tasks(Message._meta, _("call"), _("calls"))
         _name_for_tasks(DeadLetter._meta, _("failed task"), _("failed tasks"))
         for feature in (MonitoringExtension, SchedulesExtension, TopicsExtension):
             register_extension(feature())
         connection_created.connect(track_cursors)
-        connection_created.connect(adapt_introspection)
-        connection_created.connect(watch_files)
-        prepare_databases()
+        connection_created.connect(prepare_connection)
         pre_save.connect(keep_ids, sender=Message)
         for model in (Message, MetaEntry):
             pre_save.connect(note_loaded_row, sender=model)
@@ -102,7 +102,8 @@ class MqliteConfig(AppConfig):
         if not is_test_run():  # a test that changes INSTALLED_APPS calls ready() again
             for alias, database in settings.DATABASES.items():
                 unmigrated_names[alias] = database.get("NAME")
-        record_startup_alias()
+        queue_aliases.update(record_startup_alias())
+        prepare_databases()
 
 
 def _name_for_tasks(opts: Any, singular: object, plural: object) -> None:
@@ -209,6 +210,7 @@ def prepare_queues(sender: object, *, using: str = DEFAULT_DB_ALIAS, **options: 
     # After `migrate shop`, the tables may be old. They are then upgraded if a receiver uses them.
     if has_current_tables(connection):
         migrating.discard(connection)
+        adapt_introspection(connection, has_queue=True)
         sync_queues(using=using, **options)
         if "plan" in options:  # flush has no plan
             record_first_fingerprint(using)

@@ -88,10 +88,16 @@ TASK_LOGGERS = ("django.tasks", "django_tasks", "django_mqlite.tasks")
 """The loggers that name a task by its message id and its subject, which any sender can choose."""
 
 
-def escape_tracebacks() -> None:
-    """Escape control characters in the tracebacks that the package or the tasks framework logs."""
+def filter_own_logs() -> None:
+    """Escape control characters in the tracebacks that the package logs."""
     for name in ("", ".admin", ".client", ".health", ".http", ".worker"):
         logging.getLogger(f"django_mqlite{name}").addFilter(_escape_traceback)
+    for log_filter in _TASK_FILTERS:
+        logging.getLogger("django_mqlite.tasks").addFilter(log_filter)
+
+
+def filter_task_logs() -> None:
+    """Do the same for Django's loggers. Only a process that runs or fails a task needs that."""
     for name in TASK_LOGGERS:
         for log_filter in _TASK_FILTERS:
             logging.getLogger(name).addFilter(log_filter)
@@ -195,7 +201,7 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
     """
     if not logger.isEnabledFor(level):
         return False
-    if type(logger) is not logging.Logger or logger.filters != _TASK_FILTERS:
+    if type(logger) is not logging.Logger or logger.filters not in (_TASK_FILTERS, []):
         return True
     has_handlers = False
     current: logging.Logger | None = logger

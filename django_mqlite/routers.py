@@ -82,15 +82,17 @@ def queue_alias() -> str:
     return router.db_for_write(apps.get_model(APP_LABEL, "Message"))
 
 
-def record_startup_alias() -> None:
-    """Record the routers' choice before a request or a command can select a tenant."""
+def record_startup_alias() -> set[str]:
+    """Record and return the routers' choice, before a request or a command can select a tenant."""
     with suppress(Exception):  # mqlite.E028 reports a router that cannot be imported
-        _record_choice(ConnectionRouter())  # Django's own would ignore later changes of the setting
+        return _record_choice(ConnectionRouter())  # Django's own would ignore later changes
+    return set()
 
 
-def _record_choice(routers: ConnectionRouter) -> None:
-    for alias in _choices(routers, [apps.get_model(APP_LABEL, "Message")]):
+def _record_choice(routers: ConnectionRouter) -> set[str]:
+    for alias in (aliases := _choices(routers, [apps.get_model(APP_LABEL, "Message")])):
         _startup_aliases[tuple(map(type, routers.routers))] = alias
+    return aliases
 
 
 def _choices(routers: ConnectionRouter, models: list[type[Model]]) -> set[str]:

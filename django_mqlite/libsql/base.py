@@ -14,6 +14,7 @@ from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 
 from ..utils.engines import Engine
+from ..utils.introspection import DatabaseIntrospection
 from .connection import Connection
 from .creation import DatabaseCreation
 from .cursor import DjangoCursor
@@ -80,6 +81,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
     client_class = DatabaseClient  # type: ignore[assignment]
     creation_class = DatabaseCreation  # type: ignore[assignment]
     features_class = DatabaseFeatures
+    introspection_class = DatabaseIntrospection
     ops_class = DatabaseOperations
 
     def get_connection_params(self) -> dict[str, Any]:

@@ -61,7 +61,7 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
     recipients, headers = email.recipients(), dict(email.extra_headers)
     connection = getattr(backend, "connection", None)
     replies = smtp.SmtpReplies(connection, timeout) if isinstance(connection, SMTP) else None
-    traffic = Traffic()
+    traffic = Traffic(backend)
     count = error = None
     try:
         with (replies or traffic).recording():

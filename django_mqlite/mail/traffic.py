@@ -13,11 +13,17 @@ from typing import Any
 
 EVENTS = frozenset(("smtplib.connect", "smtplib.send", "http.client.connect", "http.client.send"))
 
+OFFLINE_BACKENDS = frozenset(
+    f"django.core.mail.backends.{name}" for name in ("console", "dummy", "filebased", "locmem")
+)
+"""The modules whose backends open no connection, and so need no hook."""
+
 
 class Traffic:
     """The use of smtplib and http.client during one attempt."""
 
-    def __init__(self) -> None:
+    def __init__(self, backend: object) -> None:
+        self._needs_hook = type(backend).__module__ not in OFFLINE_BACKENDS
         self._has_started = self._has_transmitted = False
 
     @property
@@ -27,7 +33,8 @@ class Traffic:
 
     @contextmanager
     def recording(self) -> Iterator[None]:
-        _install_hook()
+        if self._needs_hook:
+            _install_hook()
         token = _current.set(self)
         try:
             yield

@@ -1,20 +1,14 @@
-"""The permissions as people see them: their names, and those that forms offer.
+"""The names of the permissions, as people see them.
 
 The models still declare every permission of earlier releases, under its original name, because
 projects look them up in fixtures and migrations. Nothing here changes a codename or a grant.
 """
 
-from functools import partial
-from typing import Any
-
 from django.apps import apps
 from django.apps.registry import Apps
-from django.conf import settings
 from django.db import router
-from django.forms import BaseForm, BoundField, ModelMultipleChoiceField
 from django.utils.translation import override
 
-from ..handlers.vocabulary import has_plain_messages
 from ..routers import APP_LABEL
 
 NAMES = {
@@ -50,13 +44,6 @@ NAMES = {
     "revoke_accesskey": "Can revoke access keys",
 }
 """The permissions that the package checks. Like Django's, their names are not translated."""
-
-BROKER_TERMS = {
-    NAMES["redrive_message"]: "redrive dead letters",
-    NAMES["redrive_edited_message"]: "edit and redrive dead letters",
-    NAMES["purge_message"]: "purge dead letters",
-}
-"""The additions to labels in a project with plain messages, whose buttons have these words."""
 
 
 def _name_of(codename: str) -> str:
@@ -97,43 +84,3 @@ def rename_permissions(registry: Apps, using: str) -> None:
     for row in outdated:
         row.name = _name_of(row.codename)
     permissions.bulk_update(outdated, ["name"])
-
-
-class PermissionsField(ModelMultipleChoiceField):  # type: ignore[type-arg]
-    """A choice of permissions without this app's unused ones, unless the project renamed them."""
-
-    def get_bound_field(self, form: BaseForm, field_name: str) -> BoundField:
-        """Keep the selected permissions, because saving the form would otherwise revoke them."""
-        field = super().get_bound_field(form, field_name)
-        if self.queryset is None or self.queryset.query.combinator or self.queryset.query.is_sliced:
-            return field  # the project's own choices cannot be filtered
-        value, declared = field.value(), _declared_names()
-        selected = set(map(str, value if isinstance(value, list) else [value]))
-        unused = self.queryset.filter(
-            content_type__app_label=APP_LABEL, codename__in=declared.keys() - NAMES
-        )
-        if hidden := [
-            row.pk
-            for row in unused
-            if row.name in (*declared[row.codename], _name_of(row.codename))
-            and str(self.prepare_value(row)) not in selected
-        ]:
-            self.queryset = self.queryset.exclude(pk__in=hidden)
-        return field
-
-    def label_from_instance(self, obj: Any) -> str:
-        label, terms = super().label_from_instance(obj), BROKER_TERMS.get(obj.name)
-        return f"{label} ({terms})" if terms and has_plain_messages() else label
-
-
-def adapt_permission_forms() -> None:
-    """Make PermissionsField the default in the model forms of groups and users."""
-    try:
-        permission = apps.get_model("auth.Permission")
-        holders = apps.get_model("auth.Group"), apps.get_model(settings.AUTH_USER_MODEL)
-    except LookupError:
-        return
-    for model in holders:
-        for field in model._meta.many_to_many:
-            if field.remote_field.model is permission:
-                field.formfield = partial(field.formfield, form_class=PermissionsField)  # type: ignore[method-assign]

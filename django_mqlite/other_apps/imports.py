@@ -36,6 +36,8 @@ class _Finder:
         def exec_module(module: ModuleType) -> None:
             execute(module)
             if module.__name__ == name:  # the modules of a ZIP file share their loader
+                # A new list, because another thread's import may be iterating over this one.
+                sys.meta_path = [finder for finder in sys.meta_path if finder is not self]
                 self.callback(module)
 
         loader.exec_module = exec_module

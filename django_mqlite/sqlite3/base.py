@@ -10,6 +10,7 @@ from django.db.backends.sqlite3 import base
 from django.utils.asyncio import async_unsafe
 
 from ..utils.cursor_observers import is_unobserved
+from ..utils.introspection import DatabaseIntrospection
 from ..utils.platforms import system
 from .chunks import ReadsAhead
 from .connection import Connection, Cursor
@@ -30,6 +31,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     Database = Database
     creation_class = DatabaseCreation
+    introspection_class = DatabaseIntrospection
     SchemaEditorClass = DatabaseSchemaEditor
 
     has_intact_messages = False

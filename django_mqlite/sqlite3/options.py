@@ -1,5 +1,6 @@
 """Validation and defaults of the engine's OPTIONS."""
 
+import re
 from collections.abc import Mapping
 from math import isfinite
 from typing import Any
@@ -37,6 +38,8 @@ CHOICES: Mapping[str, tuple[str, ...]] = {
     "synchronous": ("OFF", "NORMAL", "FULL", "EXTRA"),
 }
 
+OWN_COMMAND = re.compile(r"PRAGMA journal_mode=WAL; PRAGMA synchronous=\w+; PRAGMA fullfsync=")
+
 
 def with_defaults(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Return `options` with defaults; raise ImproperlyConfigured for an invalid option."""
@@ -62,6 +65,11 @@ def with_defaults(options: Mapping[str, Any], where: str) -> dict[str, Any]:
 def asks_for_wal(options: Mapping[str, Any]) -> bool:
     """Return whether the OPTIONS of any engine choose WAL mode explicitly."""
     return str(options.get("journal_mode") or _initial_journal_mode(options)).upper() == "WAL"
+
+
+def has_own_options(options: Mapping[str, Any]) -> bool:
+    """Return whether the OPTIONS contain the `init_command` of sqlite_options()."""
+    return OWN_COMMAND.search(str(options.get("init_command", ""))) is not None
 
 
 def _initial_journal_mode(options: Mapping[str, Any]) -> str | None:

@@ -1,50 +1,69 @@
-"""Prepare the project's SQLite databases: those of the engine, and others in WAL mode."""
+"""Prepare the project's SQLite databases: those of the engine, and those with the queue."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
+from django.conf import settings
 from django.db import connections
 from django.db.backends.sqlite3.base import DatabaseWrapper
 
+from ..utils.introspection import METHOD, DatabaseIntrospection, collations, table_names
 from ..utils.platforms import system
 from .file_access import protect, protect_open_databases
 from .mounts import warn_of_mount
 from .open_files import MAY_BE_LOST, OpenFiles
-from .options import asks_for_wal
+from .options import asks_for_wal, has_own_options
 from .paths import file_of
 from .statements import COMMIT, SETS_JOURNAL_MODE, WRITE
 
 ENGINE = "django_mqlite.sqlite3"
 
+queue_aliases: set[str] = set()
+"""The routers' choice at startup. Asking them for each new connection could open another one."""
+
+_without_tables: set[str] = set()
+"""The names of the databases in which this process has not found the package's tables."""
+
 
 def prepare_databases() -> None:
     """Protect the files before this process connects, and keep test databases in memory."""
-    for settings in connections.settings.values():
-        if settings["ENGINE"] == ENGINE:
+    for database in connections.settings.values():
+        if database["ENGINE"] == ENGINE:
             # Django's default, but pytest-django assumes it only for the name of Django's engine.
-            settings["TEST"]["NAME"] = settings["TEST"]["NAME"] or ":memory:"
-    for path in wal_databases().values():
-        protect(path)
+            database["TEST"]["NAME"] = database["TEST"]["NAME"] or ":memory:"
+    for alias, path in wal_databases().items():
+        if _is_protected(alias, connections.settings[alias]):
+            protect(path)
 
 
 def wal_databases() -> dict[str, Path]:
     """Return the file of each alias whose settings may choose WAL mode."""
     return {
         alias: path
-        for alias, settings in connections.settings.items()
-        if (settings["ENGINE"] == ENGINE or asks_for_wal(settings["OPTIONS"]))
-        and (path := file_of(str(settings["NAME"])))
+        for alias, database in connections.settings.items()
+        if (database["ENGINE"] == ENGINE or asks_for_wal(database["OPTIONS"]))
+        and (path := file_of(str(database["NAME"])))
     }
 
 
-def watch_files(connection: Any, **_: Any) -> None:
-    """Protect the files of a new connection. A receiver of connection_created."""
+def _is_protected(alias: str, database: Mapping[str, Any]) -> bool:
+    """Return whether the database has the queue, or the package has put it into WAL mode."""
+    own = getattr(settings, "MQLITE", None)  # not validated yet: that is left to the checks
+    if alias in queue_aliases or (isinstance(own, Mapping) and own.get("WORKERS_PER_DATABASE")):
+        return True
+    return database["ENGINE"] == ENGINE or has_own_options(database["OPTIONS"])
+
+
+def prepare_connection(connection: Any, **_: Any) -> None:
+    """Protect the files, and adapt the introspection. A receiver of connection_created."""
     if connection.vendor != "sqlite":
         return
+    alias, is_wal = connection.alias, asks_for_wal(connection.settings_dict["OPTIONS"])
     files = getattr(connection.connection, "files", None)
-    if files is None and asks_for_wal(connection.settings_dict["OPTIONS"]):
+    if files is None and is_wal and _is_protected(alias, connection.settings_dict):
         connection.__class__ = _watching(connection.__class__)
         connection.start_watching()
         files = connection.files
@@ -52,6 +71,25 @@ def watch_files(connection: Any, **_: Any) -> None:
         protect_open_databases()
         if system.is_mount_point(files.path):
             warn_of_mount(files.path, is_wal=files.is_wal)
+    adapt_introspection(connection, has_queue=alias in queue_aliases)
+
+
+def adapt_introspection(connection: Any, *, has_queue: bool) -> None:
+    """Give another engine the methods of DatabaseIntrospection, if it has the package's tables."""
+    other = connection.introspection
+    is_adapted = isinstance(other, DatabaseIntrospection) or METHOD in vars(other)
+    if not is_adapted and hasattr(other, METHOD) and (has_queue or _has_tables(connection)):
+        setattr(other, METHOD, partial(collations, getattr(other, METHOD)))
+        other.django_table_names = partial(table_names, other.django_table_names)
+
+
+def _has_tables(connection: Any) -> bool:
+    if (name := str(connection.settings_dict["NAME"])) not in _without_tables:
+        with suppress(Exception):  # the project's own first query reports a broken database
+            if connection.connection.execute("PRAGMA table_info(mqlite_messages)").fetchall():
+                return True
+        _without_tables.add(name)
+    return False
 
 
 class WatchesFiles(DatabaseWrapper):

@@ -10,7 +10,7 @@ from django.db import InterfaceError, OperationalError, connections
 
 from ..exceptions import DeadLettered, Discarded
 from ..extensions.base import FailedTask
-from ..logs import expected_failure, framework_prints_traceback
+from ..logs import expected_failure, filter_task_logs, framework_prints_traceback
 from ..queue.support.base import get_model
 from ..task_facts import NotATask
 from ..timing import moment, now_ms
@@ -41,6 +41,7 @@ def report_failure(failed: FailedTask) -> bool:
     """Send task_finished for a dead letter; return whether that has put an error into our log."""
     if (letter := _letter_of(failed)) is None:
         return False
+    filter_task_logs()
     exception = failed.exception
     if exception is None:  # a log that expects an exception would report "NoneType: None"
         kind = Discarded if failed.reason == "Discarded" else NotCompleted

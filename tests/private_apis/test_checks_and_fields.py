@@ -77,5 +77,5 @@ def test_referenced_fields_is_an_attribute_of_generated_fields():
 
 
 def test_sqlite_introspection_has_a_method_for_collations():
-    """`sqlite3/introspection.py` wraps it."""
+    """`utils/introspection.py` overrides it."""
     assert callable(sqlite_connection().introspection._get_column_collations)

@@ -10,7 +10,7 @@ def test_callback_waits_for_the_import(tmp_path, monkeypatch):
     (tmp_path / "late_module.py").write_text("VALUE = 7")
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
-    values = []
+    values, finders = [], list(sys.meta_path)
 
     after_import("late_module", lambda module: values.append(module.VALUE))
     assert "late_module" not in sys.modules
@@ -18,6 +18,7 @@ def test_callback_waits_for_the_import(tmp_path, monkeypatch):
     del sys.modules["late_module"]
 
     assert values == [7]
+    assert sys.meta_path == finders
 
 
 def test_callback_receives_an_imported_module_at_once():

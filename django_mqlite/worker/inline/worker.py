@@ -9,7 +9,7 @@ from ...exceptions import TransactionLeftOpen
 from ...extensions.tasks import handler_of
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
-from ...logs import CurrentMessage, current_message
+from ...logs import CurrentMessage, current_message, filter_task_logs
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...queue.upkeep.copies import refuse_copy
@@ -133,6 +133,7 @@ def claim(queue: str, using: str, *, worker: str) -> list[Message]:
 
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
+    filter_task_logs()
     handler = handler_of(message, handlers)
     timeout = within_timeout(handler, message, handler.timeout_among(handlers))
     with timeout as handler, worker_connections() as left_open:

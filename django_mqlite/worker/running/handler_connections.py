@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from threading import get_ident
+from typing import Any
 from weakref import WeakSet
 
 from django.core.exceptions import ImproperlyConfigured
@@ -45,7 +46,7 @@ def handler_thread(using: str) -> Iterator[None]:
 
 
 def _reusing_sessions() -> AbstractContextManager[None]:
-    if get_settings().reuse_sessions and any(map(_uses_psycopg3, list(connections))):
+    if get_settings().reuse_sessions and any(map(_uses_psycopg3, _engines())):
         with or_give_up():
             from .spare_sessions import reusing_sessions  # noqa: PLC0415 - psycopg is optional
 
@@ -53,15 +54,22 @@ def _reusing_sessions() -> AbstractContextManager[None]:
     return nullcontext()
 
 
-def _uses_psycopg3(alias: str) -> bool:
-    """Return whether the alias uses psycopg 3, without reading `connections[alias]`.
+def _uses_psycopg3(engine: Any) -> bool:
+    return bool(engine.vendor == "postgresql" and engine.Database.__name__ == "psycopg")
+
+
+def has_sqlite_alias() -> bool:
+    return any(engine.vendor == "sqlite" for engine in _engines())
+
+
+def _engines() -> Iterator[Any]:
+    """Yield the wrapper class of each alias, without reading `connections[alias]`.
 
     That would create a connection object, which every delivery would then have to clean up.
     """
-    with suppress(ImproperlyConfigured):  # this process may never use the alias
-        wrapper = load_backend(connections.settings[alias]["ENGINE"]).DatabaseWrapper
-        return bool(wrapper.vendor == "postgresql" and wrapper.Database.__name__ == "psycopg")
-    return False
+    for database in list(connections.settings.values()):
+        with suppress(ImproperlyConfigured):  # this process may never use the alias
+            yield load_backend(database["ENGINE"]).DatabaseWrapper
 
 
 @receiver(connection_created)

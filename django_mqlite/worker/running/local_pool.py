@@ -6,6 +6,7 @@ from functools import partial
 
 from ...extensions import extensions
 from ...handlers import Handler
+from ...logs import filter_task_logs
 from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
@@ -14,6 +15,7 @@ from .cancellation import track_subprocesses
 from .context import DeliveryContexts
 from .event_loop import EventLoop
 from .executor import Executor
+from .handler_connections import has_sqlite_alias
 from .late_transactions import ending_late_transactions
 from .log_handlers import postponing_log_records
 from .sqlite_calls import calls_row_by_row
@@ -40,6 +42,7 @@ def local_pool(
     with ExitStack() as stack:
         for extension in extensions.values():
             stack.enter_context(extension.serving(options.name, shutdown))
+        filter_task_logs()
         track_subprocesses()
         end_subprocesses = watch_subprocesses(mark or options.name)
         shutdown.on_exit_now(end_subprocesses)
@@ -73,8 +76,9 @@ def local_pool(
         )
         stack.callback(pool.close)
         stack.callback(lambda: pool.is_busy and end_subprocesses())
-        stack.enter_context(tracked_cursors())
-        stack.enter_context(calls_row_by_row())
+        if has_sqlite_alias():
+            stack.enter_context(tracked_cursors())
+            stack.enter_context(calls_row_by_row())
         stack.enter_context(postponing_log_records(using))
         stack.enter_context(ending_late_transactions(pool, shutdown, options.shutdown_timeout))
         yield pool

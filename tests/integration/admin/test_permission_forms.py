@@ -9,7 +9,6 @@ from django.contrib.auth.management import create_permissions
 from django.contrib.auth.models import Group, Permission, User
 from django.core.management import call_command
 from django.core.management.sql import emit_post_migrate_signal
-from django.forms import modelform_factory
 from django.urls import get_resolver, reverse
 
 from django_mqlite.models import AccessKey, DeadLetter, Message, Schedule, Subscription
@@ -45,19 +44,14 @@ def offered(response):
     return {row.codename: labels[str(row.pk)] for row in own() if str(row.pk) in labels}
 
 
-def test_forms_offer_used_permissions_in_the_words_of_tasks(admin_client, admin_user, only_tasks):
+def test_forms_name_used_and_unused_permissions(admin_client, admin_user, only_tasks):
     for url in (ADD_GROUP, reverse("admin:auth_user_change", args=[admin_user.pk])):
         labels = offered(admin_client.get(url))
 
-        assert labels.keys() == NAMES.keys()
+        assert {name for name in labels if "Unused permission" not in labels[name]} == NAMES.keys()
+        assert labels["delete_deadletter"].endswith("failed task | Unused permission (delete)")
         assert labels["redrive_message"] == "Task queue | call | Can retry failed tasks"
-        assert not list(filter(BROKER.search, labels.values()))
-
-
-def test_project_with_plain_messages_has_both_words(admin_client):
-    label = offered(admin_client.get(ADD_GROUP))["redrive_message"]
-
-    assert label == "Message queue | message | Can retry failed tasks (redrive dead letters)"
+        assert not [name for name in NAMES if BROKER.search(labels[name])]
 
 
 def test_saved_form_keeps_the_grant_of_an_unused_permission(admin_client):
@@ -66,15 +60,12 @@ def test_saved_form_keeps_the_grant_of_an_unused_permission(admin_client):
     url = reverse("admin:auth_group_change", args=[group.pk])
     selected = re.findall(r'<option value="(\d+)" selected', text_of(admin_client.get(url)))
 
-    invalid = admin_client.post(url, {"name": "", "permissions": [*selected, "x"]})
     admin_client.post(url, {"name": "new", "permissions": selected})
 
-    assert offered(invalid).keys() - NAMES == {"delete_deadletter"}
     assert list(Group.objects.get(name="new").permissions.all()) == [held]
-    assert offered(admin_client.get(ADD_GROUP)).keys() == NAMES.keys()
 
 
-def test_migrate_changes_only_names_that_django_created(admin_client, only_tasks):
+def test_migrate_changes_only_names_that_django_created(db, only_tasks):
     current = dict(own().values_list("codename", "name"))
     own().delete()
     create_permissions(apps.get_app_config("django_mqlite"), verbosity=0)
@@ -89,7 +80,6 @@ def test_migrate_changes_only_names_that_django_created(admin_client, only_tasks
     assert len(current) == 55
     assert dict(own().values_list("codename", "name")) == current | ours
     assert set(own().values_list("pk", "codename", "content_type")) == keys
-    assert offered(admin_client.get(ADD_GROUP)).keys() == NAMES.keys() | ours
     call_command("makemigrations", "auth", "django_mqlite", check=True, verbosity=0)
 
 
@@ -158,15 +148,6 @@ def test_urlconf_may_read_verbose_names(settings, tmp_path, monkeypatch):
     settings.ROOT_URLCONF = "naming_urls"
 
     assert get_resolver().url_patterns == sys.modules.pop("naming_urls").urlpatterns
-
-
-def test_choices_that_cannot_be_filtered_are_kept(db):
-    rows = own().order_by()
-    for choices in (rows[:3], rows.union(rows).order_by("pk")):
-        form = modelform_factory(Group, fields=["permissions"])()
-        form.fields["permissions"].queryset = choices
-
-        assert str(form).count("<option") == len(choices)
 
 
 def test_old_name_is_replaced_after_django_clears_its_caches(db, only_tasks):
