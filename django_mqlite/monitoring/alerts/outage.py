@@ -1,7 +1,7 @@
 """The alert about a failing database, which cannot be stored there like the others.
 
-The processes of a machine share one time stamp for the mail: when the next one is due. A second
-file marks the outage as announced, because the worker that sees its end is usually a new one.
+The processes of a machine share one time stamp for the mail: when the next one is due. Two marks
+outlast a worker's restart: since when starts have failed, and that the outage has been announced.
 """
 
 from django.utils import translation
@@ -11,15 +11,14 @@ from ...conf import get_settings
 from ..health.database import failure_symptom
 from ..health.rules import Problem
 from .announcer import Announcer
-from .stored import ANSWER_TIMEOUT_MS, MAIL_INTERVAL_MS, Alert, Changes
+from .stored import ANSWER_TIMEOUT_MS, MAIL_INTERVAL_MS, Alert, Changes, retry_time
 from .time_stamps import TimeStamp
 
 MAX_DELAY_MS = 60_000
 """Workers must alert before they give up, because they may not be restarted."""
 
 FORGET_AFTER_MS = 600_000
-"""A mail that is overdue by this much belongs to an earlier outage. Kubernetes waits up to five
-minutes between two restarts."""
+"""A failed start counts for this long. Kubernetes waits up to five minutes between two restarts."""
 
 EXIT_TIMEOUT = 30.0
 """Seconds that an exiting process waits for the mail, because no successor may be able to start."""
@@ -31,6 +30,7 @@ class OutageAlert:
     def __init__(self, using: str) -> None:
         self._using = using
         self._due, self._announced = TimeStamp(using, "due"), TimeStamp(using, "announced")
+        self._failed_start = TimeStamp(using, "failed")
         self._announcer = Announcer(using, self._record_mail)
         self._error: Exception | None = None
         self._failing_since = 0
@@ -45,39 +45,31 @@ class OutageAlert:
 
     def record_failed_start(self, error: Exception) -> None:
         """Announce the outage once starts have failed for long enough, or if that is unknown."""
-        now, self._error = timing.now_ms(), error
-        if now - FORGET_AFTER_MS <= (due := self._due.read()) <= now + MAIL_INTERVAL_MS:
-            if due <= now:
-                self._announce(now)
-        elif not self._due.write(now + _delay_ms()):
-            self._due.write(now)
-            self._announce(now)
+        now, since = timing.now_ms(), self._failed_start.read()
+        if not now - FORGET_AFTER_MS <= since <= now:
+            since = now if self._failed_start.write(now) else now - _delay_ms()
+        self.record_failure(error, seconds=(now - since) / 1000)
 
     def _announce(self, now: int) -> None:
-        wait_ms = self._due.read() - now
-        if is_due := not 0 < wait_ms <= MAIL_INTERVAL_MS:
+        if is_due := not now < self._due.read() <= now + MAIL_INTERVAL_MS:
             self._due.write(now + ANSWER_TIMEOUT_MS)
-        elif wait_ms <= ANSWER_TIMEOUT_MS + MAX_DELAY_MS:  # the process that mails will announce
-            return
+        if is_new := not self._announced.read():
+            self._announced.write(self._failing_since)
         problems = [self._problem()]
-        if not (announced_at := self._announced.read()):
-            self._announced.write(self._failing_since or now - _delay_ms())
-            self._announcer.announce(Changes(problems, to_mail=problems if is_due else ()))
-        elif is_due and now - announced_at < MAIL_INTERVAL_MS:
-            self._announcer.announce(Changes(to_retry=problems))
-        elif is_due:
-            self._announcer.announce(Changes(to_mail=problems))
+        self._announcer.announce(Changes(began=problems * is_new, to_mail=problems * is_due))
 
     def _record_mail(self, problem: Problem, is_accepted: bool) -> None:
-        self._due.write(timing.now_ms() + (MAIL_INTERVAL_MS if is_accepted else _delay_ms()))
+        now = timing.now_ms()
+        retry_at = retry_time(self._announced.read() or now, now=now, is_refused=True)
+        self._due.write(now + MAIL_INTERVAL_MS if is_accepted else retry_at)
 
     def record_success(self) -> None:
         """End the outage that this process or its predecessor has seen."""
         if self._is_cleared:
             return
         now, self._is_cleared, self._failing_since = timing.now_ms(), True, 0
-        if 0 < self._due.read() <= now + _delay_ms():  # but keep the hour that follows a mail
-            self._due.write(0)
+        if self._failed_start.read():
+            self._failed_start.write(0)
         if began_at := self._announced.read():
             self._announced.write(0)
             alert = Alert(problem=self._problem(), began_at=began_at, gone_at=now)

@@ -80,7 +80,7 @@ def test_separate_short_outages_are_not_mailed(fail, mailoutbox, between):
     if between == "a recovery":
         recover()
 
-    fail({"a recovery": 20, "a long pause": 611, "a clock change": -7_200}[between], 50)
+    fail({"a recovery": 20, "a long pause": 601, "a clock change": -7_200}[between], 50)
 
     assert mailoutbox == []
     fail(10)
@@ -136,7 +136,26 @@ def test_outage_that_returns_is_mailed_after_an_hour(fail, mailoutbox):
     assert len(mailoutbox) == 1
     fail(300, 300)
 
-    assert len(mailoutbox) == 2
+    assert [mail.subject.split()[-1] for mail in mailoutbox] == ["begun", "continues"]
+
+
+def test_one_failed_start_after_the_hour_is_not_mailed(fail, mailoutbox):
+    fail(0, 60)
+    recover()
+
+    fail(3_700)
+
+    assert len(mailoutbox) == 1
+
+
+def test_failed_start_does_not_delay_the_alert_of_a_running_worker(fail, mailoutbox):
+    running = OutageAlert("default")
+    fail(0, worker=running)
+    fail(30)
+
+    fail(30, worker=running)
+
+    assert len(mailoutbox) == 1
 
 
 def test_long_outage_is_mailed_again_each_hour(fail, mailoutbox):
@@ -150,8 +169,8 @@ def test_outage_within_the_hour_is_announced_once_without_a_mail(fail, mailoutbo
     recover()
     caplog.clear()
 
-    for _ in range(2):
-        fail(0, 60, 60, worker=OutageAlert("default"))
+    fail(0, 60, 60)
+    fail(0, 60, worker=OutageAlert("default"))
 
     assert len(mailoutbox) == 1
     assert [line.levelname for line in caplog.records] == ["WARNING"]
@@ -162,7 +181,7 @@ def test_refused_mail_is_repeated_by_the_next_start(fail, inbox):
 
     fail(0, 60, 2, 2)
     assert (inbox.refusals, inbox) == (1, [])
-    fail(60, 60, 300)
+    fail(15, 30, 300)
 
     assert len(inbox) == 1
 
@@ -303,7 +322,7 @@ def test_workers_and_restarts_send_one_mail_despite_refusals(shop, settings, mon
     assert ("read-only" if IS_POSTGRESQL else "database is locked") in mail.replace("=\r\n", "")
     assert outage_mails(shop) == [mail]
     assert shop.signals("began").count("database_fails") == 1
-    assert len(shop.logged("ERROR.*database")) == 1
+    assert len(shop.logged("ERROR.*database_fails has begun")) == 1
 
 
 def test_workers_that_never_start_send_one_mail(shop):
