@@ -61,9 +61,8 @@ def prepare_connection(connection: Any, **_: Any) -> None:
     """Protect the files, and adapt the introspection. A receiver of connection_created."""
     if connection.vendor != "sqlite":
         return
-    alias, is_wal = connection.alias, asks_for_wal(connection.settings_dict["OPTIONS"])
     files = getattr(connection.connection, "files", None)
-    if files is None and is_wal and _is_protected(alias, connection.settings_dict):
+    if files is None and _needs_watching(connection):
         connection.__class__ = _watching(connection.__class__)
         connection.start_watching()
         files = connection.files
@@ -71,7 +70,14 @@ def prepare_connection(connection: Any, **_: Any) -> None:
         protect_open_databases()
         if system.is_mount_point(files.path):
             warn_of_mount(files.path, is_wal=files.is_wal)
-    adapt_introspection(connection, has_queue=alias in queue_aliases)
+    adapt_introspection(connection, has_queue=connection.alias in queue_aliases)
+
+
+def _needs_watching(connection: Any) -> bool:
+    """Any file with the package's tables may have a worker, through `runworker --database`."""
+    return asks_for_wal(connection.settings_dict["OPTIONS"]) and (
+        _is_protected(connection.alias, connection.settings_dict) or _has_tables(connection)
+    )
 
 
 def adapt_introspection(connection: Any, *, has_queue: bool) -> None:

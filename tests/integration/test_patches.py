@@ -119,13 +119,13 @@ def test_queue_on_djangos_engine_is_protected(project):
 
 
 @pytest.mark.any_database
-def test_tables_in_another_file_can_be_inspected(project):
-    walk = project("DATABASES['other'] = PLAIN")
+def test_tables_in_another_file_are_protected_and_can_be_inspected(project):
+    walk = project("DATABASES['other'] = WAL")
 
     walk.manage("migrate", "--database=other", "django_mqlite")
 
     assert "class MqliteMessages(" in walk.manage("inspectdb", "--database=other")
-    assert "other.introspection._get_column_collations" in of_web(walk)
+    assert of_web(walk) >= {FILE_HOOK, "other.__class__"}
 
 
 def test_reference_names_each_patch():
