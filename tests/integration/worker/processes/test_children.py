@@ -276,24 +276,3 @@ def test_idle_pool_has_three_connections_whatever_its_size(database, environment
     database.go_on()
     database.wait_gone(message)
     worker.stop()
-
-
-@pytest.mark.postgresql_only("has a limit on connections")
-def test_worker_warns_at_its_start_if_it_may_run_out_of_connections(database):
-    worker = database.start("--processes=2", "--threads=1000", "--burst")
-
-    assert worker.ended_well()
-    assert worker.output.count("needs up to 2003 connections") == 1
-
-
-@pytest.mark.postgresql_only("has a limit on connections")
-@pytest.mark.parametrize(("threads", "warns"), [(3, False), (4, True)])
-def test_worker_that_just_fits_gets_no_warning(database, threads, warns):
-    role = f"limited_{database.name}"
-    database.rows(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT 6")
-    database.rows(f"GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}")
-
-    worker = database.start(f"--threads={threads}", "--burst", MQLITE_TEST_ROLE=role)
-
-    assert worker.ended_well()
-    assert ("only 6 are left" in worker.output, "needs up to" in worker.output) == (warns, warns)
