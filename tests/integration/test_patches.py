@@ -22,6 +22,24 @@ PLAIN = {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "other.sqlit
 WAL = PLAIN | {"OPTIONS": {"init_command": "PRAGMA journal_mode=WAL"}}
 """
 
+ADMINS = 'ADMINS = ["ops@example.com"]'
+BUFFERED = """
+import logging
+
+class Own(logging.NullHandler):
+    pass
+
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {
+        "own": {"()": Own},
+        "buffer": {"class": "logging.handlers.MemoryHandler", "capacity": 10, "target": "own"},
+    },
+    "loggers": {"shop": {"handlers": ["buffer"]}},
+}
+"""
+
 TASKS = """
 import subprocess, time
 from django_mqlite.models import Message
@@ -93,17 +111,24 @@ def test_ordinary_project_has_only_these_patches(project):
 
 
 @pytest.mark.sqlite_only("other databases have no write lock to wait for")
-def test_log_handlers_are_patched_if_one_may_write(project):
-    walk = project('ADMINS = ["ops@example.com"]')
+@pytest.mark.parametrize("text", [ADMINS, BUFFERED], ids=["admins", "buffered"])
+def test_log_handlers_are_patched_if_one_may_write(project, text):
+    walk = project(text)
     of_web(walk)
 
     assert of_worker(walk) >= OF_LOG_HANDLERS
 
 
 @pytest.mark.parametrize(
-    ("database", "is_protected"), [("WAL", False), ("PLAIN | {'OPTIONS': sqlite_options()}", True)]
+    ("database", "is_protected"),
+    [
+        ("WAL", False),
+        ("PLAIN | {'OPTIONS': sqlite_options()}", True),
+        ("WAL; MQLITE['WORKERS_PER_DATABASE'] = True", True),
+    ],
+    ids=["unrelated", "sqlite_options", "workers per database"],
 )
-def test_other_file_is_protected_only_with_sqlite_options(project, database, is_protected):
+def test_other_file_is_protected_only_if_the_package_is_involved(project, database, is_protected):
     walk = project(f"DATABASES['other'] = {database}")
     hooks = {FILE_HOOK} if is_protected or not IS_POSTGRESQL else set()
     of_connection = {"other.__class__", "other.creation.clone_test_db"} if is_protected else set()
