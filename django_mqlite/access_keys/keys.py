@@ -6,7 +6,7 @@ import re
 import secrets
 from collections.abc import Iterable
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError
@@ -14,7 +14,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..queue.support.base import Operations
+from ..queue.support.base import KeyT, Operations
 from ..queue.support.decorator import async_twin, operation
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
@@ -44,9 +44,6 @@ _cache: dict[tuple[str, str], tuple[int, Any]] = {}
 
 _recorded_at: dict[tuple[str, str], int] = {}
 """The time of the last attempt to record the use of each key, even if it failed."""
-
-
-KeyT = TypeVar("KeyT", bound="AccessKey")
 
 
 class NewKey(NamedTuple):

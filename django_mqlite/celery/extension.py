@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 
@@ -12,6 +12,7 @@ from ..message import CELERY
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..recurrence import Schedule
+from ..utils.first_use import LazyModule, lazy_modules
 from .beat import beat_schedules
 from .catalog import declared_limit_ms, known_tasks, signature_named
 from .envelope import accepted_call, request_of, sender_in
@@ -19,6 +20,16 @@ from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
 from .store import ANY_DUE, RETRIES
+
+if TYPE_CHECKING:
+    from .results import sweep
+    from .running import handler, worker_signals
+else:
+    handler = LazyModule("django_mqlite.celery.running.handler")
+    sweep = LazyModule("django_mqlite.celery.results.sweep")
+    worker_signals = LazyModule("django_mqlite.celery.running.worker_signals")
+
+lazy_modules.append("django_mqlite.celery.transport")  # Kombu imports it for the first call
 
 
 class CeleryExtension(Extension):
@@ -29,10 +40,6 @@ class CeleryExtension(Extension):
     has_dotted_names = False
     has_async_tasks = False
     sweep_probe = ANY_DUE
-    worker_modules = tuple(
-        f"django_mqlite.celery.{name}"
-        for name in ("results.sweep", "running.handler", "running.worker_signals", "transport")
-    )
 
     queues = staticmethod(routed_queues)
     created_queues = staticmethod(created_queues)
@@ -46,9 +53,7 @@ class CeleryExtension(Extension):
         return failed.reason == "TaskFailed"  # Celery's tracer has logged it
 
     def handler_of(self, message: Message) -> Handler:
-        from .running.handler import handler_of  # noqa: PLC0415 - it imports both workers
-
-        return handler_of(message)
+        return handler.handler_of(message)
 
     def call_of(self, message: Message) -> Mapping[str, Any] | None:
         if message.reply_to in CELERY_OWN:
@@ -78,11 +83,7 @@ class CeleryExtension(Extension):
         messages.discard_many(list(running.values_list("pk", flat=True)))
 
     def sweep(self, using: str, *, limit: int) -> int:
-        from .results.sweep import sweep  # noqa: PLC0415 - it imports both workers
-
-        return sweep(using, limit=limit)
+        return sweep.sweep(using, limit=limit)
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
-        from .running.worker_signals import serving  # noqa: PLC0415 - it imports both workers
-
-        return serving(worker, shutdown)
+        return worker_signals.serving(worker, shutdown)

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.core.checks import CheckMessage, Error, Warning
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -14,17 +14,23 @@ from ..exceptions import MigrationRequired
 from ..extensions import optional_apps
 from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
-from ..queue.workers import live_workers
-from ..schedules.control import stored_definitions
 from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
+from ..utils.first_use import LazyModule
 from ..utils.formatting import format_exact_duration, format_ticks
 from ..utils.validation import suggestion
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode
+
+if TYPE_CHECKING:
+    from ..queue import workers
+    from ..schedules import control
+else:
+    workers = LazyModule("django_mqlite.queue.workers")
+    control = LazyModule("django_mqlite.schedules.control")
 
 DECLARE_QUEUE = (
     "Correct the name, or declare the queue in MQLITE['QUEUES'] and run `manage.py migrate`."
@@ -262,10 +268,10 @@ def _check_schedules(alias: str) -> Iterator[CheckMessage]:
 
     Without a running worker there is nothing to restart.
     """
-    if not schedules_are_valid() or not any(worker.reaps for worker in live_workers(alias)):
+    if not schedules_are_valid() or not any(worker.reaps for worker in workers.live_workers(alias)):
         return
     current = {name: schedule.ticks.text for name, schedule in all_schedules().items()}
-    stored = stored_definitions(alias)
+    stored = control.stored_definitions(alias)
     if may_lack_schedules():  # they keep their records, and a restart would change nothing
         stored = {name: text for name, text in stored.items() if name in current}
     if differences := _schedule_differences(stored, current):

@@ -4,10 +4,10 @@ from typing import TYPE_CHECKING
 
 from ..message.task_properties import WORKFLOW_ROLE
 from .base import Extension, TickDispatcher
-from .observer import Observer
 
 if TYPE_CHECKING:
     from ..models import Message
+    from .observer import Observer
 
 __all__ = ["Extension"]
 
@@ -31,7 +31,7 @@ def workflow_extensions(message: "Message") -> list[Extension]:
     return list(extensions.values()) if has_workflow_role else []
 
 
-def new_observer(using: str) -> Observer:
+def new_observer(using: str) -> "Observer":
     return next(filter(None, (extension.observer(using) for extension in extensions.values())))
 
 

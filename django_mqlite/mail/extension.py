@@ -1,15 +1,21 @@
 """The hooks through which the core sends mail."""
 
 from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING
 
 from ..extensions import Extension
 from ..extensions.base import ShutdownEvents
 from ..handlers import Handler
 from ..message.mail import MAIL
 from ..models import Message
+from ..utils.first_use import LazyModule
 from . import checks  # noqa: F401 - registers them
 from .mailers import mail_queues
-from .sending import send_stored_mail, servers
+
+if TYPE_CHECKING:
+    from . import sending
+else:
+    sending = LazyModule("django_mqlite.mail.sending")
 
 
 class MailExtension(Extension):
@@ -21,7 +27,7 @@ class MailExtension(Extension):
         return mail_queues()
 
     def handler_of(self, message: Message) -> Handler:
-        return Handler(queue=message.queue, function=send_stored_mail)
+        return Handler(queue=message.queue, function=sending.send_stored_mail)
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
-        return servers.remembered()
+        return sending.servers.remembered()

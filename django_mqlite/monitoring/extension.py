@@ -1,14 +1,18 @@
 """The hook through which workers report to monitoring."""
 
+from typing import TYPE_CHECKING
+
 from ..extensions.base import Extension
-from ..extensions.observer import Observer
+from ..utils.first_use import LazyModule
+
+if TYPE_CHECKING:
+    from . import observer
+else:
+    observer = LazyModule("django_mqlite.monitoring.observer")
 
 
 class MonitoringExtension(Extension):
     label = "mqlite_monitoring"
-    worker_modules = ("django_mqlite.monitoring.observer",)
 
-    def observer(self, using: str) -> Observer:
-        from .observer import WorkerMonitor  # noqa: PLC0415 - only workers need it
-
-        return WorkerMonitor(using)
+    def observer(self, using: str) -> "observer.WorkerMonitor":
+        return observer.WorkerMonitor(using)

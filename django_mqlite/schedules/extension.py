@@ -1,13 +1,18 @@
 """The hook through which a reaper dispatches schedules."""
 
+from typing import TYPE_CHECKING
+
 from ..extensions.base import Extension, TickDispatcher
+from ..utils.first_use import LazyModule
+
+if TYPE_CHECKING:
+    from . import dispatcher
+else:
+    dispatcher = LazyModule("django_mqlite.schedules.dispatcher")
 
 
 class SchedulesExtension(Extension):
     label = "mqlite_schedules"
-    worker_modules = ("django_mqlite.schedules.dispatcher",)
 
     def dispatcher(self, using: str) -> TickDispatcher:
-        from .dispatcher import Dispatcher  # noqa: PLC0415 - only workers need it
-
-        return Dispatcher.of_project(using)
+        return dispatcher.Dispatcher.of_project(using)

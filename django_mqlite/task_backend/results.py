@@ -18,6 +18,7 @@ from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
+from ..utils.first_use import LazyModule
 from .calls import Call
 from .compat import (
     TASK_REFRESH_ATTRS,
@@ -33,7 +34,9 @@ from .values import StoredValue
 
 if TYPE_CHECKING:
     from ..models import Message
-    from .waiting import Waiting
+    from . import waiting
+else:
+    waiting = LazyModule("django_mqlite.task_backend.waiting")
 
 
 class BatchLike(Protocol):
@@ -118,10 +121,8 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         await self._waiting(timeout).await_finished()
         return self
 
-    def _waiting(self, timeout: timing.Duration | None) -> "Waiting":
-        from .waiting import Waiting  # noqa: PLC0415 - it imports the models and the worker
-
-        return Waiting(
+    def _waiting(self, timeout: timing.Duration | None) -> "waiting.Waiting":
+        return waiting.Waiting(
             self,
             timeout,
             backend=task_backends[self.backend],

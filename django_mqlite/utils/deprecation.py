@@ -29,14 +29,14 @@ def warn(old: str, new: str, *, depth: int = 1) -> None:
     warnings.warn(f"{old} is deprecated: use {new}.", DeprecationWarning, stacklevel=depth + 2)
 
 
-def moved_names(module: str) -> Callable[[str], Any]:
+def moved_names(module: str, *, depth: int = 1) -> Callable[[str], Any]:
     """Return a `__getattr__` for the module that resolves its names in MOVED."""
 
     def resolve(name: str) -> Any:
         old = f"{module}.{name}"
         if old not in MOVED:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
-        warn(old, MOVED[old])
+        warn(old, MOVED[old], depth=depth)
         new_module, _, new_name = MOVED[old].rpartition(".")
         return getattr(import_module(new_module), new_name)
 

@@ -18,9 +18,9 @@ as open, and locking the run first would deadlock. `store/postgresql.py` has the
 commands.
 """
 
-import importlib
 import typing
 
+from ..utils.first_use import export_lazily
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
 
 if typing.TYPE_CHECKING:
@@ -32,22 +32,19 @@ if typing.TYPE_CHECKING:
     from .runs import workflow
     from .steps.waits import Event
 else:
-    _MODULES = {
-        **dict.fromkeys(("Batch", "abatch", "batch"), ".batches"),
-        **dict.fromkeys(("acancel", "asend", "cancel", "send"), ".events"),
-        **dict.fromkeys(("aresume", "resume"), ".recovery.resuming"),
-        "Call": "..task_backend",
-        "Event": ".steps.waits",
-        "Flow": ".flow",
-        "workflow": ".runs",
-    }
-
-    def __getattr__(name: str) -> object:
-        """Import on first use, because Django imports this package before the apps are ready."""
-        if name not in _MODULES:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(_MODULES[name], __name__), name)
-
+    # Django imports this package before the apps are ready.
+    export_lazily(
+        __name__,
+        {
+            "django_mqlite.task_backend": "Call",
+            "django_mqlite.workflows.batches": "Batch abatch batch",
+            "django_mqlite.workflows.events": "acancel asend cancel send",
+            "django_mqlite.workflows.flow": "Flow",
+            "django_mqlite.workflows.recovery.resuming": "aresume resume",
+            "django_mqlite.workflows.runs": "workflow",
+            "django_mqlite.workflows.steps.waits": "Event",
+        },
+    )
 
 __all__ = [
     "Batch",

@@ -10,7 +10,6 @@ from .sweep import StepsExtension
 
 class WorkflowsExtension(StepsExtension):
     admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
-    worker_modules = ("django_mqlite.workflows.events", "django_mqlite.workflows.recovery.resuming")
 
     wrap_handler = staticmethod(runs.extended)
     serving = staticmethod(serving)

@@ -12,8 +12,8 @@ from django_mqlite.exceptions import MigrationRequired
 from django_mqlite.http.asgi import MqliteBroker
 from django_mqlite.http.authentication import Keyring
 from django_mqlite.http.broker import Broker
+from django_mqlite.managers import QueueManager
 from django_mqlite.monitoring.statistics.delivery_stats import counted_deliveries, delivery_totals
-from django_mqlite.queue.queues import QueueOperations
 from django_mqlite.topics import filters as topic_filters
 from tests.http.serving import TOKEN, Client, start_server
 from tests.support.workers import ALIAS
@@ -89,7 +89,7 @@ def test_failed_authentication_reveals_nothing_about_the_database(
     local, monkeypatch, caplog, error
 ):
     monkeypatch.setattr(
-        "django_mqlite.access_keys.keys.KeyOperations.authenticate", fail_with(error), raising=True
+        "django_mqlite.managers.AccessKeyManager.authenticate", fail_with(error), raising=True
     )
 
     response = local.post("ListQueues", headers={"Authorization": "Bearer mqk_" + "0" * 64})
@@ -101,9 +101,7 @@ def test_failed_authentication_reveals_nothing_about_the_database(
 
 @pytest.mark.rule("19.3")
 def test_database_error_is_logged_and_not_sent_to_a_valid_key(local, monkeypatch, caplog):
-    monkeypatch.setattr(
-        QueueOperations, "create_or_configure", fail_with(OperationalError(LOCATION))
-    )
+    monkeypatch.setattr(QueueManager, "create_or_configure", fail_with(OperationalError(LOCATION)))
 
     response = local.post("CreateQueue", {"name": "jobs"})
 

@@ -28,6 +28,7 @@ from django_mqlite.routers import queue_alias
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.utils.foreign_code import get_logger
 from django_mqlite.worker.claiming.startup import check_writable
+from django_mqlite.worker.preload import preload
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.watchdogs import watched
@@ -98,6 +99,7 @@ class Command(ShellCommand):
             if not options["skip_checks"]:
                 with checking(using):
                     self.check()
+            preload()
             keyring = configured_keyring(using, options["tokens_file"], is_open=options["open"])
             _check_access(keyring.is_open, keyring.has_keys, options["host"])
             # "*" is meant for a site behind a proxy, which this port is not.

@@ -14,13 +14,13 @@ from ...queue.upkeep.storage import (
     DatabaseServer,
     disk_free,
     has_litestream,
-    mounted_file,
     oldest_transaction,
     wal_bytes,
 )
 from ...sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
 from ...sqlite3.options import asks_for_wal
 from ...transactions import ids
+from ...transactions.notifier import mounted_file
 from ...utils.formatting import format_duration
 from .survey import Survey, Symptom
 

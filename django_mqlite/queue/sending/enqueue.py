@@ -1,7 +1,7 @@
 """Enqueue messages, and make a scheduled one due."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from ...conf import get_settings
 from ...exceptions import DuplicateConflict
@@ -13,12 +13,12 @@ from ...transactions import write_lock, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import UNFINISHED, NewMessage
+from ...utils.first_use import LazyModule
 from ...utils.foreign_code import safe_repr
 from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import checked_text, suggestion
 from ..support.base import MessageT, Operations, duplicate_of, from_rows, from_stored
 from ..support.decorator import async_twin, operation
-from ..support.message_ids import sequence_number
 from .destination import prepare_destination
 from .enqueue_rows import (
     Duplicate,
@@ -27,6 +27,11 @@ from .enqueue_rows import (
     store_many,
     store_unless_duplicate,
 )
+
+if TYPE_CHECKING:
+    from ..support import message_ids
+else:
+    message_ids = LazyModule("django_mqlite.queue.support.message_ids")
 
 OPTIONS = frozenset(MessageOptions.__annotations__)
 
@@ -108,7 +113,7 @@ class EnqueueOperations(Operations[MessageT]):
         This includes messages that wait for a retry. The message keeps its place in its group and
         its expiry time.
         """
-        if (number := sequence_number(self.connection, id, UNFINISHED)) is None:
+        if (number := message_ids.sequence_number(self.connection, id, UNFINISHED)) is None:
             return False
         with write_transaction(self.database) as (connection, now):
             activated = for_connection(connection).sweeps.run_now(number, now=now)

@@ -223,9 +223,9 @@ class FingerprintLoad(Load):
             _write(self.using, self._own)
 
 
-def note_loaded_row(*, instance: Any, raw: bool, using: str, **_: Any) -> None:
-    """Pass a fixture's message or row of mqlite_meta to its load. A receiver of pre_save."""
-    if raw and (load := FingerprintLoad.current(using)):
+def note_loaded_row(using: str, instance: Any) -> None:
+    """Pass a fixture's message or row of mqlite_meta to its load, before it is saved."""
+    if load := FingerprintLoad.current(using):
         if instance._meta.db_table == FingerprintLoad.table:
             load.add_entry(instance.key)
         else:

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...utils.platforms import system
 from ..django_internals import newest_commit_hooks
 from . import postgresql, sqlite
 from .sqlite import sidecar
@@ -111,3 +112,9 @@ def database_path(using: str) -> Path | None:
     """Return the path of the database, or None if it is not a file."""
     connection = connections[using]
     return sqlite.database_path(connection) if connection.vendor == "sqlite" else None
+
+
+def mounted_file(using: str) -> Path | None:
+    """Return the database's file if it is mounted into a container without its directory."""
+    path = database_path(using)
+    return path if path and system.is_mount_point(path.resolve()) else None
