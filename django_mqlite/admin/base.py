@@ -115,8 +115,7 @@ class BaseAdmin(RestrictedAdmin):
 
     def __init__(self, model: type[Model], admin_site: admin.AdminSite) -> None:
         super().__init__(model, admin_site)
-        if isinstance(admin_site, admin.AdminSite):  # a project's unit tests may pass None
-            order_entries(admin_site)
+        order_entries(admin_site)
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return UncountedChangeList

@@ -1,0 +1,107 @@
+"""Stand-ins for the admins, which become the real ones when a page or the project uses them.
+
+Every process registers the admins, checks them and builds their URLs. A stand-in does these three
+things without importing the pages.
+"""
+
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from django.contrib.admin import AdminSite
+from django.db.models import Model
+from django.forms.widgets import MediaDefiningClass
+from django.urls import URLPattern
+
+from ..utils.first_use import LazyModule
+from .navigation import order_entries
+from .permissions import RestrictedAdmin
+
+PAGES = "django_mqlite.admin.pages"
+
+READ_AT_STARTUP = {"__class__", "admin_site", "check", "model", "opts", "urls"}
+
+VIEWS = {
+    "act", "add_view", "body", "change_view", "changelist_view", "delete_view", "edit", "enqueue",
+    "extension_view", "history_view", "overview_tables", "run_view",
+}  # fmt: skip
+
+_pages = LazyModule(PAGES)
+_stand_ins: list[RestrictedAdmin] = []
+
+
+def register_lazily(
+    site: AdminSite, model: type[Model], name: str, *routes: Callable[[Any], list[URLPattern]]
+) -> None:
+    """Register a stand-in for the admin of this name. `routes` return the URLs of that admin."""
+    urls = property(lambda self: [url for route in routes for url in route(self)])
+    # Without `media`, Django's metaclass would assign it, and that would import the pages.
+    cls: Any = StandInClass(name, (StandIn,), {"urls": urls, "media": None})
+    site.register(model, cls)
+
+
+def replace_stand_ins(*classes: type) -> None:
+    """Turn each stand-in into an instance of its real class, so that isinstance() recognizes it."""
+    by_name = {cls.__name__: cls for cls in classes}
+    while _stand_ins:
+        stand_in = _stand_ins.pop()
+        object.__setattr__(stand_in, "__class__", by_name[type(stand_in).__name__])
+
+
+def _real(cls: type) -> Any:
+    return getattr(_pages, cls.__name__) if isinstance(cls, StandInClass) else cls
+
+
+class StandIn(RestrictedAdmin):
+    """An admin that imports the pages when it is changed, or used for more than a start."""
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in VIEWS:
+            return _lazy_view(self, name)
+        if name not in READ_AT_STARTUP:
+            _real(type(self))  # the import calls replace_stand_ins()
+        return object.__getattribute__(self, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name not in ("admin_site", "model", "opts"):
+            _real(type(self))  # the import calls replace_stand_ins()
+        object.__setattr__(self, name, value)
+
+    def check(self, **options: Any) -> list[Any]:
+        """Return no errors, because an admin that the project has changed is a real one."""
+        return []
+
+
+def _lazy_view(stand_in: StandIn, name: str) -> Callable[..., Any]:
+    cls = type(stand_in)
+
+    def view(*args: Any, **options: Any) -> Any:
+        return getattr(_real(cls), name)(stand_in, *args, **options)
+
+    view.__name__ = view.__qualname__ = name
+    return view
+
+
+class StandInClass(MediaDefiningClass, type):
+    """A metaclass for themes and projects that subclass or change `type(registered_admin)`."""
+
+    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> Any:
+        if bases == (StandIn,):
+            return super().__new__(cls, name, bases, members)
+        return type(name, tuple(map(_real, bases)), members)
+
+    def __call__(cls, *args: Any, **options: Any) -> Any:
+        if PAGES in sys.modules:
+            return _real(cls)(*args, **options)
+        stand_in: Any = RestrictedAdmin(*args, **options)
+        order_entries(stand_in.admin_site)  # BaseAdmin.__init__() adds only this
+        stand_in.__class__ = cls
+        _stand_ins.append(stand_in)
+        return stand_in
+
+    def __getattribute__(cls, name: str) -> Any:
+        is_special = name.startswith("__")
+        return super().__getattribute__(name) if is_special else getattr(_real(cls), name)
+
+    def __setattr__(cls, name: str, value: object) -> None:
+        setattr(_real(cls), name, value)
