@@ -6,10 +6,9 @@ overrides STORAGES would write its backups among the real ones.
 
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 
 def after_import(name: str, callback: Callable[[ModuleType], None]) -> None:
@@ -20,8 +19,7 @@ def after_import(name: str, callback: Callable[[ModuleType], None]) -> None:
         sys.meta_path.insert(0, _Finder(name, callback))
 
 
-@dataclass(frozen=True)
-class _Finder:
+class _Finder(NamedTuple):
     name: str
     callback: Callable[[ModuleType], None]
 

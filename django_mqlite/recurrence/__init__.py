@@ -4,12 +4,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta, tzinfo
 from types import MappingProxyType
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from ..exceptions import MqliteError
 from ..message import encode_json, new_message
 from ..timing import Duration, moment
 from ..utils.expansion import MAX_STORABLE
+from ..utils.first_use import LazyModule
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (
     check_options,
@@ -18,7 +19,11 @@ from ..utils.validation import (
     integer_from_text,
     is_dotted_path,
 )
-from .cron import Cron, Every, Ticks
+
+if TYPE_CHECKING:
+    from . import cron
+else:
+    cron = LazyModule("django_mqlite.recurrence.cron")
 
 CATCH_UP = ("latest", "none", "all")
 OVERLAP = ("allow", "skip")
@@ -95,7 +100,7 @@ class Schedule:
     """
 
     name: str
-    ticks: Ticks
+    ticks: "cron.Ticks"
     task: str | None = None
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
@@ -145,15 +150,15 @@ def read_schedule(name: object, options: Any, where: str, *, timezone: str) -> S
     raise ValueError(f"{where} must have either 'task' or 'queue'")
 
 
-def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> Ticks:
+def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> "cron.Ticks":
     """Return the ticks; raise TypeError or ValueError, naming `where`, for an invalid option."""
     if ("cron" in options) == ("every" in options):
         raise ValueError(f"{where} must have either 'cron' or 'every'")
     if "cron" in options:
         _refuse(options, ("phase",), where, "'phase' needs 'every'")
-        return Cron.parse(options["cron"], options.get("timezone", timezone), where)
+        return cron.Cron.parse(options["cron"], options.get("timezone", timezone), where)
     _refuse(options, ("timezone",), where, "'timezone' needs 'cron'")
-    return Every.parse(options["every"], options.get("phase", timedelta()), where)
+    return cron.Every.parse(options["every"], options.get("phase", timedelta()), where)
 
 
 def _refuse(options: Mapping[str, Any], names: tuple[str, ...], where: str, why: str) -> None:
