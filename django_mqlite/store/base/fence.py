@@ -24,6 +24,11 @@ SQLITE_HAS_ANY_LEASE = """(id, lock_token, queue) IN (
 
 SQLITE_BATCH_FENCE = f"{SQLITE_HAS_ANY_LEASE} AND {IS_HELD}"
 
+SQLITE_TOKENS = "SELECT CAST(key AS INTEGER) AS message, value AS token FROM json_each(%(tokens)s)"
+
+SQLITE_QUEUE_FENCE = f"(id, lock_token) IN ({SQLITE_TOKENS}) AND queue = %(queue)s AND {IS_HELD}"
+"""The fence for one queue and a JSON object from id to token, which needs no json_extract()."""
+
 LEASE_INDEX = "(%(places)s::jsonb -> (m.id || ' ' || m.queue || ' ' || m.lock_token))::int"
 """The index of the lease of the message `m` in PostgreSQL's arrays, or NULL."""
 
