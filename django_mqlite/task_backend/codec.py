@@ -47,10 +47,12 @@ def encoded_call(
     call = {"args": list(args), "kwargs": dict(kwargs)}
     if _are_scalars(args, kwargs):
         limit = max_bytes if len(args) + len(kwargs) > FEW_ARGUMENTS else None
-        with suppress(ValueError):  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
+        try:
             body = encode_json(call, "the call", limit=limit).encode()
             if len(body) <= max_bytes:
                 return body
+        except ValueError:
+            pass  # NaN, infinity, a lone surrogate or an integer of 5,000 digits
     encoder = Encoder(conversion, "the call")
     try:
         encoder.check_size([*args, *kwargs.values()], max_bytes)

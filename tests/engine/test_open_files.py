@@ -15,6 +15,7 @@ from django.db import OperationalError, connections, transaction
 from django_mqlite.conf import sqlite_options
 from django_mqlite.exceptions import DatabaseInUse
 from django_mqlite.sqlite3.project import prepare_databases
+from django_mqlite.store.base.statement import Statement
 from tests.support import engines
 from tests.support.engines import Running, as_another_program, execute
 from tests.support.systems import posix_only
@@ -50,6 +51,11 @@ def save_atomically(connection):
 def save_many(connection):
     with connection.cursor() as cursor:
         cursor.executemany("INSERT INTO t VALUES (%s)", [(1,)])
+
+
+def save_like_the_queue(connection):
+    with transaction.atomic(connection.alias):
+        Statement("INSERT INTO t VALUES (1)").run(connection)
 
 
 def rows_in(path):
@@ -220,7 +226,7 @@ def test_clone_for_parallel_tests_has_the_commits_of_the_wal(shop, tmp_path):
 
 @posix_only
 @pytest.mark.parametrize("suffix", ["", "-wal", "-shm"])
-@pytest.mark.parametrize("write", [save, save_atomically, save_many])
+@pytest.mark.parametrize("write", [save, save_atomically, save_many, save_like_the_queue])
 def test_connection_whose_file_was_removed_cannot_write(shop, path, suffix, write):
     with as_another_program():
         Path(f"{path}{suffix}").unlink()
@@ -232,11 +238,12 @@ def test_connection_whose_file_was_removed_cannot_write(shop, path, suffix, writ
 
 
 @posix_only
-def test_transaction_whose_wal_was_removed_rolls_back(shop, path):
+@pytest.mark.parametrize("write", [save, save_many])
+def test_transaction_whose_wal_was_removed_rolls_back(shop, path, write):
     hooks = []
 
     with pytest.raises(OperationalError, match="can no longer write"), transaction.atomic("shop"):
-        save(shop)
+        write(shop)
         transaction.on_commit(lambda: hooks.append("ran"), "shop")
         Path(f"{path}-wal").unlink()
 
@@ -244,7 +251,10 @@ def test_transaction_whose_wal_was_removed_rolls_back(shop, path):
 
 
 @posix_only
-@pytest.mark.parametrize(("write", "last"), [(save, "INSERT"), (save_atomically, "COMMIT")])
+@pytest.mark.parametrize(
+    ("write", "last"),
+    [(save, "INSERT"), (save_atomically, "COMMIT"), (save_like_the_queue, "COMMIT")],
+)
 def test_commit_during_which_the_wal_is_removed_is_not_reported(shop, path, write, last):
     shop.connection.set_trace_callback(lambda sql: last in sql and Path(f"{path}-wal").unlink())
 
@@ -303,3 +313,11 @@ def test_persistent_connection_of_the_parent_is_closed_in_a_fork(shop, monkeypat
     shop.close_if_unusable_or_obsolete()
 
     assert shop.connection is None
+
+
+def test_attached_file_gets_wal_mode_although_the_main_one_has_it(open_database, path, tmp_path):
+    execute(open_database("first", path), "CREATE TABLE t (a)")
+
+    second = open_database("second", path, init_command=f"ATTACH '{tmp_path / 'other'}' AS other")
+
+    assert execute(second, "PRAGMA other.journal_mode") == [("wal",)]

@@ -64,6 +64,7 @@ def test_model_state_of_a_built_instance_is_that_of_a_loaded_one(queue):
     ("method", "parameters"),
     [
         (base.DatabaseWrapper._set_autocommit, ["self", "autocommit"]),
+        (base.DatabaseWrapper._start_transaction_under_autocommit, ["self"]),
         (base.SQLiteCursorWrapper.convert_query, ["self", "query", "param_names"]),
         (creation.DatabaseCreation._clone_test_db, ["self", "suffix", "verbosity", "keepdb"]),
         (creation.DatabaseCreation._destroy_test_db, ["self", "test_database_name", "verbosity"]),
