@@ -14,6 +14,8 @@ Without a tracer provider, nothing is stored outside a trace.
 """
 
 import json
+import os
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, lru_cache, wraps
@@ -48,9 +50,19 @@ def _api() -> Any:
     return trace, context, tracecontext.TraceContextTextMapPropagator()
 
 
+def _api_if_used() -> Any:
+    """Return None instead of importing an unused API, perhaps under SQLite's write lock."""
+    return _api() if "opentelemetry.context" in sys.modules or _names_provider() else None
+
+
+@cache
+def _names_provider() -> bool:
+    return "OTEL_PYTHON_TRACER_PROVIDER" in os.environ
+
+
 def has_provider() -> bool:
     """Return whether spans are recorded: many projects have the API only as a dependency."""
-    if (api := _api()) is None:
+    if (api := _api_if_used()) is None:
         return False
     # get_tracer_provider() is slow without a provider, because it searches the environment.
     return getattr(api[0], "_TRACER_PROVIDER", True) is not None
@@ -81,7 +93,7 @@ def _with_carrier(text: str | None, *carrier: tuple[str, str]) -> str | None:
 
 def current_trace() -> dict[str, str]:
     """Return `traceparent`, and `tracestate` if there is one; {} outside a trace."""
-    return call_guarded(_inject, lambda error: {}) if _api() else {}
+    return call_guarded(_inject, lambda error: {}) if _api_if_used() else {}
 
 
 @contextmanager

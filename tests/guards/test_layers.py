@@ -74,7 +74,11 @@ def test_imports_have_no_cycle(imports):
 def test_annotations_do_not_point_upwards(imports):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     contract = project["tool"]["importlinter"]["contracts"][0]
-    layers, exceptions = contract["layers"], contract["ignored_imports"]
+    layers = contract["layers"]
+    # For type checkers, the public managers inherit the operations of the features.
+    features = ("access_keys.keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
+    exceptions = [f"django_mqlite.managers -> django_mqlite.{name}" for name in features]
+    exceptions += contract["ignored_imports"]
     depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
     depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}
 
@@ -102,8 +106,13 @@ def test_annotations_do_not_point_upwards(imports):
         ("admin/access_keys.py", "django_mqlite.topics.store", "The edges never import a store"),
         ("admin/access_keys.py", "django_mqlite.store", "The edges never import a store"),
         ("timing.py", "django", "The stores, their foundation and the client do not import Django"),
+        (
+            "models/messages.py",
+            "django_mqlite.queue.delivery.claim",
+            "A start imports no code for workers and operators",
+        ),
     ],
-    ids=["layers", "features", "store of a feature", "edges", "without Django"],
+    ids=["layers", "features", "store of a feature", "edges", "without Django", "start"],
 )
 def test_forbidden_import_breaks_its_contract(subprocesses, tmp_path, module, imported, contract):
     """`make lint` checks the contracts on the package; this test proves that they can fail."""
