@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 from itertools import repeat
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .message import CELERY, TASK, decode
 from .message.typed_json import has_notes, plain_value
@@ -51,8 +51,7 @@ STATUSES: Mapping[str, Status] = {
 """The status of a task by the state of its message."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Failure:
+class Failure(NamedTuple):
     """A failed attempt, or the reason why there was no attempt."""
 
     exception_class_path: str

@@ -8,13 +8,14 @@ import pytest
 from django_mqlite.store import VENDORS
 from django_mqlite.store.base.statement import Template
 from django_mqlite.store.stores import Store
+from django_mqlite.store.worker_subjects import WorkerSubjects
 from tests.support.statements import FEATURE_STORES, statements, subjects
 
 pytestmark = pytest.mark.parametrize("vendor", VENDORS)
 
 SUBJECTS = {
     name: (get_args(declared) or [declared])[0]  # a subject may be optional
-    for name, declared in Store.__annotations__.items()
+    for name, declared in (Store.__annotations__ | WorkerSubjects.__annotations__).items()
     if name != "connection"
 } | {name: get_args(store.__orig_class__)[0] for name, store in FEATURE_STORES.items()}
 

@@ -15,7 +15,7 @@ FOLDERS = """
     http mail.sending management monitoring.alerts monitoring.health monitoring.inspection
     monitoring.statistics monitoring.store operations progress queue.delivery.claim
     queue.delivery.state queue.upkeep.sweeps schedules.store task_backend.runner testing
-    topics.store types.reports worker workflows
+    store.leases store.settle topics.store types.outcomes types.reports worker workflows
 """
 NOT_FOR_THE_WEB = {
     *(f"django_mqlite.{name}" for name in FOLDERS.split()),
