@@ -16,6 +16,7 @@ from django_mqlite.conf import sqlite_options
 from django_mqlite.exceptions import DatabaseInUse
 from django_mqlite.sqlite3.project import prepare_databases
 from django_mqlite.store.base.statement import Statement
+from django_mqlite.transactions.sqlite import write_lock
 from tests.support import engines
 from tests.support.engines import Running, as_another_program, execute
 from tests.support.systems import posix_only
@@ -54,7 +55,7 @@ def save_many(connection):
 
 
 def save_like_the_queue(connection):
-    with transaction.atomic(connection.alias):
+    with write_lock(connection):
         Statement("INSERT INTO t VALUES (1)").run(connection)
 
 
@@ -238,7 +239,7 @@ def test_connection_whose_file_was_removed_cannot_write(shop, path, suffix, writ
 
 
 @posix_only
-@pytest.mark.parametrize("write", [save, save_many])
+@pytest.mark.parametrize("write", [save, save_many, save_like_the_queue])
 def test_transaction_whose_wal_was_removed_rolls_back(shop, path, write):
     hooks = []
 
@@ -321,3 +322,13 @@ def test_attached_file_gets_wal_mode_although_the_main_one_has_it(open_database,
     second = open_database("second", path, init_command=f"ATTACH '{tmp_path / 'other'}' AS other")
 
     assert execute(second, "PRAGMA other.journal_mode") == [("wal",)]
+
+
+@posix_only
+def test_transaction_does_not_begin_once_the_wal_is_removed(open_database, path):
+    """A large transaction would write to the WAL before the check of its commit."""
+    execute(open_database("shop", path), "CREATE TABLE t (a)")
+    Path(f"{path}-wal").unlink()
+
+    with pytest.raises(OperationalError, match="can no longer write"), transaction.atomic("shop"):
+        pytest.fail("The block has run.")

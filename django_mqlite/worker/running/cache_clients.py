@@ -92,8 +92,10 @@ class _Scope:
         """Pass the spare clients on, unless an asyncio task that uses them is still running."""
         self.has_failed = has_failed
         if (loan := self._loan_of_spare) is None:
-            with suppress(IndexError):  # another thread has just taken them
+            try:  # noqa: SIM105 - suppress() is slow, and each task gets here twice
                 self._idle.append(self._spare.pop())
+            except IndexError:
+                pass  # another thread has just taken them
             return
         self._loan_of_spare, loop = None, _running_loop()
         if loan.loop is loop:
