@@ -48,18 +48,23 @@ def replace_stand_ins(*classes: type) -> None:
         object.__setattr__(stand_in, "__class__", by_name[type(stand_in).__name__])
 
 
+def _has_any_page() -> bool:
+    """Return whether an admin class has been imported, perhaps directly from its module."""
+    return "django_mqlite.admin.base" in sys.modules
+
+
 def _real(cls: type) -> Any:
     return getattr(_pages, cls.__name__) if isinstance(cls, StandInClass) else cls
 
 
 class StandIn(RestrictedAdmin):
-    """An admin that imports the pages when it is changed, or used for more than a start."""
+    """An admin that imports the pages when it is changed, or used after startup."""
 
     def __getattribute__(self, name: str) -> Any:
-        if name in VIEWS:
-            return _lazy_view(self, name)
-        if name not in READ_AT_STARTUP:
+        if _has_any_page() or not (name in READ_AT_STARTUP or name in VIEWS):
             _real(type(self))  # the import calls replace_stand_ins()
+        elif name in VIEWS:
+            return _lazy_view(self, name)
         return object.__getattribute__(self, name)
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -68,7 +73,7 @@ class StandIn(RestrictedAdmin):
         object.__setattr__(self, name, value)
 
     def check(self, **options: Any) -> list[Any]:
-        """Return no errors, because an admin that the project has changed is a real one."""
+        """Skip the checks: an unmodified admin is known to pass."""
         return []
 
 
@@ -78,7 +83,7 @@ def _lazy_view(stand_in: StandIn, name: str) -> Callable[..., Any]:
     def view(*args: Any, **options: Any) -> Any:
         return getattr(_real(cls), name)(stand_in, *args, **options)
 
-    view.__name__ = view.__qualname__ = name
+    view.__module__, view.__name__, view.__qualname__ = PAGES, name, f"{cls.__name__}.{name}"
     return view
 
 
@@ -91,7 +96,7 @@ class StandInClass(MediaDefiningClass, type):
         return type(name, tuple(map(_real, bases)), members)
 
     def __call__(cls, *args: Any, **options: Any) -> Any:
-        if PAGES in sys.modules:
+        if _has_any_page():
             return _real(cls)(*args, **options)
         stand_in: Any = RestrictedAdmin(*args, **options)
         order_entries(stand_in.admin_site)  # BaseAdmin.__init__() adds only this
@@ -100,8 +105,10 @@ class StandInClass(MediaDefiningClass, type):
         return stand_in
 
     def __getattribute__(cls, name: str) -> Any:
-        is_special = name.startswith("__")
-        return super().__getattribute__(name) if is_special else getattr(_real(cls), name)
+        return super().__getattribute__(name) if name == "__name__" else getattr(_real(cls), name)
 
     def __setattr__(cls, name: str, value: object) -> None:
         setattr(_real(cls), name, value)
+
+    def __delattr__(cls, name: str) -> None:
+        delattr(_real(cls), name)

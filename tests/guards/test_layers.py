@@ -109,7 +109,7 @@ def test_annotations_do_not_point_upwards(imports):
         (
             "models/messages.py",
             "django_mqlite.queue.delivery.claim",
-            "A start imports no code for workers and operators",
+            "Startup imports no code for workers and operators",
         ),
     ],
     ids=["layers", "features", "store of a feature", "edges", "without Django", "start"],

@@ -15,7 +15,7 @@ FOLDERS = """
     http mail.sending management monitoring.alerts monitoring.health monitoring.inspection
     monitoring.statistics monitoring.store operations progress queue.delivery.claim
     queue.delivery.state queue.upkeep.sweeps schedules.store task_backend.runner testing
-    store.leases store.settle topics.store types.outcomes types.reports worker workflows
+    store.settle topics.store types.outcomes types.reports worker workflows
 """
 NOT_FOR_THE_WEB = {
     *(f"django_mqlite.{name}" for name in FOLDERS.split()),
@@ -100,7 +100,7 @@ def test_first_enqueues_import_nothing_under_the_write_lock(run):
     assert run(FIRST_ENQUEUES) == []
 
 
-def test_late_imports_translate_nothing_and_leave_no_lazy_module(run):
+def test_preload_imports_every_lazy_module_without_translating(run):
     """A text that an import translates would keep the language of the first request."""
     translated, missing = run("""
 from unittest.mock import patch
@@ -173,6 +173,18 @@ CHANGES = {
     "instance": "entry.list_per_page = 'many'",
     "class": "type(entry).list_per_page = 'many'",
     "options": "site.unregister(Message); site.register(Message, type(entry), list_per_page='x')",
+    "module": """
+from django_mqlite.admin.messages import MessageAdmin
+
+MessageAdmin.list_per_page = "many"
+""",
+    "mock": """
+from unittest.mock import patch
+
+cls = type(entry)
+with patch.object(cls, "get_urls"), patch.object(cls, "check"):
+    entry.list_per_page = "many"
+""",
     "subclass": """
 class Theme(admin.ModelAdmin):
     pass
