@@ -36,7 +36,7 @@ def register_lazily(
     """Register a stand-in for the admin of this name. `routes` return the URLs of that admin."""
     urls = property(lambda self: [url for route in routes for url in route(self)])
     # Without `media`, Django's metaclass would assign it, and that would import the pages.
-    cls: Any = StandInClass(name, (StandIn,), {"urls": urls, "media": None})
+    cls: Any = StandInClass(name, (StandIn,), {"__module__": __name__, "urls": urls, "media": None})
     site.register(model, cls)
 
 

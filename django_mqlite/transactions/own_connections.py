@@ -141,13 +141,14 @@ def second_connection(using: str) -> Iterator[None]:
 @contextmanager
 def short_lock_waits(using: str, seconds: float | None = None) -> Iterator[None]:
     """Limit waits for locks, by default to SHORT_LOCK_TIMEOUT, at most until end_short_waits()."""
-    state = state_of(connections[using])
+    connection = connections[using]
+    state = state_of(connection)
     state.usual_lock_timeout, state.has_short_waits = state.lock_timeout, True
     state.lock_timeout = seconds or SHORT_LOCK_TIMEOUT
     try:
         yield
     finally:
-        end_short_waits(connections[using])
+        end_short_waits(connection)
 
 
 def end_short_waits(connection: BaseDatabaseWrapper) -> None:
