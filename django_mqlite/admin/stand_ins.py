@@ -60,6 +60,9 @@ def _real(cls: type) -> Any:
 class StandIn(RestrictedAdmin):
     """An admin that imports the pages when it is changed, or used after startup."""
 
+    def __init_subclass__(cls) -> None:
+        """Skip the inspection of subclasses in Django 6.1, which would import the pages."""
+
     def __getattribute__(self, name: str) -> Any:
         if _has_any_page() or not (name in READ_AT_STARTUP or name in VIEWS):
             _real(type(self))  # the import calls replace_stand_ins()
