@@ -199,8 +199,7 @@ def test_search_for_workers_reads_only_under_the_write_lock(router, monkeypatch)
     tenant.ensure_connection()
     monkeypatch.setattr(tenant, "transaction_mode", "DEFERRED")
     monkeypatch.setattr(
-        destination,
-        "registered_workers",
+        "django_mqlite.queue.workers.registered_workers",
         lambda using: is_writable.append(another_writer_gets_in(tenant)) or [],
     )
     router.state.tenant = TENANT
