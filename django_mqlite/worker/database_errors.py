@@ -1,5 +1,6 @@
 """Retry database errors with backoff; log the first; if idle, give up after a minute."""
 
+import random
 import time
 
 from django.db import Error
@@ -39,6 +40,8 @@ class DatabaseErrors:
         self._failing_since: float | None = None
         """The first of the failures in a row. Polls that only read may succeed during an outage."""
         self._delay = FIRST_RETRY_DELAY
+        # Without jitter, all workers retry at the same instant, and each may mail the alert.
+        self._max_delay = MAX_RETRY_DELAY * random.uniform(0.8, 1)
         self._remind_at = 0.0
 
     def start_poll(self) -> None:
@@ -60,7 +63,7 @@ class DatabaseErrors:
             self._failing_since, self._delay = now, FIRST_RETRY_DELAY
         elif may_give_up and now - self._failing_since > GIVE_UP_AFTER:
             raise error
-        delay, self._delay = self._delay, min(self._delay * 2, MAX_RETRY_DELAY)
+        delay, self._delay = self._delay, min(self._delay * 2, self._max_delay)
         return delay
 
     def _report(self, error: Error, now: float) -> None:

@@ -3,6 +3,7 @@
 import logging
 import sqlite3
 from contextlib import ExitStack, closing
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -33,7 +34,15 @@ def test_retry_delay_grows_to_a_limit(time):
 
     assert grown[:3] == [0.1, 0.2, 0.4]
     assert grown == sorted(grown)
-    assert grown[-1] == MAX_RETRY_DELAY
+    assert 0.8 * MAX_RETRY_DELAY <= grown[-2] == grown[-1] <= MAX_RETRY_DELAY
+
+
+def test_workers_do_not_retry_in_lockstep(monkeypatch):
+    monkeypatch.setattr(database_errors, "random", Random(1))
+
+    first, second = (delays(DatabaseErrors("default"), 9)[-1] for _ in range(2))
+
+    assert abs(first - second) > 0.01
 
 
 def test_repeated_error_is_logged_once_with_advice(time, caplog):
