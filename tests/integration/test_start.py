@@ -119,7 +119,7 @@ print(([call.args for call in gettext.mock_calls], [*set(lazy_modules) - set(sys
 def test_operations_can_be_overridden_and_mocked_before_their_import(run):
     results = run("""
 from inspect import iscoroutinefunction, signature
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, patch
 from django_mqlite.managers import QueueManager
 
 class Loud(QueueManager):
@@ -136,7 +136,7 @@ print((
     loud.named("mail"), mocked, Message.objects.cancel(1), is_listed,
     "limit" in signature(Message.objects.claim).parameters,
     iscoroutinefunction(Message.objects.afind),
-    isinstance(Mock(spec=type(DeadLetter.objects)).acount_by_error, AsyncMock),
+    isinstance(patch.object(DeadLetter.objects, "apurge").start(), AsyncMock),
 ))
 """)
 
