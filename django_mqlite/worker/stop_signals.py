@@ -105,9 +105,9 @@ def interrupt_if_stopped(error: BaseException) -> bool:
         subprocesses.collect()
         shutdown, latest = subprocesses.shutdown, subprocesses.stopped_at + SIGNAL_DELAY
         shutdown.wait(max(0, latest - time.monotonic()))
-        if is_interrupted := shutdown.requested_at <= latest:
-            subprocesses.delivery.ending.interrupt()
-    return is_interrupted
+        if is_caused_by_shutdown := shutdown.requested_at <= latest:
+            subprocesses.delivery.ending.blame_shutdown()
+    return is_caused_by_shutdown
 
 
 async def ainterrupt_if_stopped(error: BaseException) -> None:

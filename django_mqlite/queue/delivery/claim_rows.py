@@ -20,7 +20,7 @@ MAX_BYTES = 64 * 1024 * 1024
 """The default size of the bodies of a claim, because other writers wait while it reads them."""
 
 
-class Claim(NamedTuple):
+class ClaimOptions(NamedTuple):
     """The parameters of a claim. `lock_ms` None means the queue's lock duration.
 
     `secret` begins the lock tokens, and is random by default. After `max_bytes` of bodies, no more
@@ -113,7 +113,9 @@ def claim_within_limits(
     )
 
 
-def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
+def claim_rows(
+    connection: BaseDatabaseWrapper, queue: str, claim: ClaimOptions, *, now: int
+) -> Claimed:
     """Claim messages of the queue, or return those that the same attempt has claimed before.
 
     Raises QueueNotFound if there is no such queue.
@@ -131,7 +133,7 @@ def claim_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now
 
 
 def prefetch_rows(
-    connection: BaseDatabaseWrapper, rows: Sequence[MessageRow], claim: Claim, *, now: int
+    connection: BaseDatabaseWrapper, rows: Sequence[MessageRow], claim: ClaimOptions, *, now: int
 ) -> list[MessageRow]:
     """Claim the messages that may wait for a slot, if `rows` have filled all from one queue.
 
@@ -160,7 +162,12 @@ def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:
 
 
 def claim_deferred_rows(
-    connection: BaseDatabaseWrapper, queue: str, ids: Sequence[int], claim: Claim, *, now: int
+    connection: BaseDatabaseWrapper,
+    queue: str,
+    ids: Sequence[int],
+    claim: ClaimOptions,
+    *,
+    now: int,
 ) -> Claimed:
     """Claim those of the messages that are deferred in the queue. Raises QueueNotFound."""
     store, lease = for_connection(connection), _lease_values(claim)
@@ -172,7 +179,7 @@ def claim_deferred_rows(
     return claim_within_limits(connection, queue, taking, limit=len(ids), now=now)
 
 
-def _lease_values(claim: Claim) -> dict[str, Any]:
+def _lease_values(claim: ClaimOptions) -> dict[str, Any]:
     return {
         "secret": claim.secret or secrets.token_hex(16),
         "worker": claim.worker,
@@ -185,7 +192,9 @@ _receipts: dict[tuple[str, str], int] = {}
 one receipt a second is the only sign for `health` that their queue has a consumer."""
 
 
-def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, now: int) -> Claimed:
+def delete_rows(
+    connection: BaseDatabaseWrapper, queue: str, claim: ClaimOptions, *, now: int
+) -> Claimed:
     """Claim and delete messages of the queue, or return those that the same attempt deleted.
 
     The next message of a group can be claimed when the one before it is deleted. With groups in the
@@ -203,7 +212,7 @@ def delete_rows(connection: BaseDatabaseWrapper, queue: str, claim: Claim, *, no
 def _once_per_attempt(
     connection: BaseDatabaseWrapper,
     queue: str,
-    claim: Claim,
+    claim: ClaimOptions,
     taking: Taking,
     *,
     now: int,
@@ -224,7 +233,7 @@ def _once_per_attempt(
     return claimed
 
 
-def _take_within(claim: Claim, take: Callable[..., Claimed], step: int) -> Claimed:
+def _take_within(claim: ClaimOptions, take: Callable[..., Claimed], step: int) -> Claimed:
     """Claim until there are `limit` messages, `max_bytes` of bodies, or no more messages.
 
     A statement claims at most `step` messages, and no more than may fit into `max_bytes`. The room

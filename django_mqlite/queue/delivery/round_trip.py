@@ -17,7 +17,7 @@ from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import FailedAfterCommit
 from ...types import Completion, Lease, State
 from .cancellation_leases import without_followers
-from .claim_rows import Claim, prefetch_rows
+from .claim_rows import ClaimOptions, prefetch_rows
 from .continuations import make_batched_writes
 from .scan_positions import ScanPositions
 from .settle import Settlement, notify_for_settled, report_completed, restoring_states
@@ -31,7 +31,7 @@ def complete_and_claim(
     settlements: Sequence[Settlement],
     request: ClaimRequest,
     positions: ScanPositions,
-    claim: Claim | None = None,
+    claim: ClaimOptions | None = None,
 ) -> list[MessageRow] | None:
     """Complete the deliveries and claim, in a statement that commits; return the claimed rows.
 

@@ -14,7 +14,7 @@ from ..options import WorkerOptions
 
 if TYPE_CHECKING:
     from ...queue.delivery.state import Summary
-    from ...queue.delivery.state.claim import Claim
+    from ...queue.delivery.state.claim import ClaimState
 
 Token = str | None
 
@@ -42,7 +42,7 @@ class Start(NamedTuple):
     """
 
     message: dict[str, Any]
-    claim: "Claim"
+    claim: "ClaimState"
     clock_offset_ms: int
     start_by: float
 

@@ -60,7 +60,7 @@ def _end_sessions_if_stopped(delivery: Delivery) -> None:
 
     The handler may have been stopped at any point, so the state of its sessions is unknown.
     """
-    if delivery.timer.is_overdue or delivery.code.is_interrupted or delivery.claim.is_lost:
+    if delivery.timer.is_overdue or delivery.code.is_stop_requested or delivery.claim.is_lost:
         for connection in connections.all(initialized_only=True):
             if hasattr(driver := connection.connection, "end_reuse"):
                 driver.end_reuse()

@@ -115,7 +115,7 @@ class Executor:
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
         with Activity(message.delivery).as_current() as activity:
             result = activity.call(handle, handler, message, self.using)
-        if is_overdue(message) or message.delivery.code.is_interrupted:
+        if is_overdue(message) or message.delivery.code.is_stop_requested:
             activity.kill_processes()
         return result
 

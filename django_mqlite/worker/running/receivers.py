@@ -30,7 +30,7 @@ def may_have_receivers(settlement: Settlement) -> bool:
         extension = extension_for(message.content_type)
         if extension and not extension.observes_completions():
             return False
-    return not (is_settled(message) or message.delivery.ending.is_interrupted)
+    return not (is_settled(message) or message.delivery.ending.is_caused_by_shutdown)
 
 
 class Signals:

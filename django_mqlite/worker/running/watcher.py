@@ -193,7 +193,7 @@ class Watcher:
 def _end_grace(delivery: Delivery, measures: Measures, *, now: int) -> None:
     measures.is_past_grace = True
     measures.overruns_at = measures.stuck_at = now
-    if delivery.code.thread is not None and not delivery.code.is_interrupted:
+    if delivery.code.thread is not None and not delivery.code.is_stop_requested:
         measures.overruns_at, measures.stuck_at = now + STOP_MS, now + CANCEL_GRACE_MS
     delivery.claim.lose()
     interrupt(delivery)

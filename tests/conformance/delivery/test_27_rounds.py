@@ -7,7 +7,7 @@ from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.limits import KeyLimits
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import turns
-from django_mqlite.queue.delivery.claim_rows import Claim, claim_rows
+from django_mqlite.queue.delivery.claim_rows import ClaimOptions, claim_rows
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import Candidate
 from django_mqlite.timing import now_ms
@@ -35,7 +35,7 @@ def fill(keys, queue="jobs"):
 
 
 def claim_once(limit):
-    claimed = claim_rows(connection, "jobs", Claim(limit=limit), now=now_ms())
+    claimed = claim_rows(connection, "jobs", ClaimOptions(limit=limit), now=now_ms())
     return len(claimed.rows), claimed.is_cut_short
 
 

@@ -11,7 +11,7 @@ from django.db import IntegrityError, connection, transaction
 
 from django_mqlite import Draft, TransactionRefused, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery.claim_rows import Claim, claim_rows
+from django_mqlite.queue.delivery.claim_rows import ClaimOptions, claim_rows
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.timing import now_ms
 from django_mqlite.transactions import TransactionConflict
@@ -288,7 +288,7 @@ def test_configured_isolation_level_applies_to_a_single_enqueue(groups, monkeypa
 def test_rollback_of_a_claim_in_a_transaction_would_undo_a_lease_in_use(jobs, first):
     message = enqueue("jobs", None)
     first.begin()
-    claim_rows(first.connection, "jobs", Claim(), now=now_ms())
+    claim_rows(first.connection, "jobs", ClaimOptions(), now=now_ms())
     first.rollback()
 
     with transaction.atomic(), pytest.raises(TransactionRefused):

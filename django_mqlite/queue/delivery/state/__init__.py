@@ -12,7 +12,7 @@ from threading import RLock, get_ident
 from typing import Any, NamedTuple, Self
 
 from ..progress import Progress
-from .claim import Claim
+from .claim import ClaimState
 from .code import RunningCode
 from .ending import Ending
 from .timer import Timer
@@ -36,7 +36,7 @@ class Summary(NamedTuple):
     postponed_ms: int | None
     retry_cause: str | None
     unwritten_progress: tuple[float, str] | None
-    is_interrupted: bool = False
+    is_caused_by_shutdown: bool = False
 
 
 class Delivery:
@@ -56,7 +56,7 @@ class Delivery:
     _on_deadline: "Callable[[Delivery], object] | None" = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
-        self.claim = Claim(token, claimed_at)
+        self.claim = ClaimState(token, claimed_at)
         self.timer = Timer()
         self.code = RunningCode()
         self.progress = Progress()
@@ -176,10 +176,10 @@ class Delivery:
         if self.timer.has_limit and self._on_deadline is not None:
             self._on_deadline(self)
 
-    # Between processes: a child gets the Claim, and returns a Summary
+    # Between processes: a child gets the ClaimState, and returns a Summary
 
     @classmethod
-    def of(cls, claim: Claim) -> Self:
+    def of(cls, claim: ClaimState) -> Self:
         delivery = cls()
         delivery.claim = claim
         return delivery
@@ -191,7 +191,7 @@ class Delivery:
             self.ending.postponed_ms,
             self.ending.retry_cause,
             self.progress.unwritten,
-            self.ending.is_interrupted,
+            self.ending.is_caused_by_shutdown,
         )
 
     def apply(self, summary: Summary) -> None:
@@ -199,8 +199,8 @@ class Delivery:
             self.claim.lose(is_logged=True)
         if summary.is_suspended:
             self.ending.suspend()
-        if summary.is_interrupted:
-            self.ending.interrupt()
+        if summary.is_caused_by_shutdown:
+            self.ending.blame_shutdown()
         if summary.postponed_ms is not None:
             self.ending.postpone(summary.postponed_ms)
         if summary.retry_cause is not None:

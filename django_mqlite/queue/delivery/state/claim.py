@@ -5,7 +5,7 @@ from datetime import datetime
 from ....types import WORKER_TOKEN
 
 
-class Claim:
+class ClaimState:
     """The part of a delivery that exists before its code starts. A child process gets a copy."""
 
     in_flight_limited = False

@@ -44,7 +44,7 @@ class RunningCode:
     interruption: type[BaseException] | None = None
     """The exception that is waiting to be raised in the handler's thread."""
 
-    is_interrupted = False
+    is_stop_requested = False
     """True once an exception that ends the code has been requested."""
 
     _is_cut_short = False
@@ -52,7 +52,7 @@ class RunningCode:
     @property
     def is_disturbed(self) -> bool:
         """True if the code may return with its work half done."""
-        return self._is_cut_short or (self.is_interrupted and self.interruption is None)
+        return self._is_cut_short or (self.is_stop_requested and self.interruption is None)
 
     def use_this_thread(self) -> None:
         self.thread = get_ident()
@@ -73,9 +73,9 @@ class RunningCode:
 
     def request_interruption(self, error: type[BaseException], *, is_final: bool) -> bool:
         """Make the exception due; return False if a final one has been requested before."""
-        if self.is_interrupted:
+        if self.is_stop_requested:
             return False
-        self.interruption, self.is_interrupted = error, is_final
+        self.interruption, self.is_stop_requested = error, is_final
         return True
 
     def take_interruption(self) -> type[BaseException] | None:
@@ -84,7 +84,7 @@ class RunningCode:
         return error
 
     def withdraw_interruption(self) -> None:
-        self.interruption, self.is_interrupted = None, False
+        self.interruption, self.is_stop_requested = None, False
 
     def mark_cut_short(self) -> None:
         """Record that the code has seen its lease as lost, or has had a subprocess killed."""

@@ -21,7 +21,7 @@ class Ending:
     is_suspended = False
     """True if the delivery ended because it has to wait: neither a success nor a failure."""
 
-    is_interrupted = False
+    is_caused_by_shutdown = False
     """True if the worker's shutdown has caused the handler's error, so that it does not count."""
 
     retry_cause: str | None = None
@@ -43,8 +43,8 @@ class Ending:
     def suspend(self) -> None:
         self.is_suspended = True
 
-    def interrupt(self) -> None:
-        self.is_interrupted = True
+    def blame_shutdown(self) -> None:
+        self.is_caused_by_shutdown = True
 
     def mark_retried(self, cause: str) -> None:
         self.retry_cause = cause
