@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from unicodedata import category
 
 from django.core.exceptions import ImproperlyConfigured
 
@@ -32,6 +33,12 @@ NOT_A_SECRET = re.compile(r"[\W_]*|(?:#|;|//)\s.*|\$[A-Z_]+|\$\{.*\}|\{\{.*\}\}"
 
 COMMENT = re.compile(r"(?:^|\s)(?:#|(?:;|//)(?:\s|$)).*")
 BYTE_ORDER_MARK = "\ufeff"
+
+LINE_END = re.compile(r"\r\n?|\n")
+"""splitlines() also splits at a form feed, which would make the rest of a comment a token."""
+
+INVISIBLE = ("Cc", "Cf", "Zl", "Zp")
+"""Unicode categories. Before a "#", such a character would make the comment a token."""
 
 ADVICE = "Create a token with `python -c 'import secrets; print(secrets.token_hex())'`."
 
@@ -66,12 +73,17 @@ def _lines_without_comments(path: Path) -> Iterator[str]:
     except OSError as error:
         raise ImproperlyConfigured(f"Could not read the tokens file {path}: {error}.") from error
     text = content.decode(marked_encoding(content) or "utf-8", "replace")
-    for number, line in enumerate(text.replace(BYTE_ORDER_MARK, "").splitlines(), 1):
-        token = COMMENT.sub("", line)
+    for number, line in enumerate(LINE_END.split(text.replace(BYTE_ORDER_MARK, "")), 1):
+        token = COMMENT.sub("", line).strip()
         if "\0" in token or "\N{REPLACEMENT CHARACTER}" in token:
             raise ImproperlyConfigured(
                 f"Line {number} of the tokens file {path} has an unknown encoding: save the file "
                 "as UTF-8."
+            )
+        if hidden := [c for c in token.expandtabs() if category(c) in INVISIBLE]:
+            raise ImproperlyConfigured(
+                f"Line {number} of the tokens file {path} has the control character "
+                f"U+{ord(hidden[0]):04X}: save the file as plain text, without color codes."
             )
         yield token
 

@@ -36,3 +36,20 @@ def test_undecodable_token_is_refused_with_advice(tmp_path, content):
 
     with pytest.raises(ImproperlyConfigured, match=r"Line \d of .* save the file as UTF-8"):
         tokens_in(tmp_path / "tokens")
+
+
+@pytest.mark.parametrize(
+    "line", ["\x1b[32m# for the shop\x1b[0m", "\x1b[0m # shop", "\u200b#shop", "a\x7fb", "\x9b0m"]
+)
+def test_control_character_in_a_token_is_refused(tmp_path, line):
+    (tmp_path / "tokens").write_bytes(f"{TOKEN}\r\n{line}\n".encode())
+
+    with pytest.raises(ImproperlyConfigured, match=r"Line 2 of .* control character U\+"):
+        tokens_in(tmp_path / "tokens")
+
+
+@pytest.mark.parametrize("character", "\x1b\f\v\x1c\x85\u2028")
+def test_control_character_does_not_end_a_comment(tmp_path, character):
+    (tmp_path / "tokens").write_bytes(f"# for{character}the shop\r\t{TOKEN}\t# note".encode())
+
+    assert tokens_in(tmp_path / "tokens") == (TOKEN.encode(),)
