@@ -32,8 +32,8 @@ from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
 from .serializers.outlines import CANVASES
 from .serializers.policy import writes_json
-from .serializers.values import as_text, from_text, state_in
-from .sizes import check_result, size_limit
+from .serializers.values import as_text, encoded_as_text, from_text, state_in
+from .sizes import check_result, opaque_size, result_limit
 from .store import Records
 
 logger = get_logger("django_mqlite")
@@ -76,18 +76,10 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             store(result)
 
     def _store(self, task_id: str, state: str, traceback: Any, request: Any, result: Any) -> None:
-        has_value = state not in states.EXCEPTION_STATES
-        check_result(result if has_value and writes_json(self.serializer) else None)
         meta = self._get_result_meta(result, state, traceback, request)
-        value = self._meta_as_text({**meta, "task_id": task_id}, request)
-        run, limit, total = current_run.get(), size_limit(), len(value.encode())
-        is_large = total > get_settings().max_body_bytes
-        if is_large and run is not None and len(run.message.body) > limit:
-            limit = size_limit(passes_results=True)  # a chord's body may return what it received
-        # The limit is for the return value, not for an exception, the arguments or the children.
-        if total > limit and has_value and (size := len(as_text(self, result).encode())) > limit:
-            raise EncodeError(str(MessageTooLarge(size, limit)))
+        value, run = self._meta_as_text({**meta, "task_id": task_id}, request), current_run.get()
         if run is not None and task_id == run.request["id"]:
+            is_large = len(value.encode()) > get_settings().max_body_bytes
             fits_message = not (is_large or "NaN" in value or "Infinity" in value)
             if state == states.SUCCESS and run.is_collecting and fits_message:
                 run.outcome = Completion(result=value, retain_ms=self._keep_ms)
@@ -106,14 +98,33 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             put("result", task_id, value, self._keep_ms, state)
 
     def _meta_as_text(self, meta: Meta, request: Any) -> str:
+        """Raise EncodeError, as early as possible, if the return value is over its limit.
+
+        The limit does not apply to an exception, the arguments or the children.
+        """
+        state, result, limit = meta["status"], meta["result"], result_limit()
+        has_value, is_json = state not in states.EXCEPTION_STATES, writes_json(self.serializer)
+        if has_value and is_json:
+            check_result(result, limit)
+        encoded = self._encoded_meta(meta, request)
+        may_exceed = has_value and not is_json and opaque_size(encoded) > limit
+        if may_exceed and (size := opaque_size(self.encode(result))) > limit:
+            raise EncodeError(str(MessageTooLarge(size, limit, is_exact=False)))
+        text = encoded_as_text(self, encoded, state)
+        may_exceed = has_value and len(text.encode()) > limit
+        if may_exceed and (size := len(as_text(self, result).encode())) > limit:
+            raise EncodeError(str(MessageTooLarge(size, limit)))
+        return text
+
+    def _encoded_meta(self, meta: Meta, request: Any) -> Any:
         """With `result_extended`, store the repr of arguments that only their serializer takes."""
         try:
-            return as_text(self, meta, meta["status"])
+            return self.encode(meta)
         except EncodeError:
             if "args" not in meta:
                 raise
         shown = {part: getattr(request, f"{part}repr", None) for part in ("args", "kwargs")}
-        return as_text(self, meta | shown, meta["status"])
+        return self.encode(meta | shown)
 
     def _meta_from_text(self, text: str) -> Meta:
         meta: Meta = self.meta_from_decoded(from_text(self, text))

@@ -96,6 +96,12 @@ class TaskRun:
         is_open = not (self.is_in_body or self.message.delivery.is_settled)
         return is_open and task_id == self.request["id"]
 
+    def is_succeeded_by(self, headers: dict[str, Any]) -> bool:
+        """Return whether retry() or replace() has published the task with these headers."""
+        nesting = "replaced_task_nesting"
+        is_replacement = (headers.get(nesting) or 0) > (self.request.get(nesting) or 0)
+        return is_replacement or str(headers.get("id")) == self.request["id"]
+
     def commit(self) -> None:
         """Make the writes and settle the message, or do neither. Raises CommitFailed."""
         self._commit(self._take_writes())

@@ -27,25 +27,45 @@ def size_limit(*, passes_results: bool = False) -> int:
     return limit
 
 
-def check_call(call: object) -> None:
-    """Raise MessageTooLarge if the arguments and headers are far over their limit."""
+def call_limit(headers: dict[str, Any]) -> int:
+    """Return the limit of a call. One that continues the current task may pass on its results."""
+    run = current_run.get()
+    follows = run is not None and (
+        not run.is_in_body
+        or run.is_succeeded_by(headers)
+        or run.message.subject == "celery.chord_unlock"
+    )
+    return size_limit(passes_results=follows)
+
+
+def result_limit() -> int:
+    """Return the limit of a return value. A chord's body may return what it has received."""
+    run, limit = current_run.get(), size_limit()
+    return size_limit(passes_results=True) if run and len(run.message.body) > limit else limit
+
+
+def check_call(body: object, headers: dict[str, Any]) -> None:
+    """Raise MessageTooLarge if the arguments and headers are far over their limit as JSON."""
     try:
-        check_size(call, "the call", _limit(), _parts_of)
+        check_size([body, headers], "the call", call_limit(headers), _parts_of)
     except ValueTooLarge as error:
         raise body_too_large(error) from error
 
 
-def check_result(result: object, limit: int | None = None) -> None:
-    """Raise EncodeError, which fails the task, if its result is far over the limit."""
+def check_result(result: object, limit: int) -> None:
+    """Raise EncodeError, which fails the task, if its result is far over the limit as JSON."""
     try:
-        check_size(result, "The result", limit or _limit(), _parts_of)
+        check_size(result, "The result", limit, _parts_of)
     except ValueTooLarge as error:
         raise EncodeError(str(error)) from error
 
 
-def _limit() -> int:
-    """Return the highest limit that may apply: a task can pass on the results of a chord."""
-    return size_limit(passes_results=current_run.get() is not None)
+def opaque_size(serialized: str | bytes) -> int:
+    """Return the least size of a serializer's output in Base64, without making that copy.
+
+    Only the serializer can measure such a value, because it may compress it or share its parts.
+    """
+    return len(serialized) * 4 // 3
 
 
 def _converted(value: object) -> Any:

@@ -125,7 +125,7 @@ def _wrap_producer() -> None:
                 queue = bound_queue(exchange, key, _sending_app(), declared)
                 options.update(exchange="", routing_key=queue)
             options.update(_serializer_options(producer, body, options), declare=None, retry=False)
-            check_call([None if options[UNENCODED] else body, options.get("headers")])
+            check_call(None if options[UNENCODED] else body, headers)
             return producer_publish(producer, body, *args, **options)
 
     Producer.publish = publish_once  # type: ignore[method-assign, assignment]

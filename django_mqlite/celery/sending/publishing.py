@@ -11,6 +11,7 @@ from django.db import connections
 from django.db.models.signals import post_migrate
 from kombu.entity import Queue
 
+from ...exceptions import MessageTooLarge
 from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...message.opaque import TrustedBody
 from ...models import Message
@@ -24,7 +25,7 @@ from ..exceptions import NotSupported
 from ..models import Record
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
-from ..sizes import size_limit
+from ..sizes import call_limit, opaque_size
 from .by_name import current_call
 from .queues import ensure_queue
 from .writes import Send, Write
@@ -70,6 +71,10 @@ def _matches(binding: Any, routing_key: str) -> bool:
 
 def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     """Store a task. One that continues the current task is stored with its completion."""
+    limit = call_limit(published["headers"])
+    is_opaque = published["properties"].get(envelope.UNENCODED)
+    if is_opaque and (size := opaque_size(published["body"])) > limit:
+        raise MessageTooLarge(size, limit, is_exact=False)
     contents = envelope.from_published(published, app)
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
@@ -81,14 +86,16 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         call.store(queue, body, options)
         return
     run = current_run.get()
-    if run is not None and run.is_in_task and _succeeds(headers, run.request):
+    if run is not None and run.is_in_task and run.is_succeeded_by(headers):
         is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
         options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
-        run.successors.append(_prepared(queue, body, options, create))
+        run.successors.append(_prepared(queue, body, options, create, limit))
         return
     if run is not None and not run.is_in_body:
         options["reply_to"] = envelope.NEXT
-    store = replace(_prepared(queue, body, options, create), is_member=_is_in_group(contents))
+    store = replace(
+        _prepared(queue, body, options, create, limit), is_member=_is_in_group(contents)
+    )
     if _awaits_migration():
         _after_migration(store)
     else:
@@ -146,18 +153,11 @@ def _after_migration(store: Write) -> None:
     post_migrate.connect(receive, weak=False)
 
 
-def _succeeds(headers: dict[str, Any], request: dict[str, Any]) -> bool:
-    """Return whether retry() or replace() has published the task."""
-    nesting = "replaced_task_nesting"
-    is_replacement = (headers.get(nesting) or 0) > (request.get(nesting) or 0)
-    return is_replacement or str(headers["id"]) == request["id"]
-
-
-def _prepared(queue: str, body: bytes, options: MessageOptions, create_queue: Write) -> Send:
+def _prepared(
+    queue: str, body: bytes, options: MessageOptions, create_queue: Write, limit: int
+) -> Send:
     """Validate the message and run the middleware now; return the function that stores it."""
     run = current_run.get()
-    follows = run and (options.get("reply_to") or run.message.subject == "celery.chord_unlock")
-    limit = size_limit(passes_results=bool(follows))
     checked = new_message(queue, body, max_body_bytes=limit, **options)
     (new,) = new_messages_of(queue, [checked], {}, middleware=True)
     if new.reply_to and run and queue != run.message.queue:

@@ -72,13 +72,18 @@ def rejecting_undecodable(subject: str) -> Iterator[None]:
         ) from None
 
 
-def as_text(backend: BaseBackend, value: Any, state: str | None = None) -> str:
+def as_text(backend: BaseBackend, value: Any) -> str:
     """Return a result as JSON. Raises EncodeError, which fails the task that returned it."""
-    encoded = backend.encode(value)
+    return encoded_as_text(backend, backend.encode(value))
+
+
+def encoded_as_text(backend: BaseBackend, encoded: str | bytes, state: str | None = None) -> str:
+    """Return the output of the backend's serializer as JSON."""
     if not writes_json(backend.serializer):
         opaque = wrap(backend.content_type, backend.content_encoding, encoded)
         return json.dumps({OPAQUE: {**opaque, "state": state}})
-    return ESCAPES.sub(_unescaped, encoded.decode() if isinstance(encoded, bytes) else encoded)
+    text = encoded.decode() if isinstance(encoded, bytes) else encoded
+    return ESCAPES.sub(_unescaped, text) if r"\u" in text else text
 
 
 def _unescaped(match: re.Match[str]) -> str:
