@@ -66,7 +66,9 @@ def now_ms() -> int:
 
 def monotonic_ms() -> int:
     """Return the milliseconds of a clock that is never set, or those of a test's clock."""
-    return time.monotonic_ns() // 1_000_000 if isinstance(_clock, SystemClock) else _clock.now_ms()
+    if isinstance(_clock, SystemClock):
+        return time.monotonic_ns() // 1_000_000
+    return _clock.now_ms() - 10**12  # the clocks differ in tests too, so that a mix-up shows
 
 
 @contextmanager

@@ -10,6 +10,7 @@ import pytest
 from django_mqlite.queue.delivery.state import Delivery, Summary
 from django_mqlite.queue.delivery.state.timer import SoftLimit
 from django_mqlite.testing import FakeClock
+from django_mqlite.timing import monotonic_ms
 
 pytestmark = pytest.mark.rule("14.1")
 
@@ -51,7 +52,7 @@ def test_elapsed_time_survives_the_end_of_the_handler(delivery, clock):
 
     delivery.finish()
 
-    assert (delivery.timer.elapsed_ms, delivery.deadline) == (900, clock.ms + 31_000)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (900, monotonic_ms() + 31_000)
 
 
 def test_waits_move_the_deadline_and_use_no_time(delivery, clock):
@@ -61,7 +62,7 @@ def test_waits_move_the_deadline_and_use_no_time(delivery, clock):
     with delivery.querying():
         clock.advance(60)
 
-    assert (delivery.timer.elapsed_ms, delivery.deadline) == (400, clock.ms + 600)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (400, monotonic_ms() + 600)
 
 
 @pytest.mark.parametrize("restart", [Delivery.restart_timeout, lambda d: d.start(1_000)])
@@ -71,7 +72,7 @@ def test_restart_forgets_earlier_waits(delivery, clock, restart):
 
     restart(delivery)
 
-    assert (delivery.timer.elapsed_ms, delivery.deadline) == (0, clock.ms + 1_000)
+    assert (delivery.timer.elapsed_ms, delivery.deadline) == (0, monotonic_ms() + 1_000)
 
 
 def test_wait_for_the_settle_is_not_timed(delivery, clock):
@@ -89,7 +90,7 @@ def test_wait_for_the_database_is_not_timed(delivery, clock):
         clock.advance(60)
         assert (delivery.timer.is_overdue, delivery.deadline) == (False, None)
 
-    assert delivery.deadline == clock.ms + 600
+    assert delivery.deadline == monotonic_ms() + 600
 
 
 def test_loop_of_quick_queries_times_out(delivery, clock):
@@ -126,7 +127,7 @@ def test_wait_inside_a_query_is_excluded_once(delivery, clock):
         clock.advance(5)
         delivery.exclude_wait(5)
 
-    assert delivery.deadline == clock.ms + 1_000
+    assert delivery.deadline == monotonic_ms() + 1_000
 
 
 @pytest.mark.parametrize(
@@ -154,7 +155,7 @@ def test_settled_delivery_is_no_longer_timed(delivery, clock):
 
 def test_each_change_of_the_deadline_is_reported(delivery, clock):
     left = []
-    delivery.watch_deadline(lambda d: left.append(d.deadline and d.deadline - clock.ms))
+    delivery.watch_deadline(lambda d: left.append(d.deadline and d.deadline - monotonic_ms()))
 
     delivery.start(2_000)
     with delivery.querying(), delivery.querying():
@@ -249,7 +250,7 @@ def test_main_process_learns_how_a_childs_delivery_ended(delivery, step, changes
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_main_process_follows_the_deadline_of_a_child_beyond_its_end(clock, is_paused):
     delivery = Delivery()
-    delivery.timer.copy_deadline(clock.ms + 1_500, 1_500)
+    delivery.timer.copy_deadline(monotonic_ms() + 1_500, 1_500)
     assert str(delivery.timer.error()).endswith(", 1.5 s")
     if is_paused:
         delivery.timer.copy_deadline(None, 1_500)

@@ -13,6 +13,7 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.queue.workers import registered_workers
+from django_mqlite.timing import monotonic_ms
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, protocol, supervisor
@@ -354,7 +355,7 @@ def test_killed_child_fails_only_its_overdue_deliveries(queue, clock):
         pool.start(message)
     pool._waiting.clear()
     for index, left_ms in [(0, 1_500), (1, 1_500), (2, 9_000), (1, None)]:
-        deadline = left_ms and clock.ms + left_ms
+        deadline = left_ms and monotonic_ms() + left_ms
         pool.on_report(killed, protocol.Deadline(messages[index].claimed_token, deadline, left_ms))
     clock.advance(2)
     settles = PendingSettles(options, pool, handlers={}, observer=None, on_retry=lambda: None)
