@@ -10,7 +10,7 @@ from datetime import datetime
 from functools import partial
 from itertools import compress
 from random import random
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Model
@@ -66,6 +66,14 @@ class NotStarted(Abandonment):
     """The text for the log if the wait is intended, and so has no error."""
 
 
+class WriteResult(NamedTuple):
+    """The result of a worker's last attempt to write a settlement."""
+
+    is_committed: bool
+    dead_letter: tuple[str | None, str] | None = None
+    """The reason and the description, if the message has become a dead letter."""
+
+
 @dataclass(slots=True)
 class Settlement:
     """A delivery and its outcome."""
@@ -81,14 +89,13 @@ class Settlement:
     """The time at which the handler ended, if a worker ran one."""
     context: ContextValues | None = None
     """The context variables with the Sentry scopes of a failed handler, for the report of it."""
-    on_written: Callable[[bool], None] | None = None
-    """A callback for a worker's last attempt to write it, which receives whether that succeeded."""
+    on_written: Callable[[WriteResult], object] | None = None
+    """The callback of report_written(). It takes over sending the signal about a dead letter."""
     is_awaited: bool = False
     """True if the handler waits for this completion. Unless it succeeds, the handler repeats it."""
     is_early: bool = False
     """True if the code may still run. A cancellation lease then replaces the lease."""
-    on_dead_lettered: Callable[[str | None, str], None] | None = None
-    """A callback that receives the reason and the description, and sends the signal itself."""
+    _dead_letter: tuple[str | None, str] | None = None
 
     @property
     def counts(self) -> bool:
@@ -102,6 +109,18 @@ class Settlement:
     def __post_init__(self) -> None:
         if self.details is None and self.error is not None:
             self.details = describe_error(self.error)
+
+    def report_dead_letter(self, using: str, reason: str | None, description: str) -> None:
+        """After the commit, send the signal, or leave it to `on_written`."""
+        if self.on_written is None:
+            send_dead_lettered(using, self, reason, description)
+        else:
+            self._dead_letter = reason, description
+
+    def report_written(self, *, is_committed: bool) -> None:
+        """Call `on_written`. A worker does this once, after its last attempt to settle."""
+        if self.on_written is not None:
+            self.on_written(WriteResult(is_committed, self._dead_letter))
 
 
 @dataclass(slots=True, kw_only=True)
@@ -312,7 +331,7 @@ def _settle_one(
         send(signal=signals.message_deferred)
     elif result.state == State.DEAD_LETTERED:
         using, message.finished_at = connection.alias, moment(now)
-        report = settlement.on_dead_lettered or partial(send_dead_lettered, using, settlement)
+        report = partial(settlement.report_dead_letter, using)
         after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
         requested, details = is_requested(settlement.error), settlement.details

@@ -24,7 +24,7 @@ from ... import timing
 from ...handlers import get_handlers
 from ...models import Message
 from ...queue.delivery.progress import write_newest_progress
-from ...queue.delivery.settle import Settlement
+from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
 from ...queue.support.base import plain_instances
 from ...transactions.notifier import database_path
@@ -157,8 +157,6 @@ class ChildRunner:
                 self._accept_answer(order)
             case protocol.EndLease():
                 self._end_lease(order)
-            case protocol.DeadLettered():
-                self._accept_dead_letter(order)
             case protocol.Exit():
                 self._may_exit, self._waiting_since = True, time.monotonic()
             case protocol.Stop():
@@ -177,11 +175,6 @@ class ChildRunner:
             if message.claimed_token == order.token:
                 self._pool.end_lease(message, discarded=order.discarded)
 
-    def _accept_dead_letter(self, order: protocol.DeadLettered) -> None:
-        settlement = self._unanswered.get(order.token)
-        if settlement and settlement.on_dead_lettered:
-            settlement.on_dead_lettered(order.reason, order.description)
-
     def _accept_answer(self, answer: protocol.Written) -> None:
         if (settlement := self._unanswered.pop(answer.token, None)) is None:
             return
@@ -189,7 +182,7 @@ class ChildRunner:
         if answer.is_committed:
             message.state, message.finished_at = answer.state, answer.finished_at
         if settlement.on_written is not None:
-            settlement.on_written(answer.is_committed)
+            settlement.on_written(WriteResult(answer.is_committed, answer.dead_letter))
 
     # Reports
 

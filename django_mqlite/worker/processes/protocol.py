@@ -59,15 +59,6 @@ class EndLease(NamedTuple):
     discarded: bool
 
 
-class DeadLettered(NamedTuple):
-    """Send the dead-letter signal in the child: receivers expect the exception, and only it has
-    that."""
-
-    token: Token
-    reason: str | None
-    description: str
-
-
 class Written(NamedTuple):
     """The answer to a Commit, or to an Ended that `wants_answer`."""
 
@@ -75,6 +66,8 @@ class Written(NamedTuple):
     is_committed: bool
     state: str
     finished_at: datetime | None
+    dead_letter: tuple[str | None, str] | None = None
+    """The child sends the signal, because receivers expect the exception, and only it has that."""
 
 
 class Exit(NamedTuple):

@@ -12,7 +12,7 @@ from threading import Event
 from typing import NamedTuple
 
 from ...models import Message
-from ...queue.delivery.settle import NotStarted, Settlement, send_dead_lettered
+from ...queue.delivery.settle import NotStarted, Settlement, WriteResult, send_dead_lettered
 from .prefetch import Prefetch
 from .receivers import Caller, send_aside
 
@@ -143,13 +143,14 @@ class Pool(ABC):
 
     def reported_aside(self, settlement: Settlement, using: str) -> Settlement:
         """Return a copy whose receivers get a new thread, as its handler is blocked or dead."""
-        return replace(settlement, on_dead_lettered=partial(self._report_aside, using, settlement))
+        return replace(settlement, on_written=partial(self._report_aside, using, settlement))
 
-    def _report_aside(
-        self, using: str, settlement: Settlement, reason: str | None, description: str
-    ) -> None:
+    def _report_aside(self, using: str, settlement: Settlement, result: WriteResult) -> None:
+        if (dead_letter := result.dead_letter) is None:
+            return
+
         def send() -> None:
-            self._call_aside(partial(send_dead_lettered, using, settlement, reason, description))
+            self._call_aside(partial(send_dead_lettered, using, settlement, *dead_letter))
             self.may_have_enqueued = True
             self._in_reports.remove(id(settlement))
             self._on_finished()

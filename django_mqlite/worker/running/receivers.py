@@ -13,7 +13,7 @@ from django.db import connections
 
 from ...extensions.tasks import extension_for
 from ...models import Message
-from ...queue.delivery.settle import Settlement, send_dead_lettered
+from ...queue.delivery.settle import Settlement, WriteResult, send_dead_lettered
 from ...types import State
 from ...utils.foreign_code import call_briefly
 from .handler_connections import handler_thread
@@ -40,23 +40,19 @@ class Signals:
         self.message = settlement.message
         self._using, self._settlement = using, replace(settlement)  # a copy, to avoid a cycle
         self._on_completed = self.message.delivery.ending.on_completed
-        self._dead_letter: tuple[str | None, str] | None = None
+        self.dead_letter: tuple[str | None, str] | None = None
         self.message.delivery.ending.signal_with(None)
-        settlement.on_dead_lettered = self._record_dead_letter
-
-    def _record_dead_letter(self, reason: str | None, description: str) -> None:
-        self._dead_letter = reason, description
 
     @property
     def are_due(self) -> bool:
         """False after a settle that has scheduled a retry, or has found the lease lost."""
-        return self._dead_letter is not None or self.message.state == State.COMPLETED
+        return self.dead_letter is not None or self.message.state == State.COMPLETED
 
     def send(self) -> None:
-        if self._dead_letter is not None:
+        if self.dead_letter is not None:
             for variable, value in (self._settlement.context or {}).items():
                 variable.set(value)
-            send_dead_lettered(self._using, self._settlement, *self._dead_letter)
+            send_dead_lettered(self._using, self._settlement, *self.dead_letter)
         elif self._on_completed is not None:
             self._on_completed([self.message])
 
@@ -83,7 +79,8 @@ class SignalQueue:
         """Make the settle add its signals here, instead of sending them in the main loop."""
         settlement.on_written = partial(self._add, Signals(self._using, settlement))
 
-    def _add(self, signals: Signals, is_committed: bool) -> None:
+    def _add(self, signals: Signals, result: WriteResult) -> None:
+        signals.dead_letter = result.dead_letter
         if signals.are_due:
             self.keep_slot(signals.message)
             self.unsent.append(signals)

@@ -10,7 +10,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from ...logs import CurrentMessage, log_name
 from ...models import Message
-from ...queue.delivery.settle import Settlement
+from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
 from ...types import Completion
 from ...utils.descriptors import can_open_files
@@ -208,9 +208,9 @@ class ThreadPool(Pool):
             self._parent.report_deadline(delivery)
 
     def _commit_in_batch(self, message: Message, completion: Completion) -> bool:
-        answer: SimpleQueue[bool] = SimpleQueue()
+        answer: SimpleQueue[WriteResult] = SimpleQueue()
         self._report(Settlement(message, completion, on_written=answer.put, is_awaited=True))
-        return answer.get()
+        return answer.get().is_committed
 
     def end_lease(self, message: Message, *, discarded: bool) -> None:
         self._watcher.end_lease(message, discarded=discarded)

@@ -150,4 +150,4 @@ def test_receivers_learn_whether_a_refused_result_was_stored(
     with refusing(condition):
         settles.write()
 
-    assert (answers, Message.objects.get().result) == expected
+    assert ([answer.is_committed for answer in answers], Message.objects.get().result) == expected

@@ -197,25 +197,29 @@ def test_report_after_the_end_of_a_delivery_is_ignored(worker):
     assert worker.pool.free == 1
 
 
-def test_main_process_reports_the_dead_letter_of_a_leaving_child(
-    worker, django_capture_on_commit_callbacks
-):
+@pytest.mark.parametrize("child", ["running", "leaving", "gone"])
+def test_dead_letter_is_reported_by_its_child_or_else_here(transactional_db, worker, child):
     message, reasons = start(worker), []
-    rejection = Rejection(reason="Shut", description="")
+    rejection = Rejection(reason="Shut", description="for good")
     end(worker, message, pickle.dumps((rejection, None)), has_receivers=True)
-    worker.report(0, protocol.Leaving())
+    if child == "leaving":
+        worker.report(0, protocol.Leaving())
+    if child == "gone":
+        worker.pool.supervisor.children[0].channel.send = lambda order: False
 
     def receive(reason, **_):
         reasons.append(reason)
 
     message_dead_lettered.connect(receive)
     try:
-        with django_capture_on_commit_callbacks(execute=True):
-            worker.wait(0)
+        worker.wait(0)
     finally:
         message_dead_lettered.disconnect(receive)
 
-    assert (reasons, orders(worker, protocol.DeadLettered)) == (["Shut"], [])
+    assert reasons == ([] if child == "running" else ["Shut"])
+    if child != "gone":
+        (answer,) = orders(worker, protocol.Written)
+        assert answer.dead_letter == (None if reasons else ("Shut", "for good"))
 
 
 def test_threads_of_a_queue_are_counted_in_each_child(make_worker):
