@@ -25,8 +25,9 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("kind", nargs="?", choices=KINDS, help="default: both")
     add("--seed", default="1", help="the seed of the sample of Python mutants")
-    add("--sample", type=int, default=200, help="the size of that sample")
+    add("--sample", type=int, default=150, help="the size of that sample")
     add("--only", default="", metavar="REGEX", help="only the mutants whose names match")
+    add("--folder", nargs="+", default=[""], help="only the mutants in these folders")
     add("--database", choices=DATABASES, help="default: both")
     add("--seconds", type=float, default=math.inf, help="limit the tests of each mutant")
     add("--reuse", action="store_true", help="record only the test files that have changed")
@@ -56,6 +57,7 @@ def choose(kind: str, options: argparse.Namespace) -> list[Mutant]:
         if not any(entry.fullmatch(mutant.name) for mutant in mutants):
             print(f"Listed, but no longer a mutant: {name}")
     mutants = [m for m in mutants if re.search(options.only, m.name)]
+    mutants = [m for m in mutants if m.folder.startswith(tuple(options.folder))]
     if kind == "python":  # each name has its own rank, so that an edit keeps most of the sample
         ranked = sorted(mutants, key=lambda m: random.Random(options.seed + m.name).random())
         mutants = sorted(ranked[: options.sample], key=mutants.index)
@@ -110,7 +112,12 @@ def report(kind: str, mutants: list[Mutant], databases: tuple[str, ...]) -> bool
             print(f"{verdict}: {mutant.name}")
     for label, count in sorted(counts.items()):
         print(f"{count:6} {count / len(mutants):6.1%}  {label}")
-    return all(map(is_listed, undetected(mutants, databases)))
+    survivors = undetected(mutants, databases)
+    missed = Counter(mutant.folder for mutant in survivors)
+    for folder, count in sorted(Counter(mutant.folder for mutant in mutants).items()):
+        detected = count - missed[folder]
+        print(f"{detected:6} {detected / count:6.1%}  of {count} detected in {folder}/")
+    return all(map(is_listed, survivors))
 
 
 def main() -> int:

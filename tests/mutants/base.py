@@ -28,6 +28,7 @@ class Mutant:
     """The key in the lists of survivors."""
     places: tuple[str, ...]
     """A test has to reach one of these statements to notice the mutant."""
+    folder: str = "store"
     databases: tuple[str, ...] = DATABASES
 
     def apply(self) -> None:

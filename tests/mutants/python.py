@@ -1,4 +1,4 @@
-"""Mutants of Python code, which the operators of Cosmic Ray generate.
+"""Mutants of Python code, from the operators of Cosmic Ray and from `slips.py`.
 
 A mutant of a function replaces the function's code in a process that is already running.
 A mutant of a constant, a default or a decorator runs its definition again.
@@ -15,7 +15,7 @@ from copy import deepcopy
 from dataclasses import dataclass, is_dataclass, replace
 from functools import cache
 from importlib import import_module
-from itertools import accumulate, product
+from itertools import accumulate, chain, product
 from pathlib import Path
 from types import CodeType, FunctionType
 from typing import NamedTuple, Self
@@ -25,15 +25,33 @@ from cosmic_ray.ast import ast_nodes, get_ast
 from cosmic_ray.operators.operator import Operator
 from parso.tree import NodeOrLeaf
 
+from tests.mutants import slips
 from tests.mutants.base import Mutant
+from tests.mutants.slips import FUNCTIONS
 from tests.support.source import PACKAGE, module_of, tree_of
 
-SUBJECTS = (
-    *("queue/delivery/**/*.py", "queue/sending/*.py", "handlers/retries.py"),
-    *("schedules/dispatcher.py", "schedules/ticks.py", "schedules/runtime_ticks.py"),
-)
-FILES = sorted(path for pattern in SUBJECTS for path in PACKAGE.glob(pattern))
-FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+SUBJECTS = {
+    "queue": ("delivery/**/*", "sending/*"),
+    "handlers": ("retries",),
+    "schedules": ("dispatcher", "ticks", "runtime_ticks"),
+    "task_backend": ("backend", "bulk", "keys", "options", "runner"),
+    "worker": ("shutdown",),
+    "worker/claiming": ("consumer", "lost_claims", "overruns", "pending_settles"),
+    "worker/processes": ("child_runner", "process_pool", "supervisor", "take_back"),
+    "worker/running": (
+        *("executor", "handler_calls", "lease_renewal", "prefetch", "receivers", "result"),
+        "watcher",
+    ),
+}
+"""The modules that decide what happens to a message, by folder."""
+
+FOLDERS = {
+    path: folder
+    for folder, patterns in SUBJECTS.items()
+    for pattern in patterns
+    for path in PACKAGE.glob(f"{folder}/{pattern}.py")
+}
+FILES = tuple(sorted(FOLDERS))
 BAD_SYNTAX = re.compile(r"not \w+ :=")
 
 # Cosmic Ray replaces each operator with every other one. Nobody writes `>>` for `+`, and such easy
@@ -191,8 +209,8 @@ def operators() -> list[Operator]:
 
 
 def is_mutable(node: NodeOrLeaf) -> bool:
-    """Leave out the stars of parameters and unpackings, which Cosmic Ray takes for arithmetic."""
-    return node not in ("*", "**") or node.parent.type in ("term", "power")
+    """Leave out the markers in parameters and unpackings, which look like arithmetic."""
+    return node not in ("*", "**", "/") or node.parent.type in ("term", "power")
 
 
 def mutations(source: str) -> Iterator[tuple[tuple[int, int], str]]:
@@ -213,7 +231,7 @@ def mutants_of(path: Path) -> Iterator[PythonMutant]:
     types = [
         ((n.lineno, n.col_offset), (n.end_lineno, n.end_col_offset)) for n in typing_only(tree)
     ]
-    for position, source in mutations(original):
+    for position, source in chain(mutations(original), slips.mutations(path, FILES)):
         if any(start <= position <= end for start, end in types) or BAD_SYNTAX.search(source):
             continue
         place = [place for place in places if position[0] in place.lines][-1]
@@ -224,6 +242,7 @@ def mutants_of(path: Path) -> Iterator[PythonMutant]:
             name=name if seen[name] == 1 else f"{name} #{seen[name]}",
             places=affected_by(place, places),
             definition=None if place.in_function else place.node.end_lineno,
+            folder=FOLDERS[path],
             path=path,
             source=source,
         )

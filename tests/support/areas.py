@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
-CORE = frozenset({"unit", "store", "conformance", "worker"})
+CORE = frozenset({"unit", "store", "conformance", "worker", "tasks"})
 
 
 def folders_of(path: Path) -> set[str]:
