@@ -60,6 +60,30 @@ def test_due_tick_enqueues_one_message(declare, clock):
 
 
 @pytest.mark.rule("12.2")
+def test_schedules_of_one_queue_do_not_deduplicate_each_other(settings, make_queue, clock):
+    make_queue("jobs", dedup_window=HOUR)
+    periods = {"often": 60, "rarely": 120}
+    schedules = {
+        name: {"queue": "jobs", "every": every, "overlap": "allow"}
+        for name, every in periods.items()
+    }
+    settings.MQLITE = {"SCHEDULES": schedules}
+    dispatcher = Dispatcher.of_project("default")
+
+    for _ in range(3):
+        dispatcher.poll()
+        clock.advance(60)
+
+    ticks = {
+        name: scheduled_for(
+            Message.objects.filter(message_id__startswith=f"{name}@").order_by("pk")
+        )
+        for name in periods
+    }
+    assert ticks == {"often": ["01:00", "02:00"], "rarely": ["02:00"]}
+
+
+@pytest.mark.rule("12.2")
 def test_tick_is_not_due_before_its_time(declare, clock):
     dispatcher = declare()
     dispatcher.poll()

@@ -4,11 +4,11 @@ from contextlib import closing
 from types import SimpleNamespace
 
 from django_mqlite.models import Message
+from django_mqlite.worker import shutdown
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child, process_pool, protocol, supervisor
 from django_mqlite.worker.processes.channel import Channel
-from django_mqlite.worker.shutdown import Shutdown
 
 from .test_supervisor import NO_PID, close_unstarted
 
@@ -17,14 +17,14 @@ class Worker:
     """A main process whose children's reports the test sends; by default two with two slots."""
 
     def __init__(self, monkeypatch, stack, **options):
-        self.now, self.channels, self.shutdown = 0.0, [], Shutdown()
+        self.now, self.channels, self.shutdown = 1_000.0, [], shutdown.Shutdown()
 
         def spawn(end, _):
             self.channels.append(stack.enter_context(closing(Channel(end.dup(), blocking=True))))
             return SimpleNamespace(pid=NO_PID, exitcode=None, close=lambda: None)
 
         monkeypatch.setattr(child, "_spawn", spawn)
-        for module in (child, process_pool, supervisor):
+        for module in (child, process_pool, shutdown, supervisor):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
         options = {"children": 2, "threads": 2} | options
         options = WorkerOptions(using="default", queues=("jobs",), **options)

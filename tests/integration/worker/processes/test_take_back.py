@@ -7,7 +7,7 @@ import pytest
 
 from django_mqlite.models import Message
 from django_mqlite.types import Completion
-from django_mqlite.worker.processes import child, protocol
+from django_mqlite.worker.processes import channel, child, protocol
 
 from .fake_children import Worker
 
@@ -87,7 +87,7 @@ def test_silent_child_with_receivers_has_its_lock_duration(worker, monkeypatch, 
 
     worker.wait(45, responsive=[1])
 
-    assert kills == [45]
+    assert kills == [worker.now]
 
 
 def test_message_is_not_taken_back_for_a_child_without_a_free_slot(worker):
@@ -99,3 +99,16 @@ def test_message_is_not_taken_back_for_a_child_without_a_free_slot(worker):
     worker.wait(2, responsive=[1])
 
     assert not worker.is_taken_back(message)
+
+
+def test_start_behind_other_unread_reports_prevents_a_take_back(worker, monkeypatch):
+    message = worker.claim()
+    worker.wait(1, responsive=[1])
+    worker.now += 0.25
+    monkeypatch.setattr(channel, "READ_SIZE", 16)
+    worker.channels[0].post(protocol.Heartbeat({}), protocol.Started(message.claimed_token))
+
+    worker.pool.supervisor.poll()
+    worker.wait(0)
+
+    assert Message.objects.get(pk=message.pk).state == "locked"

@@ -4,21 +4,22 @@ Atomic handlers are in tests/conformance/delivery/test_3_atomic_handler.py, and 
 handler leaves open are in test_context.py.
 """
 
+import asyncio
 import logging
 import sqlite3
-from contextlib import suppress
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections, transaction
 
-from django_mqlite import Reject
+from django_mqlite import LockLost, Reject
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.worker.running import cleanup
 from django_mqlite.worker.running.executor import Executor
-from tests.support.operations import enqueue_and_claim, state_of
+from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of
 from tests.support.transactions import another_connection
 
@@ -205,3 +206,32 @@ def test_discard_after_a_rolled_back_settle_leaves_the_delivery_unsettled(queue)
     cleanup.sync_state_from_database(message)
 
     assert message.state == "locked"
+
+
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+@pytest.mark.parametrize(
+    ("frozen_for", "is_released", "lease_left"),
+    [(29, False, [1]), (30, False, [30]), (30, True, [])],
+)
+def test_lease_is_confirmed_after_a_freeze(
+    transactional_db, queue, clock, flavour, frozen_for, is_released, lease_left
+):
+    Message.objects.enqueue("jobs", None)
+    (message,), seen = claim_as_worker(queue), []
+    function = function_of(
+        flavour, lambda m: seen.append(m.locked_until.timestamp() - clock.ms / 1_000)
+    )
+    executor = Executor(
+        handlers={"jobs": Handler(queue="jobs", function=function)}, using="default"
+    )
+    clock.advance(frozen_for)
+    if is_released:
+        reap()
+
+    with closing(executor.contexts) as contexts:
+        if flavour == "async":
+            result = contexts.new_context().run(asyncio.run, executor.run_async(message))
+        else:
+            result = executor.run(message)
+
+    assert (seen, isinstance(result.error, LockLost)) == (lease_left, is_released)

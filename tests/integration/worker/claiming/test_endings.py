@@ -1,0 +1,207 @@
+"""A worker stores the right outcome at a shutdown, after an overrun, and behind a locked group."""
+# ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
+
+from types import SimpleNamespace
+
+import pytest
+from django.db import connection
+
+from django_mqlite.queue.delivery.settle import Settlement, WriteResult
+from django_mqlite.store import for_connection
+from django_mqlite.store.settle.continuations import Continuation
+from django_mqlite.types import Completion
+from django_mqlite.worker import shutdown as shutdown_module
+from django_mqlite.worker.claiming import consumer as consumer_module
+from django_mqlite.worker.running.pool import Unfinished
+from tests.support.operations import activate, claim_ids, row_of, state_of
+
+from .test_consumer import FakePool, enqueue, make_consumer, pool, shutdown, start_one  # noqa: F401
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture
+def run(make_consumer, clock, monkeypatch):
+    """Run a consumer whose waits move the clock, with events by second; return its duration."""
+    monkeypatch.setattr(shutdown_module, "time", consumer_module.time)
+
+    def run(consumer, events):
+        def wait(seconds, **_):
+            clock.advance(0.5)
+            assert clock.ms < started_at + 60_000
+            events.get((clock.ms - started_at) / 1_000, list)()
+
+        started_at, consumer._waits.wait = clock.ms, wait
+        consumer.run()
+        return (clock.ms - started_at) / 1_000
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("ends_at", "is_saving", "seconds", "state"),
+    [
+        (4, False, 4, "gone"),
+        (8.5, False, 8, "active"),
+        (8.5, True, 8.5, "gone"),
+        (20, True, 9, "active"),
+    ],
+)
+def test_shutdown_timeout_counts_from_the_first_request(
+    start_one, pool, shutdown, run, ends_at, is_saving, seconds, state
+):
+    def end():
+        pool.is_saving = False
+        pool.end(message)
+
+    consumer, message = start_one(shutdown_timeout=7)
+    pool.is_saving, later = is_saving, []
+    events = {1: shutdown.request, 2: lambda: later.extend(enqueue("jobs", 1)), 3: shutdown.request}
+
+    assert run(consumer, events | {ends_at: end}) == seconds
+
+    assert (state_of(message), row_of(*later)["delivery_count"]) == (state, 0)
+
+
+@pytest.mark.parametrize(
+    ("event", "seconds", "has_retired"),
+    [("end", 3, True), ("shutdown", 10, False), ("recover", 27, False)],
+)
+def test_retiring_worker_waits_for_its_other_work(
+    start_one, pool, shutdown, run, monkeypatch, event, seconds, has_retired
+):
+    def set_stuck(is_stuck):
+        for name in ("is_retiring", "is_spent"):
+            monkeypatch.setattr(FakePool, name, is_stuck)
+
+    (consumer, message), stopping = start_one(shutdown_timeout=7), []
+    consumer._set_stopping = stopping.append
+    set_stuck(True)
+    enqueue("jobs", 1)
+    events = {"end": lambda: pool.end(message), "shutdown": shutdown.request}
+
+    duration = run(consumer, {3: events.get(event, lambda: set_stuck(False)), 20: shutdown.request})
+
+    assert (duration, consumer.has_retired) == (seconds, has_retired)
+    assert stopping == ([True, False, True] if event == "recover" else [True])
+
+
+@pytest.mark.parametrize(
+    ("cause", "attempts", "error"),
+    [
+        ("exit", 0, "its process left"),
+        ("signal", 0, "also ended a subprocess"),
+        ("timeout", 1, "longer than its timeout"),
+        ("loss", 1, "lost its lease"),
+    ],
+)
+def test_unfinished_attempt_counts_only_if_it_was_failing(
+    make_consumer, queue, pool, clock, caplog, cause, attempts, error
+):
+    enqueue(queue, 2)
+    (consumer := make_consumer()).poll()
+    message, other = pool.running
+    message.delivery.start(1_000 if cause == "timeout" else None)
+    clock.advance(2)
+    if cause == "loss":
+        message.delivery.claim.lose()
+    if cause == "signal":
+        message.delivery.ending.blame_shutdown()
+        pool.end(message, OSError())
+    else:
+        pool._report(Unfinished(message, "its process left"))
+    pool._report(Unfinished(other, "another reason"))
+
+    consumer.poll(claim=False)
+
+    assert (row_of(message)["delivery_count"], other.state) == (attempts, "active")
+    assert error in str(row_of(message)["errors"])
+    assert "another reason" in str(row_of(other)["errors"])
+    assert (consumer.settles.messages(), "was taken" in caplog.text) == ([], False)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_overrun_fails_once_and_its_retry_waits_for_the_code(start_one, pool, clock, is_killed):
+    (consumer, message), answers = start_one(), []
+    message.delivery.start(1_000)
+    clock.advance(7)
+    pool.overruns.append(message)
+    consumer.poll(claim=False)
+    clock.advance(10)
+    activate()
+    assert (claim_ids("jobs"), consumer.settles.overruns.ids) == ([], (message.pk,))
+
+    message.delivery.end()
+    late = Settlement(message, Completion(), on_written=answers.append)
+    pool._report(Unfinished(message) if is_killed else late)
+    consumer.poll(claim=False)
+
+    activate()
+    assert [error["class"] for error in row_of(message)["errors"]] == ["builtins.TimeoutError"]
+    assert (claim_ids("jobs"), consumer.settles.overruns.ids) == ([message.pk], ())
+    assert answers == ([] if is_killed else [WriteResult(False)])
+
+
+@pytest.fixture
+def locked(make_consumer, queue, pool, monkeypatch):
+    """Two running messages. The store reports the groups of `ids` as held, as on PostgreSQL."""
+    ids = {enqueue(queue, 1, group_id=group)[0].pk for group in "ab"}
+    (consumer := make_consumer()).poll()
+    groups = type(for_connection(connection).groups)
+    monkeypatch.setattr(groups, "groups_in_use", lambda _, asked: ids & set(asked))
+    return SimpleNamespace(ids=ids, consumer=consumer, messages=pool.running)
+
+
+def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, clock):
+    waits, lent = [], []
+    pool.lend_slot = lent.append
+    for message in locked.messages:
+        pool.end(message)
+        waits.append(locked.consumer.poll(claim=False))
+        clock.advance(0.25)
+    locked.ids.clear()
+    locked.consumer.poll()
+    assert locked.consumer.settles.messages() == lent == locked.messages
+    assert waits[1] <= 0.75
+
+    clock.advance(0.5)
+    locked.consumer.poll()
+
+    assert list(map(state_of, locked.messages)) == ["gone", "gone"]
+    assert locked.consumer.settles.messages() == []
+
+
+def test_postponed_outcomes_get_a_last_try_at_the_exit(locked, pool, caplog):
+    for message in locked.messages:
+        pool.end(message)
+    locked.consumer.poll()
+    locked.ids.remove(locked.messages[0].pk)
+
+    locked.consumer.settles.release_running()
+
+    assert list(map(state_of, locked.messages)) == ["gone", "locked"]
+    assert caplog.text.count("was not stored") == 1
+
+
+def test_postponed_continuation_keeps_its_slot(locked, pool):
+    pool._report(Settlement(locked.messages[0], Continuation()))
+    pool.end(locked.messages[1])
+    locked.consumer.poll()
+    first, _ = enqueue("jobs", 2)
+    locked.consumer._queues.expect_messages()
+
+    locked.consumer.poll()
+
+    assert pool.running == [first]
+
+
+def test_awaited_completion_is_refused_instead_of_postponed(locked, pool, caplog):
+    answers = []
+    pool._report(
+        Settlement(locked.messages[0], Completion(), on_written=answers.append, is_awaited=True)
+    )
+
+    locked.consumer.poll()
+
+    assert (answers, locked.consumer.settles.messages()) == ([WriteResult(False)], [])
+    assert "was taken" not in caplog.text

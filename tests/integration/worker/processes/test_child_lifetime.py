@@ -1,0 +1,237 @@
+"""The supervisor kills, replaces and accounts for its children at the right times."""
+# ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
+
+import pytest
+
+from django_mqlite.timing import monotonic_ms
+from django_mqlite.worker.processes import protocol, supervisor
+from django_mqlite.worker.processes.child import Child
+from django_mqlite.worker.processes.child_process import EXIT_TIMEOUT
+from django_mqlite.worker.processes.fork_server import UNKNOWN_CODE
+from tests.support.operations import row_of
+
+from .test_process_pool import end, make_worker, orders, start, worker  # noqa: F401
+from .test_supervisor import NO_PID
+
+TOO_LATE = "it did not exit in time"
+TIMED_OUT = "one of its attempts exceeded its timeout"
+
+
+def close(worker):
+    worker.pool.supervisor._is_closing = True
+
+
+def start_with_timeout(worker):
+    token = start(worker).claimed_token
+    worker.report(0, protocol.Deadline(token, monotonic_ms() + 7_000, 7_000))
+
+
+def disconnect(worker):
+    worker.channels[0].close()
+    worker.pool.supervisor._read(1)
+
+
+def report_timeout(worker, *, overruns):
+    worker.report(0, protocol.TimedOut(worker.pool.running[0].claimed_token, None, overruns))
+
+
+EVENTS = {
+    "start": start,
+    "limited": start_with_timeout,
+    "timeout": lambda worker: report_timeout(worker, overruns=False),
+    "overrun": lambda worker: report_timeout(worker, overruns=True),
+    "discard": lambda worker: worker.pool.end_lease(worker.pool.running[0], discarded=True),
+    "release": lambda worker: worker.pool.end_lease(worker.pool.running[0], discarded=False),
+    "end": lambda worker: (end(worker, worker.pool.running[0]), worker.wait(0)),
+    "shutdown": lambda worker: worker.shutdown.request(),
+    "close": close,
+    "disconnect": disconnect,
+    "leave": lambda worker: worker.report(0, protocol.Leaving()),
+    "retire": lambda worker: worker.report(0, protocol.Retiring(is_stuck=False)),
+    "stuck": lambda worker: worker.report(0, protocol.Retiring(is_stuck=True)),
+    "unready": lambda worker: vars(worker.pool.supervisor.children[0]).update(is_ready=False),
+    "kill": lambda worker: vars(worker.pool.supervisor.children[0]).update(killed=TOO_LATE),
+}
+
+
+def after(events, worker):
+    """Return the first child after the events."""
+    for name in events.split():
+        EVENTS[name](worker)
+    return worker.pool.supervisor.children[0]
+
+
+@pytest.mark.parametrize(
+    ("events", "seconds", "reason"),
+    [
+        ("", 30, "it does not respond"),
+        ("unready", None, ""),
+        ("start", None, ""),
+        ("start release", None, ""),
+        ("start discard", 5.5, "its work was discarded"),
+        ("start start discard", 30, "its work was discarded"),
+        ("limited", 12.5, TIMED_OUT),
+        ("limited start timeout", 12.5, TIMED_OUT),
+        ("limited overrun", 300, TIMED_OUT),
+        ("limited limited overrun end", 12.5, TIMED_OUT),
+        ("limited stuck", 300, TIMED_OUT),
+        ("start shutdown", 14, TOO_LATE),
+        ("start close", 0, TOO_LATE),
+        ("close", EXIT_TIMEOUT + 3, TOO_LATE),
+        ("unready close", 2, TOO_LATE),
+        ("leave", EXIT_TIMEOUT + 3, TOO_LATE),
+        ("leave disconnect", 3, TOO_LATE),
+        ("disconnect", 3, supervisor.DISCONNECTED),
+    ],
+)
+def test_child_is_killed_at_its_limit(make_worker, monkeypatch, clock, events, seconds, reason):
+    monkeypatch.setattr(Child, "kill", lambda child, reason: vars(child).update(killed=reason))
+    worker = make_worker(threads=2, shutdown_timeout=11)
+    child, started_at = after(events, worker), worker.now
+
+    while worker.pool.supervisor.poll() and not child.killed and worker.now < started_at + 310:
+        worker.now += 0.5
+        clock.advance(0.5)
+
+    assert (worker.now - started_at if child.killed else None, child.killed) == (seconds, reason)
+
+
+def test_stall_of_the_supervisor_postpones_a_kill(worker, monkeypatch):
+    kills = []
+    monkeypatch.setattr(Child, "kill", lambda *_: kills.append(worker.now))
+    after("disconnect", worker)
+
+    worker.now += 50
+    worker.wait(4)
+
+    assert kills == [worker.now]
+
+
+@pytest.mark.parametrize(
+    ("events", "code", "level", "is_death", "attempts"),
+    [
+        ("leave", 0, "INFO", False, None),
+        ("leave", UNKNOWN_CODE, "INFO", False, None),
+        ("leave", 1, "ERROR", False, None),
+        ("", 0, "ERROR", True, None),
+        ("shutdown", 0, "INFO", False, None),
+        ("unready", 1, "ERROR", False, None),
+        ("unready kill", -9, "INFO", False, None),
+        ("start", -9, "ERROR", True, 1),
+        ("start", UNKNOWN_CODE, "ERROR", True, 1),
+        ("start shutdown", -9, "INFO", True, 1),
+        ("start shutdown", 0, "INFO", True, 1),
+        ("start leave", 0, "INFO", False, 0),
+        ("start kill", -9, "ERROR", False, 0),
+    ],
+)
+def test_exit_is_judged_by_its_cause(
+    worker, caplog, clock, events, code, level, is_death, attempts
+):
+    caplog.set_level("DEBUG", "django_mqlite.worker")
+    parent, child, running = worker.pool.supervisor, after(events, worker), worker.pool.running
+
+    child.process.exitcode = code
+    worker.wait(1)
+
+    logged = [r.levelname for r in caplog.records if r.message.startswith("worker process")]
+    assert (logged, parent.has_crashes) == ([level], level == "ERROR")
+    death = (NO_PID, clock.ms, None if code == UNKNOWN_CODE else code, len(running))
+    assert [(d.child_pid, d.at, d.exit_code, len(d.runs)) for d in parent.deaths] == [
+        death
+    ] * is_death
+    assert [row_of(message)["delivery_count"] for message in running] == [attempts] * len(running)
+    assert (child in parent.children, worker.pool.running) == (False, [])
+
+
+def test_death_records_the_memory_and_kills_the_orphans(make_worker, monkeypatch):
+    sizes, orphaned = iter([5, 7, 9]), []
+    monkeypatch.setattr(supervisor, "resident_memory", lambda pid: next(sizes))
+    monkeypatch.setattr(Child, "kill_orphans", lambda child: orphaned.append(child.index))
+    worker = make_worker(children=2, name="w7")
+    parent, child = worker.pool.supervisor, after("start", worker)
+    worker.wait(1)
+    assert parent.memory == 9
+
+    child.process.exitcode = -9
+    worker.wait(1)
+
+    assert [(death.worker, death.memory) for death in parent.deaths] == [("w7", 9)]
+    assert (parent.memory, orphaned) == (7, [0])
+
+
+@pytest.mark.parametrize(
+    ("options", "events", "free"),
+    [
+        ({}, "retire", 1),
+        ({}, "start retire", None),
+        ({}, "start stuck", 1),
+        ({"threads": 3}, "start retire", 2),
+        ({"max_messages": 1}, "start end", 1),
+        ({"burst": True}, "retire", None),
+        ({"burst": True}, "stuck", 1),
+        ({"burst": True, "in_main_thread": True}, "retire", 1),
+        ({}, "shutdown", None),
+        ({}, "close", None),
+    ],
+)
+def test_replacement_gets_the_slots_that_are_left(make_worker, options, events, free):
+    worker = make_worker(**options)
+    after(events, worker)
+
+    worker.wait(2)
+
+    ends = [type(order).__name__ for order in orders(worker, protocol.Stop | protocol.Exit)]
+    assert ends == (["Stop", "Exit"] if events == "shutdown" else ["Exit"])
+    assert [child.index for child in worker.pool.supervisor.children] == ([0, 0] if free else [0])
+    assert worker.pool.is_spent == (not free and "start" not in events)
+    if free:
+        worker.report(1, protocol.Ready())
+    assert worker.pool.free == (free or 0)
+
+
+def test_stuck_children_are_replaced_up_to_a_limit(make_worker):
+    worker = make_worker(children=2)
+
+    for index in range(8):
+        worker.report(index, protocol.Retiring(is_stuck=True))
+        worker.wait(1)
+
+    assert [child.index for child in worker.pool.supervisor.children] == [0, 1] * 4
+
+
+@pytest.mark.parametrize(("burst", "attempts"), [(False, 10), (True, 1)])
+def test_worker_gives_up_if_no_child_can_start(make_worker, monkeypatch, burst, attempts):
+    def fail(*_):
+        starts.append(worker.now)
+        raise OSError
+
+    worker, starts = make_worker(burst=burst), []
+    monkeypatch.setattr("django_mqlite.worker.processes.child._spawn", fail)
+    after("leave", worker).process.exitcode = 0
+
+    while not worker.pool.is_spent and len(starts) < 20:
+        worker.wait(1)
+
+    assert len(starts) == attempts
+    assert (worker.pool.supervisor.has_crashes, worker.shutdown.failed) == (burst, not burst)
+
+
+def test_worker_with_a_blocked_loop_exits_after_its_timeout(make_worker):
+    worker, exits = make_worker(shutdown_timeout=11), []
+    worker.shutdown.exit_now = exits.append
+    worker.shutdown.request()
+
+    worker.wait(int(11 + 3 + EXIT_TIMEOUT) + 1, responsive=[0])
+
+    assert exits == [1]
+
+
+def test_immediate_exit_kills_every_child(make_worker, monkeypatch):
+    parent, killed = make_worker(children=2).pool.supervisor, []
+    monkeypatch.setattr(Child, "kill", lambda child, _: killed.append(child.index))
+
+    parent._prepare_exit()
+    parent.guard.release()
+
+    assert killed == [0, 1]

@@ -1,0 +1,316 @@
+"""A child's side of the protocol, step by step and without a process."""
+
+import pickle
+from contextlib import closing
+from datetime import timedelta
+from threading import Lock, Thread
+from types import SimpleNamespace
+
+import pytest
+
+from django_mqlite import Retry
+from django_mqlite.handlers import Handler
+from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import Settlement, WriteResult
+from django_mqlite.timing import monotonic_ms
+from django_mqlite.types import Completion
+from django_mqlite.worker import shutdown as shutdown_module
+from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.processes import child_runner, protocol
+from django_mqlite.worker.processes.channel import Channel
+from django_mqlite.worker.processes.readiness import READY_FILE
+from django_mqlite.worker.running.result import DeliveryResult
+from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.operations import claim_as_worker, row_of
+from tests.support.steps import run_handler
+
+from .test_supervisor import NO_PID
+
+
+class Child:
+    """A runner and its channel. Each report takes `delay` seconds, and Late gets `late_answer`."""
+
+    def __init__(self):
+        self.now, self.delay, self.late_answer = 100.0, 0, None
+        self.reports, self.ran, self.result = [], [], {"error": None}
+        self.shutdown = shutdown_module.Shutdown()
+        self.runner = runner = child_runner.ChildRunner(self, self.shutdown)
+        self.follow = runner._follow
+        runner._memory = self.memory = SimpleNamespace(exceeded=False)
+        options = {"on_finished": runner._report_outcomes, "in_main_thread": True, "parent": runner}
+        runner._pool = self.pool = ThreadPool(self.handle, threads=2, **options)
+
+    def receive(self):
+        return [protocol.Setup(WorkerOptions(using="default", queues=()), 0, "mark", 0)]
+
+    def send(self, *reports):
+        self.now += self.delay
+        self.reports += reports
+        if isinstance(reports[-1], protocol.Late):
+            self.follow(protocol.MayStart(reports[-1].token, self.late_answer))
+
+    post = send
+
+    def handle(self, message):
+        self.ran.append(message)
+        return DeliveryResult(message, **self.result)
+
+    def order(self):
+        """Send a message that has to start within a second; return the child's copy."""
+        Message.objects.enqueue("jobs", None)
+        (message,) = claim_as_worker("jobs")
+        values = {k: v for k, v in vars(message).items() if k not in ("_state", "delivery")}
+        self.follow(protocol.Start(values, message.delivery.claim, 0, self.now + 1))
+        return self.pool.running[-1]
+
+    def run(self):
+        """Run the ordered messages; return the names of all reports."""
+        self.pool._run_waiting()
+        return " ".join(type(report).__name__ for report in self.reports)
+
+    def seconds_until_exit(self):
+        start = self.now
+        while not self.runner._is_done:
+            self.now += 0.5
+            if self.now - start > 100:
+                return None
+        return self.now - start
+
+
+@pytest.fixture(autouse=True)
+def unchanged_process(monkeypatch):
+    monkeypatch.setattr(
+        child_runner, "multiprocessing", SimpleNamespace(current_process=SimpleNamespace)
+    )
+
+
+@pytest.fixture
+def child(queue, monkeypatch):
+    child = Child()
+    for module in (child_runner, shutdown_module):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: child.now))
+    return child
+
+
+@pytest.mark.rule("10.13")
+@pytest.mark.parametrize(
+    ("before_report", "during_report", "is_kept", "reports"),
+    [
+        (0.5, 0.25, False, "Started Ended"),
+        (1, 0, True, "Started Late Ended"),
+        (1, 0, False, "Started Late"),
+        (0.5, 0.5, True, "Started Late Ended"),
+        (0.5, 0.5, False, "Started Late"),
+    ],
+)
+def test_late_child_asks_before_it_starts(child, before_report, during_report, is_kept, reports):
+    message = child.order()
+    renewed = message.locked_until + timedelta(seconds=9)
+    child.now += before_report
+    child.delay, child.late_answer = during_report, renewed if is_kept else None
+
+    assert child.run() == reports
+    assert {report.token for report in child.reports} == {message.lock_token}
+    assert child.ran == ([message] if "Ended" in reports else [])
+    assert (message.locked_until == renewed) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("result", "outcome", "is_requested"),
+    [
+        ({"error": None}, "Completion", True),
+        ({"error": Retry()}, "Abandonment", True),
+        ({"error": KeyError()}, "Abandonment", False),
+        ({"error": None, "returned": lambda: "not for pickle"}, "Abandonment", False),
+    ],
+)
+def test_end_is_reported_with_its_outcome(child, clock, result, outcome, is_requested):
+    child.order()
+    child.result = result
+
+    assert child.run() == "Started Ended"
+
+    ended = child.reports[-1]
+    assert type(pickle.loads(ended.outcome)[0]).__name__ == outcome
+    assert (ended.is_requested, ended.ended_ms, ended.state) == (is_requested, clock.ms, "locked")
+    assert ended.wants_answer == (ended.details is not None) == (outcome != "Completion")
+
+
+def test_settled_message_is_reported_without_an_outcome(child):
+    child.order().complete()
+
+    child.run()
+
+    assert (child.reports[-1].outcome, child.reports[-1].state) == (None, "completed")
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_receivers_run_only_after_the_commit(child, is_committed):
+    message, finished = child.order(), []
+    message.delivery.ending.signal_with(lambda messages: finished.append(messages[0].finished_at))
+    child.follow(protocol.Exit())
+    assert (child.run(), finished, child.seconds_until_exit()) == ("Started Ended", [], None)
+
+    for _ in range(2):
+        child.follow(protocol.Written(message.lock_token, is_committed, "completed", "noon"))
+
+    assert child.run() == "Started Ended SignalsSent"
+    assert (finished, child.seconds_until_exit()) == (["noon"] * is_committed, 0)
+
+
+@pytest.mark.parametrize("can_be_sent", [False, True])
+def test_awaited_completion_gets_one_answer(child, can_be_sent):
+    message, answers = child.order(), []
+    outcome = Completion(result="7") if can_be_sent else lambda: None
+
+    child.pool._report(Settlement(message, outcome, on_written=answers.append, is_awaited=True))
+    child.follow(protocol.Written(message.lock_token, True, "completed", None))
+
+    assert [pickle.loads(commit.outcome) for commit in child.reports] == [outcome] * can_be_sent
+    assert answers == [WriteResult(can_be_sent)]
+
+
+def test_end_of_a_lease_reaches_only_its_delivery(child):
+    first, second, ends = child.order(), child.order(), []
+    child.pool.end_lease = lambda message, discarded: ends.append((message, discarded))
+
+    child.follow(protocol.EndLease(second.lock_token, True))
+    child.follow(protocol.EndLease(first.lock_token, False))
+
+    assert ends == [(second, True), (first, False)]
+
+
+def test_deadline_is_reported_when_it_has_moved_enough(child, clock):
+    delivery, start = child.order().delivery, monotonic_ms()
+    tolerance = child_runner.DEADLINE_TOLERANCE_MS
+    delivery.watch_deadline(child.runner.report_deadline)
+
+    delivery.start(7_000)
+    delivery.exclude_wait((tolerance - 1) / 1_000)
+    delivery.exclude_wait(0.001)
+    with delivery.querying():
+        delivery.exclude_wait(1)
+    clock.advance(60)
+    with delivery.querying():  # an expired deadline stays
+        pass
+
+    deadlines = [start + 7_000, start + 7_000 + tolerance, None, start + 7_000 + tolerance]
+    assert child.reports == [(delivery.token, deadline, 7_000) for deadline in deadlines]
+
+
+@pytest.mark.parametrize("overruns", [False, True])
+def test_timeout_is_reported_with_its_stack(child, overruns):
+    message = child.order()
+    message.delivery.timer.record_stack(["a frame"])
+
+    child.pool.timed_out(message, overruns=overruns)
+
+    assert child.reports == [protocol.TimedOut(message.lock_token, ["a frame"], overruns)]
+
+
+@pytest.mark.parametrize(
+    ("is_large_at_start", "reports"),
+    [
+        (True, "Heartbeat Started Retiring Ended Heartbeat Heartbeat"),
+        (False, "Heartbeat Started Ended Heartbeat Heartbeat Retiring"),
+    ],
+)
+def test_memory_limit_applies_once_after_the_first_message(child, is_large_at_start, reports):
+    child.memory.exceeded = is_large_at_start
+    child.runner._beat()
+    child.order()
+    child.run()
+    child.runner._beat()
+
+    child.memory.exceeded = True
+    child.runner._beat()
+
+    assert child.run() == reports
+    assert protocol.Retiring(is_stuck=False) in child.reports
+
+
+def test_heartbeat_writes_throttled_progress(transactional_db, child):
+    message = child.order()
+    child.runner._beat()
+    assert child.runner._side_thread is None
+    message.delivery.progress.record(0.5, "half")
+
+    child.runner._beat()
+    child.runner._side_call.result()
+    child.runner._side_thread.close()
+
+    assert (row_of(message)["progress"]["fraction"], child.runner._is_writing) == (0.5, False)
+
+
+@pytest.mark.parametrize(
+    ("orders", "work", "seconds"),
+    [
+        ("", "", None),
+        ("Exit", "", 0),
+        ("Stop", "", 25),  # a Start may be on its way
+        ("Stop Exit", "", 0),
+        ("Exit", "running", None),
+        ("Stop Exit", "running", 25),
+        ("Stop Exit", "saving", 26),
+        ("Stop Exit", "unanswered", 26),
+        ("Exit", "saving", None),
+        ("Exit", "stuck", 0),
+        ("Exit", "stuck running", None),
+        ("Exit", "stuck saving running", None),
+        ("Exit", "stuck saving", 60),  # the stuck handler may hold SQLite's write lock
+    ],
+)
+def test_child_exits_after_its_work_or_its_timeout(child, orders, work, seconds):
+    for kind in work.split():
+        message = child.order()
+        message.delivery.own_queries = int(kind == "saving")
+        if kind == "stuck":
+            child.pool.give_up(message)
+        elif kind == "unanswered":
+            child.result = {"error": KeyError()}
+            child.run()
+
+    for name in orders.split():
+        child.follow(getattr(protocol, name)())
+
+    assert child.seconds_until_exit() == seconds
+    assert (protocol.Retiring(is_stuck=True) in child.reports) == ("stuck" in work)
+
+
+def test_worker_replaces_spent_children_until_the_queue_is_empty(
+    transactional_db, queue, monkeypatch, tmp_path
+):
+    """Run both real loops. Threads stand in for the children, of which only one runs at a time."""
+    runs, processes, alone = [], [], Lock()
+
+    def spawn(end, _):
+        def run():
+            with alone, closing(channel):
+                process.exitcode = child_runner.ChildRunner(
+                    channel, shutdown_module.Shutdown()
+                ).run()
+
+        channel, thread = Channel(end.dup(), blocking=True), Thread(target=run, daemon=True)
+        processes.append(process := SimpleNamespace(pid=NO_PID, exitcode=None, close=thread.join))
+        thread.start()
+        return process
+
+    def handle(message):
+        runs.append((len(message.body), sum(process.exitcode == 0 for process in processes)))
+        if len(runs) == 3:
+            shutdown.request()
+
+    shutdown, handlers = (
+        shutdown_module.Shutdown(),
+        {"jobs": Handler(queue="jobs", function=handle)},
+    )
+    monkeypatch.setattr("django_mqlite.worker.processes.child._spawn", spawn)
+    monkeypatch.setattr(child_runner, "get_handlers", lambda: handlers)
+    monkeypatch.setenv(READY_FILE, str(tmp_path / "ready"))
+    Message.objects.enqueue_many("jobs", [bytes(1), bytes(900_000), bytes(3)])
+
+    result = run_handler(handle, shutdown=shutdown, children=1, max_messages=2, burst=False)
+
+    assert runs == [(1, 0), (900_000, 0), (3, 1)]
+    assert [result.code, *(process.exitcode for process in processes)] == [0, 0, 0]
+    assert (Message.objects.count(), (tmp_path / "ready").exists()) == (0, True)
