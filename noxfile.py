@@ -261,9 +261,10 @@ def free_threaded(session: nox.Session) -> None:
     [
         (*OLDEST, "14", [QUICK, PROCESSES, f"--deselect={NEEDS_DJANGO_6_1}"]),
         ("3.14", NEWEST[1], "18", [QUICK, PROCESSES, "--new-interpreters"]),
-        ("3.14", NEWEST[1], "18", [EXHAUSTIVE, *IN_OWN_SESSIONS]),
+        ("3.14", NEWEST[1], "18", [EXHAUSTIVE, *IN_OWN_SESSIONS, "--part=1/2"]),
+        ("3.14", NEWEST[1], "18", [EXHAUSTIVE, *IN_OWN_SESSIONS, "--part=2/2"]),
     ],
-    ids=["14", "18", "18-exhaustive"],
+    ids=["14", "18", "18-exhaustive-1", "18-exhaustive-2"],
 )
 def postgresql_versions(session: nox.Session, django: str, server: str, options: list[str]) -> None:
     """Run the tests on the oldest PostgreSQL, and all tiers on the newest."""

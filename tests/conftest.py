@@ -74,7 +74,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_bad_input", "integration/monitoring/test_causes",
     "integration/testing/test_drain",
     "integration/operations/", "integration/test_patches", "integration/test_start",
-    "integration/worker/claiming/test_consumer",
+    "integration/worker/claiming/test_consumer", "integration/worker/claiming/test_endings",
     "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",
     "integration/worker/claiming/test_wakeup",

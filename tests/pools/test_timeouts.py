@@ -113,7 +113,14 @@ def scene(request, pool, shared_clock):
 
 @pytest.mark.rule("14.3")
 @pytest.mark.rule("14.9")
-@pytest.mark.parametrize("how", ["loop", "blocked_socket", "slow_query"])
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param("loop", marks=pytest.mark.any_database),
+        pytest.param("blocked_socket", marks=pytest.mark.any_database),
+        "slow_query",
+    ],
+)
 @pools("threads", "async", "children", "processes", "celery threads", rarely=["celery prefork"])
 def test_timeout_is_on_time_shows_the_hang_and_spares_the_others(scene, pool, database, how):
     message = scene.hang(how)

@@ -4,8 +4,8 @@
 - processes: tests that use the fixture `subprocesses`, directly or through another fixture.
 - exhaustive: tests and cases with the mark of that name. CI leaves them out.
 
-On PostgreSQL, CI repeats only what depends on the database. Unless they are about PostgreSQL, these
-are exhaustive there: tests with the mark `any_database`, and process tests that prove no rule.
+On PostgreSQL, CI repeats only the rules, the quick tests in REPEATED, and those with the mark
+`sample`. The others are exhaustive there, as are all tests with the mark `any_database`.
 """
 
 import os
@@ -14,7 +14,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.areas import folders_of
+
 TIERS = ("quick", "processes", "exhaustive")
+REPEATED = {"conformance", "store", "migrations", "releases", "model", "worker", "guards"}
 DATABASE = "postgresql" if os.environ.get("MQLITE_TEST_ENGINE") == "postgresql" else "sqlite"
 
 
@@ -30,8 +33,9 @@ def tier_of(item: pytest.Item, database: str = DATABASE) -> str:
     tier = "processes" if "subprocesses" in item.fixturenames else "quick"
     if database != "postgresql" or "postgresql_only" in marks:
         return tier
-    is_repetition = "any_database" in marks or (tier == "processes" and "rule" not in marks)
-    return "exhaustive" if is_repetition else tier
+    is_chosen = "sample" in marks or bool(REPEATED & folders_of(item.path))
+    is_repeated = "rule" in marks or (tier == "quick" and is_chosen)
+    return tier if is_repeated and "any_database" not in marks else "exhaustive"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -46,6 +46,7 @@ def test_forged_progress_changes_nothing(operator, letter, name, value, caplog):
 
 
 @pytest.mark.parametrize("id", TOO_LARGE)
+@pytest.mark.sample
 def test_forged_id_is_no_error(operator, queue, id):
     assert operator.post(QUEUES, {"pause": id}).status_code == 302
 

@@ -49,6 +49,7 @@ def names(site, request):
 
 
 @pytest.mark.parametrize("url", [INDEX, f"{INDEX}django_mqlite/", MESSAGES, f"{INDEX}auth/user/"])
+@pytest.mark.sample
 def test_overview_is_first_and_unused_keys_are_left_out(admin_client, route, url):
     assert entries(admin_client, url) == ENTRIES
 

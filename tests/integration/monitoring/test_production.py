@@ -15,7 +15,7 @@ from tests.support.task_runs import TASK, json_call
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS
 
-pytestmark = pytest.mark.rule("29.1")
+pytestmark = [pytest.mark.rule("29.1"), pytest.mark.any_database]
 
 TASKS = "tests.integration.monitoring.shop.tasks"
 SEND_MAIL = """

@@ -22,7 +22,7 @@ from tests.support.task_runs import enqueue_call
 
 from .test_problems import check
 
-pytestmark = [pytest.mark.rule("29.4"), pytest.mark.usefixtures("admins")]
+pytestmark = [pytest.mark.rule("29.4"), pytest.mark.any_database, pytest.mark.usefixtures("admins")]
 
 STEP = 20
 SLOTS = {"encodes": 2, "batch": 2, "solo": 1}

@@ -66,6 +66,7 @@ def stop(seconds):
 @pytest.mark.parametrize(
     "name", [name for name in SUBCOMMANDS if name not in {*ON_FILES, SERVING, MOVING}]
 )
+@pytest.mark.sample
 def test_example_runs(shop, reply, monkeypatch, name):
     shop(STATES.get(name, "active"))
     monkeypatch.setattr(SLEEP, stop)

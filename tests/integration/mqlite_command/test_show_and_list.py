@@ -30,6 +30,7 @@ def test_list_is_a_table_with_the_newest_first(queue):
     ("option", "ids"),
     [("--error-class=KeyError", {1}), ("--state=retrying", {1, 2}), ("--state=blocked", {3})],
 )
+@pytest.mark.sample
 def test_list_filters_by_the_error_and_state_in_its_table(queue, option, ids):
     enqueue_and_claim("jobs", group_id="a").abandon(delay=60, error=KeyError())
     enqueue_and_claim("jobs").abandon(delay=60, error=OSError())

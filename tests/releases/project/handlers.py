@@ -1,6 +1,7 @@
 """Print the id of each delivered message."""
 
 import os
+from contextlib import suppress
 
 from django_mqlite import handler
 
@@ -14,3 +15,10 @@ def report(message):
 
 for queue in QUEUES:
     handler(queue)(report)
+
+
+# The workers that hold a dump's leases are gone, so the reaper need not wait for them.
+with suppress(ImportError):  # early releases lack the module
+    from django_mqlite.worker.upkeep.late_leases import START_GRACE
+
+    START_GRACE.update(sqlite=0.5, postgresql=0.5)

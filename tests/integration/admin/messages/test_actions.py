@@ -148,6 +148,7 @@ def test_deleted_message_is_reported(operator, queue):
     assert f"#{message.pk} was deleted or is in another state." in text_after(operator)
 
 
+@pytest.mark.sample
 def test_redriven_dead_letter_leads_back_to_the_list(operator, queue):
     letter = dead_letter("jobs")
 

@@ -59,6 +59,7 @@ def test_dead_letter_is_redriven_with_the_edited_body(editor, queue):
     assert f"#{letter.pk} was edited and enqueued again as {copy}." in text_after(editor)
 
 
+@pytest.mark.sample
 def test_text_is_edited_as_text_and_keeps_its_lines(editor, queue):
     letter = dead_letter("jobs", "one\ntwo")
 
@@ -69,6 +70,7 @@ def test_text_is_edited_as_text_and_keeps_its_lines(editor, queue):
     assert Message.objects.get().data == "\none\nthree\n"
 
 
+@pytest.mark.sample
 def test_edited_task_stays_a_task(editor, queue):
     letter = dead_letter("jobs", {"args": [1], "kwargs": {}}, content_type=TASK)
 
@@ -173,6 +175,7 @@ def test_message_is_enqueued_with_its_options(sender, queue):
     assert f"Enqueued {message}." in text_after(sender)
 
 
+@pytest.mark.sample
 def test_message_is_published_to_the_subscriptions_of_a_topic(sender, db):
     Subscription.objects.subscribe("orders", "mails")
     Subscription.objects.subscribe("orders", "stock")

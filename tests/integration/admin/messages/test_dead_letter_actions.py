@@ -151,6 +151,7 @@ def test_action_on_all_matching_is_one_log_entry(operator, letters, monkeypatch)
     assert redriven.object_repr == "Redriven: 2 dead letters"
 
 
+@pytest.mark.sample
 def test_history_of_a_dead_letter_is_that_of_its_message(operator, queue):
     letter = dead_letter("jobs")
     confirm(operator, "redrive", letter)

@@ -160,6 +160,7 @@ def test_options_are_collapsed_unless_their_group_has_an_error(editor, queue, ch
     assert collapsed(editor.post(JOBS, OPTIONS | changes)) == groups - {opened}
 
 
+@pytest.mark.sample
 def test_empty_rate_in_the_form_removes_the_limit(editor, make_queue):
     queue = make_queue("jobs", rate="100/min")
 
@@ -220,6 +221,7 @@ def test_page_that_cannot_be_read_does_not_redirect_to_itself(editor, queue, mon
 # Subscriptions
 
 
+@pytest.mark.sample
 def test_subscription_is_added_with_its_queue(editor, db):
     response = editor.post(ADD, {"topic": "orders", "subscription": "stock", "filter": PLACED})
 

@@ -641,6 +641,7 @@ def test_page_has_no_inline_script_or_style(operator, queue, clock, url):
     assert re.findall(r"<script(?![^>]* (?:src|id)=)|<style| style=| on\w+=", page) == []
 
 
+@pytest.mark.sample
 def test_breadcrumbs_are_those_of_this_django(viewer, queue):
     own, django = (text_of(viewer.get(url)) for url in (QUEUES, f"{QUEUES}jobs/history/"))
 

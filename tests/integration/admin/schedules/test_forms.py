@@ -47,6 +47,7 @@ def editor(make_staff):
     return make_staff(*EDIT, "view_body", "pause_schedule")
 
 
+@pytest.mark.sample
 def test_schedule_is_added_changed_and_deleted_with_a_history(editor):
     key = "runtime-schedule:new"
     changed = {**FORM, "args": "[2]", "cron": "", "every": "5m", "timezone": "UTC"}
