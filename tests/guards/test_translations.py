@@ -75,7 +75,7 @@ def test_texts_were_found():
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_catalogue_has_every_text_and_no_other(language):
-    """Otherwise, in django_mqlite/: `makemessages --no-location`, translate, `compilemessages`."""
+    """ARCHITECTURE.md has the commands that update the catalogs, under health rules."""
     assert set(written(language)) == texts()
 
 
