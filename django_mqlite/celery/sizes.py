@@ -10,7 +10,7 @@ from ..conf import get_settings
 from ..message.size_limits import body_too_large
 from ..models import Message
 from ..utils.engines import engine_of
-from ..utils.expansion import ValueTooLarge, check_size, json_parts
+from ..utils.expansion import MAX_STORABLE, ValueTooLarge, check_size, json_parts
 from .runs import current_run
 
 PASSED_RESULTS_FACTOR = 64
@@ -57,7 +57,8 @@ def check_result(result: object, limit: int) -> None:
     try:
         check_size(result, "The result", limit, _parts_of)
     except ValueTooLarge as error:
-        raise EncodeError(str(error)) from error
+        advice = " Or raise MQLITE['MAX_BODY_BYTES']." if limit < MAX_STORABLE else ""
+        raise EncodeError(f"{error}{advice}") from error
 
 
 def opaque_size(serialized: str | bytes) -> int:

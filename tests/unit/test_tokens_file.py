@@ -39,7 +39,15 @@ def test_undecodable_token_is_refused_with_advice(tmp_path, content):
 
 
 @pytest.mark.parametrize(
-    "line", ["\x1b[32m# for the shop\x1b[0m", "\x1b[0m # shop", "\u200b#shop", "a\x7fb", "\x9b0m"]
+    "line",
+    [
+        "\x1b[32m# for the shop\x1b[0m",
+        "\x1b[0m # shop",
+        "\u200b#shop",
+        "a\x7fb",
+        "\x9b0m",
+        r"\033[32m# shop",
+    ],
 )
 def test_control_character_in_a_token_is_refused(tmp_path, line):
     (tmp_path / "tokens").write_bytes(f"{TOKEN}\r\n{line}\n".encode())

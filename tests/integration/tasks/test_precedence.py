@@ -1,4 +1,4 @@
-"""An option of a call overrides the task's, which overrides the queue's, whichever is larger."""
+"""An option of a call overrides the task's, which overrides the queue's, even if it is smaller."""
 
 import asyncio
 from datetime import timedelta
@@ -102,6 +102,7 @@ def test_max_attempts_applies_however_they_end(transactional_db, declare, clock,
     )
 
 
+@pytest.mark.rule("3.2")
 @pytest.mark.parametrize("way", ENQUEUES)
 def test_task_knows_its_last_attempt(declare, run_all, way, expected):
     ENQUEUES[way](declare("max_attempts", "max_attempts"))
@@ -112,6 +113,7 @@ def test_task_knows_its_last_attempt(declare, run_all, way, expected):
     assert sorted(is_last for is_last, _ in seen) == sorted(attempts) != []
 
 
+@pytest.mark.sample
 def test_explanation_names_the_limit(declare, expected):
     declare("max_attempts", "max_attempts").enqueue()
     (message,) = claim_as_worker("default")
@@ -157,5 +159,6 @@ def test_timeout_applies_in_a_worker(
         executor.contexts.new_context().run(asyncio.run, executor.coroutine_of(message))
     else:
         executor.run(message)
+    executor.contexts.close()
 
     assert [timeout for _, timeout in seen] == [expected * 1_000]

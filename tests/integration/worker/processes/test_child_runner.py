@@ -1,6 +1,7 @@
 """A child's side of the protocol, step by step and without a process."""
 
 import pickle
+import sys
 from contextlib import closing
 from datetime import timedelta
 from threading import Lock, Thread
@@ -79,6 +80,7 @@ class Child:
 
 @pytest.fixture(autouse=True)
 def unchanged_process(monkeypatch):
+    monkeypatch.setattr(shutdown_module.Shutdown, "exit_now", lambda _, code: sys.exit(code))
     monkeypatch.setattr(
         child_runner, "multiprocessing", SimpleNamespace(current_process=SimpleNamespace)
     )
@@ -292,6 +294,7 @@ def test_worker_replaces_spent_children_until_the_queue_is_empty(
 
         channel, thread = Channel(end.dup(), blocking=True), Thread(target=run, daemon=True)
         processes.append(process := SimpleNamespace(pid=NO_PID, exitcode=None, close=thread.join))
+        process.kill = lambda: vars(process).update(exitcode=-9)
         thread.start()
         return process
 
