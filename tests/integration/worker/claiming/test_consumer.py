@@ -4,6 +4,7 @@ import logging
 from contextlib import closing, contextmanager
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock, call
 
 import pytest
 from django.db import connection, transaction
@@ -806,3 +807,22 @@ def test_message_that_is_given_back_does_not_use_up_max_messages(make_consumer, 
     consumer.poll()
 
     assert (pool.running_ids, consumer.allowance.claimed) == (ids, 2)
+
+
+@pytest.mark.parametrize(
+    ("waiting", "queue_threads", "running", "gathers"),
+    [(1, {}, 1, False), (3, {}, 2, True), (3, {"jobs": 1}, 1, True), (1, {"jobs": 2}, 1, False)],
+)
+def test_only_a_full_claim_waits_for_its_handlers(
+    make_consumer, queue, waiting, queue_threads, running, gathers
+):
+    enqueue(queue, waiting)
+    consumer = make_consumer(threads=2, queue_threads=queue_threads)
+    consumer._waits.gather, consumer._waits.wait = gather, wait = Mock(), Mock()
+
+    consumer.poll()
+    consumer._wait(0.5)
+    consumer._wait(0)
+
+    assert gather.mock_calls == [call(0, started=running)] * gathers
+    assert wait.mock_calls == [call(0.5, for_messages=running < 2), call(0, for_messages=False)]

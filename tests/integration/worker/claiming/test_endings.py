@@ -6,14 +6,17 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 
+from django_mqlite.message import new_message
+from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement, WriteResult
 from django_mqlite.store import for_connection
 from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.types import Completion
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
+from django_mqlite.worker.claiming import lost_claims
 from django_mqlite.worker.running.pool import Unfinished
-from tests.support.operations import activate, claim_ids, row_of, state_of
+from tests.support.operations import activate, claim_as_worker, claim_ids, reap, row_of, state_of
 
 from .test_consumer import FakePool, enqueue, make_consumer, pool, shutdown, start_one  # noqa: F401
 
@@ -205,3 +208,102 @@ def test_awaited_completion_is_refused_instead_of_postponed(locked, pool, caplog
 
     assert (answers, locked.consumer.settles.messages()) == ([WriteResult(False)], [])
     assert "was taken" not in caplog.text
+
+
+def test_burst_waits_for_a_postponed_outcome(locked, make_consumer, pool, run):
+    for message in locked.messages:
+        pool.end(message)
+    follower = enqueue("jobs", 1, group_id="a")[0]
+
+    run(make_consumer(burst=True), {2: locked.ids.clear, 4: lambda: pool.end(*pool.running)})
+
+    assert state_of(follower) == "gone"
+
+
+@pytest.mark.parametrize(("waited", "state"), [(3.9, "locked"), (4, "active")])
+def test_claim_is_undone_after_half_the_shutdown_timeout(
+    make_consumer, queue, shutdown, clock, run, waited, state
+):
+    (message,), consumer = enqueue(queue, 1), make_consumer(shutdown_timeout=8)
+    shutdown.request()
+    clock.advance(waited)
+
+    consumer.poll()
+    consumer.poll(claim=False)
+
+    assert state_of(message) == state
+
+
+def test_waits_end_with_the_shutdown_timeout(start_one, shutdown, clock, run):
+    (consumer, _), waits = start_one(shutdown_timeout=1 / 8), []
+    consumer._waits.wait = lambda seconds, for_messages: (
+        waits.append((seconds, for_messages)),
+        clock.advance(1),
+    )
+    consumer._waits.wakeup = SimpleNamespace(poll_interval=1)
+    shutdown.request()
+
+    consumer.run()
+
+    assert waits == [(1 / 8, False)]
+
+
+@pytest.mark.parametrize(("returns_at", "seconds"), [(3, 3), (20, 8)])
+def test_shutdown_waits_for_receivers(
+    make_consumer, queue, pool, shutdown, run, returns_at, seconds
+):
+    pool._in_reports.add(1)
+    shutdown.request()
+
+    assert run(make_consumer(shutdown_timeout=7), {returns_at: pool._in_reports.clear}) == seconds
+
+
+def test_each_lost_lease_is_logged_at_the_exit(make_consumer, queue, pool, clock, caplog):
+    enqueue(queue, 2)
+    (consumer := make_consumer()).poll()
+    clock.advance(60)
+    reap()
+
+    consumer.settles.release_running()
+
+    assert caplog.text.count("was taken from this worker") == 2
+
+
+@pytest.mark.parametrize(("is_awaited", "state"), [(False, "dead_lettered"), (True, "locked")])
+def test_refused_successor_fails_only_its_own_message(
+    make_consumer, queue, pool, is_awaited, state
+):
+    *_, third, fourth, _ = enqueue(queue, 5)
+    (consumer := make_consumer()).poll()
+    first, second = pool.running
+    outcome = Continuation(successors=[new_message("missing", b"", max_body_bytes=9)])
+    pool._report(Settlement(first, outcome, is_awaited=is_awaited))
+    pool.end(second)
+
+    consumer.poll()
+
+    assert (state_of(first), state_of(second)) == (state, "gone")
+    assert pool.running == ([first, third] if is_awaited else [third, fourth])
+    assert ("missing" in str(row_of(first)["dead_letter_description"])) != is_awaited
+
+
+@pytest.mark.parametrize(
+    ("commits_after", "found_after"), [(0, [0]), (0.5, [1]), (59, [59]), (59.5, [])]
+)
+def test_lost_claim_is_sought_each_second_for_a_minute(
+    make_consumer, queue, clock, monkeypatch, commits_after, found_after
+):
+    monkeypatch.setattr(lost_claims, "time", consumer_module.time)
+    claims, secret, found = lost_claims.LostClaims("default", "w1"), lost_claims.new_secret(), []
+    enqueue(queue, 2)
+    claim_as_worker(queue)
+    claims.add(secret)
+    assert claims.are_unchecked
+
+    for seconds in (step / 2 for step in range(124)):
+        if seconds == commits_after:
+            Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="w1", secret=secret)
+        found += [seconds for _ in claims.recover()]
+        clock.advance(0.5)
+
+    assert (found, claims.are_unchecked) == (found_after, False)

@@ -18,6 +18,7 @@ class Worker:
 
     def __init__(self, monkeypatch, stack, **options):
         self.now, self.channels, self.shutdown = 1_000.0, [], shutdown.Shutdown()
+        self.wakeups = []
 
         def spawn(end, _):
             self.channels.append(stack.enter_context(closing(Channel(end.dup(), blocking=True))))
@@ -28,7 +29,9 @@ class Worker:
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
         options = {"children": 2, "threads": 2} | options
         options = WorkerOptions(using="default", queues=("jobs",), **options)
-        self.pool = process_pool.ProcessPool(options, self.shutdown, on_finished=lambda: None)
+        self.pool = process_pool.ProcessPool(
+            options, self.shutdown, on_finished=lambda: self.wakeups.append(self.now)
+        )
         self.settles = PendingSettles(options, self.pool, handlers={}, observer=None, on_retry=list)
         self.pool.supervisor.poll()
         stack.callback(self.close)

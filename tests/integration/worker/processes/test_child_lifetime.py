@@ -1,14 +1,17 @@
 """The supervisor kills, replaces and accounts for its children at the right times."""
 # ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
 
+from types import SimpleNamespace
+
 import pytest
 
 from django_mqlite.timing import monotonic_ms
+from django_mqlite.worker import shutdown
 from django_mqlite.worker.processes import protocol, supervisor
 from django_mqlite.worker.processes.child import Child
 from django_mqlite.worker.processes.child_process import EXIT_TIMEOUT
 from django_mqlite.worker.processes.fork_server import UNKNOWN_CODE
-from tests.support.operations import row_of
+from tests.support.operations import claim_one, row_of
 
 from .test_process_pool import end, make_worker, orders, start, worker  # noqa: F401
 from .test_supervisor import NO_PID
@@ -136,6 +139,8 @@ def test_exit_is_judged_by_its_cause(
 
     logged = [r.levelname for r in caplog.records if r.message.startswith("worker process")]
     assert (logged, parent.has_crashes) == ([level], level == "ERROR")
+    assert (f"with code {code}" in caplog.text) == (code != UNKNOWN_CODE)
+    assert all(message.delivery.has_ended for message in running)
     death = (NO_PID, clock.ms, None if code == UNKNOWN_CODE else code, len(running))
     assert [(d.child_pid, d.at, d.exit_code, len(d.runs)) for d in parent.deaths] == [
         death
@@ -227,11 +232,74 @@ def test_worker_with_a_blocked_loop_exits_after_its_timeout(make_worker):
     assert exits == [1]
 
 
-def test_immediate_exit_kills_every_child(make_worker, monkeypatch):
-    parent, killed = make_worker(children=2).pool.supervisor, []
-    monkeypatch.setattr(Child, "kill", lambda child, _: killed.append(child.index))
+def test_failure_of_the_supervisor_kills_every_child_and_exits(make_worker, monkeypatch):
+    parent, steps = make_worker(children=2).pool.supervisor, []
+    monkeypatch.setattr(Child, "kill", lambda child, _: steps.append(f"kill {child.index}"))
+    monkeypatch.setattr(shutdown, "os", SimpleNamespace(_exit=steps.append))
+    monkeypatch.setattr(shutdown, "call_briefly", lambda *_: None)
+    monkeypatch.setattr(parent, "poll", lambda: 1 / 0)
 
-    parent._prepare_exit()
-    parent.guard.release()
+    with monkeypatch.context() as patch:
+        patch.setattr(parent._thread, "start", parent._run)
+        parent.start()
 
-    assert killed == [0, 1]
+    assert steps == ["kill 0", "kill 1", 1]
+
+
+@pytest.mark.parametrize("event", ["retire", "disconnect", "shutdown"])
+def test_event_brings_the_next_check_forward(worker, monkeypatch, event):
+    parent = worker.pool.supervisor
+    with monkeypatch.context() as patch:
+        patch.setattr(parent._thread, "start", list)
+        parent.start()
+    parent._check_at = worker.now + 0.2
+
+    after(event, worker)
+    parent._read(1 if event != "disconnect" else 0)
+
+    assert parent._check_at <= worker.now
+    assert (parent.poll(), worker.pool.free) == (0.005 if event == "disconnect" else 0.2, 0)
+
+
+def test_successful_start_resets_the_delay(worker):
+    def fail_to_start():
+        after("unready", worker).process.exitcode = 1
+        worker.wait(1)
+        since = worker.now
+        while not worker.pool.supervisor.children:
+            worker.wait(1)
+        return worker.now - since
+
+    assert [fail_to_start(), fail_to_start()] == [1, 2]
+
+    worker.report(-1, protocol.Ready())
+
+    assert fail_to_start() == 1
+
+
+@pytest.mark.parametrize("embedded", [False, True])
+def test_children_are_spawned_after_the_fork_server_dies(make_worker, embedded):
+    worker = make_worker(embedded=embedded)
+    worker.pool.supervisor._forks = SimpleNamespace(is_alive=False)
+
+    after("retire", worker)
+    worker.wait(1)
+
+    assert (len(worker.channels), worker.shutdown.failed) == (1 if embedded else 2, embedded)
+
+
+@pytest.mark.parametrize(("has_other_work", "killed_after"), [(False, 10), (True, 20)])
+def test_frozen_child_has_the_longest_lease_of_its_work(
+    make_worker, monkeypatch, has_other_work, killed_after
+):
+    worker, kills = make_worker(threads=2), []
+    monkeypatch.setattr(Child, "kill", lambda *_: kills.append(worker.now))
+    monkeypatch.setattr(Child, "is_stopped", True)
+    for seconds in (20, 10):
+        after("end" if worker.pool.running and not has_other_work else "", worker)
+        worker.pool.start(message := claim_one("jobs", lock_duration=seconds))
+        worker.report(0, protocol.Started(message.claimed_token))
+
+    worker.wait(killed_after)
+
+    assert kills == [worker.now]

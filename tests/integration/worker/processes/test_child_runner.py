@@ -2,10 +2,11 @@
 
 import pickle
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext
 from datetime import timedelta
 from threading import Lock, Thread
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +14,7 @@ from django_mqlite import Retry
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement, WriteResult
-from django_mqlite.timing import monotonic_ms
+from django_mqlite.timing import SystemClock, monotonic_ms, use_clock
 from django_mqlite.types import Completion
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.options import WorkerOptions
@@ -317,3 +318,39 @@ def test_worker_replaces_spent_children_until_the_queue_is_empty(
     assert runs == [(1, 0), (900_000, 0), (3, 1)]
     assert [result.code, *(process.exitcode for process in processes)] == [0, 0, 0]
     assert (Message.objects.count(), (tmp_path / "ready").exists()) == (0, True)
+
+
+def test_child_beats_each_second_and_polls_quickly_at_its_end(child, monkeypatch):
+    def select(seconds):
+        waits.append(seconds)
+        child.now += seconds
+        if len(waits) == 2:
+            child.follow(protocol.Exit())
+        if len(waits) == 3:
+            child.run()
+        return []
+
+    waits, selector = [], SimpleNamespace(register=lambda *_: None, select=select)
+    selectors = SimpleNamespace(DefaultSelector=lambda: nullcontext(selector), EVENT_READ=1)
+    monkeypatch.setattr(child_runner, "selectors", selectors)
+    child.order()
+
+    assert (child.runner._serve(), waits) == (0, [1, 1, 0.02])
+    assert child.run() == "Ready Heartbeat Heartbeat Started Late Leaving"
+
+
+def test_child_exits_at_once_without_its_main_process(child):
+    child.receive = Mock(side_effect=EOFError)
+
+    with pytest.raises(SystemExit, match="1"):
+        child.runner._receive()
+
+
+def test_child_follows_the_clock_of_the_main_process(child):
+    Message.objects.enqueue("jobs", None)
+    (message,) = claim_as_worker("jobs")
+
+    with use_clock(SystemClock()) as clock:
+        child.follow(protocol.Start({"id": 1}, message.delivery.claim, 7, 0))
+
+    assert clock.offset_ms == 7

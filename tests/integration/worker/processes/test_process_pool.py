@@ -7,12 +7,18 @@ from functools import partial
 import pytest
 from django.db.models.signals import post_init
 
+from django_mqlite import Retry
 from django_mqlite.models import Message, Queue
 from django_mqlite.signals import message_dead_lettered
-from django_mqlite.types import Completion, Rejection
+from django_mqlite.timing import monotonic_ms
+from django_mqlite.types import Abandonment, Completion, Rejection
+from django_mqlite.utils.error_text import describe_error
+from django_mqlite.utils.tracebacks import Place
+from django_mqlite.worker.claiming import pending_settles
+from django_mqlite.worker.claiming.poison_messages import DEATHS
 from django_mqlite.worker.processes import protocol, supervisor
 from django_mqlite.worker.processes.child import Child
-from tests.support.operations import claim_ids, row_of, state_of
+from tests.support.operations import claim_ids, overwrite, row_of, state_of
 
 from .fake_children import Worker
 
@@ -58,15 +64,19 @@ def started_ids(worker):
     return [order.message["id"] for order in orders(worker, protocol.Start)]
 
 
-def test_slot_is_busy_until_the_receivers_return(worker):
+def test_slot_is_busy_until_the_receivers_return(make_worker):
+    worker = make_worker(children=2)
     message = start(worker)
     end(worker, message, has_receivers=True)
-    worker.wait(3, responsive=[0])
-    assert (state_of(message), worker.pool.free) == ("gone", 0)
+    worker.wait(3, responsive=[0, 1])
+    assert (state_of(message), worker.pool.free) == ("gone", 1)
+    assert (worker.pool.in_receivers(), worker.pool.is_busy) == ([message], True)
+    worker.wakeups.clear()
 
     worker.report(0, protocol.SignalsSent(message.claimed_token))
 
-    assert worker.pool.free == 1
+    assert (worker.pool.free, worker.pool.is_busy) == (2, False)
+    assert (worker.pool.may_have_enqueued, worker.wakeups) == (True, [worker.now])
 
 
 def test_waiting_message_gets_the_next_free_slot(worker):
@@ -184,7 +194,8 @@ def test_child_learns_whether_its_completion_was_committed(worker, outcome, expe
 
     (answer,) = orders(worker, protocol.Written)
     assert (answer.is_committed, state_of(message)) == expected
-    assert worker.pool.free == 0
+    assert answer == (message.claimed_token, expected[0], message.state, message.finished_at, None)
+    assert (worker.pool.free, message.delivery.has_ended) == (0, False)
 
 
 def test_report_after_the_end_of_a_delivery_is_ignored(worker):
@@ -239,3 +250,125 @@ def test_child_gets_an_answer_if_its_message_was_settled_meanwhile(worker):
     worker.wait(0)
 
     assert [answer.is_committed for answer in orders(worker, protocol.Written)] == [False]
+
+
+def test_orders_name_their_delivery_and_its_times(worker):
+    Message.objects.enqueue("jobs", bytes(1_000), priority=1)
+    message = worker.claim()
+
+    for discarded in (False, True):
+        worker.pool.end_lease(message, discarded=discarded)
+
+    first, *ends = orders(worker, protocol.Start | protocol.EndLease)
+    assert (first.start_by, first.clock_offset_ms) == (worker.now + 1 + 0.0001, 0)
+    assert ends == [(message.lock_token, False), (message.lock_token, True)]
+    assert message.delivery.claim.is_lost
+
+
+def test_attribute_that_cannot_be_pickled_stays_behind(worker):
+    (message,) = Message.objects.claim("jobs")
+    message.tracker = lambda: None
+
+    worker.pool.start(message)
+
+    assert started_ids(worker) == [message.pk]
+
+
+@pytest.mark.parametrize("overruns", [False, True])
+def test_only_an_overrun_fails_before_its_code_has_stopped(worker, clock, overruns):
+    message, stack = start(worker), [Place("shop", "shop.py", "hang", 7)]
+    worker.report(0, protocol.Deadline(message.claimed_token, monotonic_ms() + 2_000, 3_000))
+    clock.advance(8)
+    worker.wakeups.clear()
+
+    worker.report(0, protocol.TimedOut(message.claimed_token, stack, overruns))
+    worker.wait(0)
+
+    errors = str(row_of(message)["errors"])
+    assert {"timeout, 3 s" in errors, "in hang" in errors, bool(worker.wakeups)} == {overruns}
+
+
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_settlement_has_the_facts_of_the_report(worker, is_requested):
+    message, details = start(worker), describe_error(KeyError("sku"))
+    summary = message.delivery.summary()._replace(retry_cause="KeyError")
+    facts = (pickle.dumps((Abandonment(delay_ms=5), print)), details, is_requested, 77, "locked")
+
+    worker.report(0, protocol.Ended(message.claimed_token, *facts, summary, False))
+
+    (ended,), ending = worker.pool.take_finished(), message.delivery.ending
+    assert (ended.outcome.delay_ms, ended.details, ended.ended_ms) == (5, details, 77)
+    assert isinstance(ended.error, Retry) if is_requested else ended.error == details.short
+    assert (ending.retry_cause, ending.follow_up, message.delivery.has_ended) == (
+        "KeyError",
+        print,
+        True,
+    )
+
+
+def test_own_settle_of_a_child_only_wakes_the_callers(worker, monkeypatch):
+    message, notified = start(worker), []
+    monkeypatch.setattr(pending_settles, "notify_results_after_commit", notified.append)
+    facts = (None, None, False, 0, "deferred", message.delivery.summary(), False)
+
+    worker.report(0, protocol.Ended(message.claimed_token, *facts))
+    worker.wait(0)
+    worker.wait(0)
+
+    assert (message.state, message.delivery.is_settled) == ("deferred", True)
+    assert (state_of(message), len(notified), worker.pool.free) == ("locked", 1, 1)
+
+
+@pytest.mark.parametrize(
+    ("options", "event", "is_passed"),
+    [
+        ({}, "", True),
+        ({}, "receivers", True),
+        ({"in_main_thread": True}, "", True),
+        ({"in_main_thread": True}, "receivers", False),
+        ({"max_messages": 1}, "", False),
+        ({}, "retiring", False),
+        ({}, "overdue", False),
+    ],
+)
+def test_slot_passes_to_a_prefetched_message_if_it_is_usable(
+    make_worker, options, event, is_passed
+):
+    worker = make_worker(**options)
+    first, (second,) = start(worker), Message.objects.claim("jobs")
+    worker.pool.prefetch.record_full_claim([second], wanted=1)
+    if event == "retiring":
+        worker.report(0, protocol.Retiring(is_stuck=False))
+    if event == "overdue":
+        worker.pool.prefetch.expire()
+
+    end(worker, first, has_receivers=event == "receivers")
+
+    assert worker.pool.supervisor.children[0].load == [second if is_passed else first]
+    assert started_ids(worker) == [first.pk, *[second.pk] * is_passed]
+    assert [ended.message.delivery.has_ended for ended in worker.pool.take_finished()] == [True]
+
+
+@pytest.mark.parametrize(("threads", "index"), [(1, 0), (2, 1)])
+def test_message_runs_alone_after_two_crashes(make_worker, threads, index):
+    worker = make_worker(threads=threads)
+    overwrite(Message.objects.all(), delivery_count=2, errors=[{"class": DEATHS[0]}] * 2)
+
+    message = worker.claim()
+    worker.wait(2 * index, responsive=[0])
+    worker.report(index, protocol.Ready())
+
+    last = worker.pool.supervisor.children[-1]
+    assert (last.index, last.load, last.is_retiring) == (index, [message], index == 1)
+    assert (worker.pool.free, worker.pool.by_process) == (threads - 1, [[message]])
+
+
+def test_stacks_are_those_of_running_messages_in_any_child(make_worker):
+    worker = make_worker(children=2)
+    first, second = (worker.claim().lease_fingerprint for _ in range(2))
+    worker.report(1, protocol.Retiring(is_stuck=True))
+
+    worker.report(0, protocol.Heartbeat({"slow": [first, "ended"], "old": ["ended"]}))
+    worker.report(1, protocol.Heartbeat({"slow": [second]}))
+
+    assert worker.pool.stacks() == {"slow": [first, second]}

@@ -9,6 +9,7 @@ import logging
 import sqlite3
 from contextlib import closing, suppress
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from django.contrib.auth.models import Group
@@ -18,6 +19,7 @@ from django_mqlite import LockLost, Reject
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.worker.running import cleanup
+from django_mqlite.worker.running.cancellation import Activity
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of
@@ -235,3 +237,52 @@ def test_lease_is_confirmed_after_a_freeze(
             result = executor.run(message)
 
     assert (seen, isinstance(result.error, LockLost)) == (lease_left, is_released)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "events", "error", "ends_calls"),
+    [
+        (1, "", None, False),
+        (1, "lost", None, True),
+        (3, "", TimeoutError, True),
+        (3, "cancelled", None, True),
+        (3, "cancelled and lost", TimeoutError, True),
+    ],
+)
+def test_coroutine_may_finish_in_its_grace_period(
+    message, clock, seconds, events, error, ends_calls
+):
+    async def function(message):
+        clock.advance(seconds)
+        if "lost" in events:
+            message.delivery.claim.lose()
+        if "cancelled" in events:
+            asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
+
+    handler = Handler(queue="jobs", function=function, timeout_ms=2_000)
+    executor = Executor(handlers={"jobs": handler}, using="default")
+
+    with closing(executor.contexts) as contexts, mock.patch.object(Activity, "end") as end:
+        result = contexts.new_context().run(asyncio.run, executor.run_async(message))
+
+    assert (result.error and type(result.error), end.called) == (error, ends_calls)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_stopped", "kills"), [(1, False, False), (3, False, True), (1, True, True)]
+)
+def test_subprocesses_end_with_an_overdue_or_stopped_handler(
+    message, clock, seconds, is_stopped, kills
+):
+    def function(message):
+        clock.advance(seconds)
+        message.delivery.code.is_stop_requested = is_stopped
+
+    handler = Handler(queue="jobs", function=function, timeout_ms=2_000)
+
+    with mock.patch.object(Activity, "kill_processes") as kill:
+        Executor(handlers={"jobs": handler}, using="default").run(message)
+
+    assert kill.called == kills

@@ -25,7 +25,15 @@ from django_mqlite.worker.running.prefetch import Prefetch
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS, Watcher
-from tests.support.operations import enqueue_and_claim, reap, row_of, state_of
+from tests.support.operations import (
+    claim_as_worker,
+    claim_ids,
+    enqueue_and_claim,
+    poll_until_idle,
+    reap,
+    row_of,
+    state_of,
+)
 from tests.support.waiting import wait_until
 
 LEASE = timedelta(seconds=30)
@@ -426,3 +434,26 @@ def test_stall_after_a_renewal_does_not_delay_the_next(renewer, message, clock, 
     renewer.poll()
 
     assert message.locked_until == deadline + LEASE * 2 / 3
+
+
+def test_later_renewals_count_from_the_previous_one(renewer, message, clock):
+    renewals = []
+
+    for _ in range(30):
+        clock.advance(1)
+        renewals.append(count_renewals(renewer))
+
+    assert renewals == [*[0] * 9, 1] * 3
+
+
+def test_group_of_a_discarded_handler_waits_while_its_code_runs(renewer, running, queue, clock):
+    Message.objects.enqueue_many("jobs", range(2), group_id="a")
+    running += claim_as_worker(queue)
+    Message.objects.discard(running[0].pk)
+
+    for _ in range(20):
+        clock.advance(10)
+        renewer.poll()
+    poll_until_idle("default")
+
+    assert claim_ids(queue) == []

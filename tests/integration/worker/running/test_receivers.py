@@ -1,16 +1,23 @@
 """A slot is busy until the receivers of its message have returned."""
 
 from queue import SimpleQueue
-from threading import Event
+from threading import Event, current_thread
 from types import SimpleNamespace
 
 import pytest
 
+from django_mqlite import Reject
+from django_mqlite.extensions.tasks import extension_for
+from django_mqlite.message import TASK
 from django_mqlite.models import Message
+from django_mqlite.signals import message_dead_lettered
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
+from django_mqlite.worker.running import receivers
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.operations import claim_one
+from tests.support.steps import plain_task, run_handler
 from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = pytest.mark.rule("10.13")
@@ -54,6 +61,7 @@ def claimed(body):
 def test_slot_is_busy_from_the_end_of_the_handler_until_its_receivers_return(worker):
     worker.finish(message := claimed("observed"))
     assert (worker.pool.free, worker.received.empty()) == (0, True)
+    assert message.delivery.ending.on_completed is None  # or the settle would call it too
 
     worker.settles.write()
     assert worker.received.get(timeout=PATIENCE) == [message]
@@ -96,3 +104,44 @@ def test_signal_does_not_wait_for_the_message_that_has_its_slot(worker, successo
     worker.pool.send_stranded_signals()
 
     assert worker.received.get(timeout=PATIENCE / 2) == [message]
+
+
+def test_dead_letter_is_reported_once_in_a_handler_thread(transactional_db, queue, request):
+    def fail(message):
+        raise Reject("Shut", "for good")
+
+    def receive(reason, description, **_):
+        reports.append((reason, description, current_thread().name))
+
+    reports = []
+    message_dead_lettered.connect(receive)
+    request.addfinalizer(lambda: message_dead_lettered.disconnect(receive))
+    Message.objects.enqueue("jobs", None)
+
+    run_handler(fail)
+
+    assert reports == [("Shut", "for good", "mqlite-handler-0")]
+
+
+@pytest.mark.parametrize("is_observed", [False, True])
+def test_finished_task_keeps_its_slot_only_for_a_receiver(queue, monkeypatch, is_observed):
+    plain_task.using(queue_name="jobs").enqueue()
+    message = claim_one("jobs")
+    message.delivery.ending.signal_with(print)
+    monkeypatch.setattr(type(extension_for(TASK)), "observes_completions", lambda _: is_observed)
+
+    assert receivers.may_have_receivers(DeliveryResult(message, None).settlement()) == is_observed
+
+
+def test_stranded_signals_get_one_thread_at_a_time(monkeypatch):
+    signals, threads = receivers.SignalQueue("default", list, print), []
+    monkeypatch.setattr(receivers, "send_aside", lambda using, send, seconds: threads.append(send))
+
+    for _ in range(2):
+        signals.unsent.append(SimpleNamespace(send=list, message=None))
+        signals.send_aside(print, 0)
+        signals.send_aside(print, 0)
+        threads.pop()()
+        signals.send_aside(print, 0)
+
+        assert (threads, len(signals.unsent)) == ([], 0)
