@@ -70,7 +70,7 @@ class PythonMutant(Mutant):
     path: Path
     source: str
     definition: int | None
-    """The last line of the mutated statement, if that runs on import."""
+    """The first line of the mutated statement, if that runs on import."""
 
     def apply(self) -> None:
         if self.definition:
@@ -91,19 +91,27 @@ def define_again(path: Path, tree: ast.Module, line: int) -> None:
     node = next(node for node in tree.body if node.end_lineno >= line)
     if isinstance(node, ast.ClassDef):
         kind = getattr(module, node.name)
-        if not (is_dataclass(kind) or issubclass(kind, tuple)):  # those compile their fields
-            owner, node = kind, next(member for member in node.body if member.end_lineno >= line)
+        member = next(member for member in node.body if member.end_lineno >= line)
+        has_fields = is_dataclass(kind) or issubclass(kind, tuple)  # those are compiled
+        if line >= node.body[0].lineno and (isinstance(member, FUNCTIONS) or not has_fields):
+            owner, node = kind, member
     defined: dict[str, object] = {}
     exec(compile(ast.Module([node], []), str(path), "exec"), vars(module), defined)
     modules = [m for name, m in sys.modules.items() if name.startswith((PACKAGE.name, "tests."))]
     for name in defined.keys() & vars(owner).keys():
         old = vars(owner)[name]
-        for holder in (owner, *modules):
+        for holder in (owner, *modules, *manager_classes()):
             if name in vars(holder) and vars(holder)[name] is old:
                 setattr(holder, name, defined[name])
     for later in (other for other in tree.body if isinstance(other, FUNCTIONS)):
         if later.lineno > line and defined.keys() & map(ast.unparse, later.args.defaults):
             define_again(path, tree, later.lineno)
+
+
+def manager_classes() -> set[type]:
+    """Return the classes of the managers, which have copies of the operations that load lazily."""
+    managers = vars(import_module("django_mqlite.managers")).values()
+    return {base for kind in managers if isinstance(kind, type) for base in kind.__mro__}
 
 
 def nested_code(code: CodeType) -> Iterator[CodeType]:
@@ -241,7 +249,7 @@ def mutants_of(path: Path) -> Iterator[PythonMutant]:
         yield PythonMutant(
             name=name if seen[name] == 1 else f"{name} #{seen[name]}",
             places=affected_by(place, places),
-            definition=None if place.in_function else place.node.end_lineno,
+            definition=None if place.in_function else place.node.lineno,
             folder=FOLDERS[path],
             path=path,
             source=source,

@@ -13,6 +13,9 @@ from tests.support.source import tree_of
 
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 OPPOSITES = {"min": "max", "max": "min", "any": "all", "all": "any"}
+SYNONYMS = ({"pk", "id"}, {"inf", "nan"})
+"""Attributes that give the same result almost everywhere."""
+
 MODULE = "types.ModuleType"
 LOGGING = re.compile(r"logger\.|_?log\w*\(")
 
@@ -68,6 +71,7 @@ def replacements(node: ast.AST, function: ast.AST, path: Path, files: tuple[Path
             return other_variables(node, function, types) - {name}
         case ast.Attribute(owner, name, ast.Load()) if node.lineno == node.end_lineno:
             others = attributes_by_kind(files)[attribute_kind(node, types)] - {name}
+            others -= next((names for names in SYNONYMS if name in names), set())
             return {ast.unparse(ast.Attribute(owner, other)) for other in others}
         case ast.Expr(ast.Call() | ast.Await()) | ast.Assign([ast.Attribute() | ast.Subscript()]):
             return set() if function.name == "__init__" else {"pass"}

@@ -113,6 +113,22 @@ def test_task_knows_its_last_attempt(declare, run_all, way, expected):
     assert sorted(is_last for is_last, _ in seen) == sorted(attempts) != []
 
 
+@pytest.mark.rule("3.2")
+def test_debounced_successor_grants_no_further_attempt(declare, clock, expected):
+    call = declare("max_attempts", "max_attempts").using(unique=True, debounce=1)
+    call.enqueue()
+    for _ in range(expected):
+        clock.advance(3_600)
+        reap()
+        activate()
+        (message,) = claim_as_worker("default")
+
+    call.enqueue()
+    message.abandon()
+
+    assert message.state == "dead_lettered"
+
+
 @pytest.mark.sample
 def test_explanation_names_the_limit(declare, expected):
     declare("max_attempts", "max_attempts").enqueue()

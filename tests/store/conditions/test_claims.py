@@ -161,3 +161,12 @@ def test_lease_of_a_limited_queue_begins_at_the_time_of_its_token(store):
     )
 
     assert [row.locked_at for row in rows] == [NOW - 5] * 2
+
+
+@pytest.mark.parametrize("take", [claim, delete, deferred, prefetch, lock_chosen, delete_chosen])
+def test_claim_counts_one_delivery(store, take):
+    id = message(state_for(take), delivery_count=0 if take is prefetch else 3)
+
+    (row,) = take(store, [id])
+
+    assert row.delivery_count == (1 if take is prefetch else 4)

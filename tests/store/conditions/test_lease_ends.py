@@ -188,13 +188,14 @@ def test_undone_claim_unblocks_no_other_message(store):
 
 
 def test_end_of_a_cancellation_lease_recalls_only_scheduled_followers(store):
-    follower, _ = message("scheduled"), message("scheduled")
+    follower, _ = message("scheduled", visible_at=NOW + 9), message("scheduled")
     followers = [follower, *in_states_except("scheduled")]
     cancellation = CancellationLease("jobs", "token", NOW, limit_key="a", followers=followers)
 
     with changes_only(follower):
         store.cancellations.end(cancellation, now=NOW)
 
+    assert values(follower, "state, visible_at") == ("active", NOW)
     assert select("dedup", "queue, data_sha256") == [("jobs", "key:a")]
 
 

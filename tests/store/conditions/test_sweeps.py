@@ -59,10 +59,13 @@ def test_retention_deletes_only_given_messages_in_its_state(store, sweep, state)
 
 
 def test_retention_restarts_only_for_given_finished_messages(store):
-    given, _, redriven = message("dead_lettered"), message("dead_lettered"), message()
+    given = message("dead_lettered", finished_at=NOW - 7, kept_until=NOW + 2)
+    _, redriven = message("dead_lettered"), message()
 
     with changes_only(given):
         store.retention.keep_longer([given, redriven], now=NOW)
+
+    assert values(given, "finished_at, kept_until") == (NOW, NOW + 9)
 
 
 def test_only_expired_records_are_pruned(store):

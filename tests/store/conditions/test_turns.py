@@ -12,6 +12,7 @@ from tests.store.conditions.rows import (
     in_states_except,
     message,
     select,
+    values,
 )
 
 RESERVED = {"visible_at": NOW + 9, "turn": -NOW - 9, "limit_key": "a"}
@@ -68,6 +69,7 @@ def test_new_options_end_reservations_and_count_the_leases_of_keys(store):
         store.turns.apply_options("jobs", now=NOW)
 
     assert select("dedup", "queue, data_sha256") == [("jobs", "key:a"), ("jobs", "key:d")]
+    assert values(reserved, "state, visible_at") == ("active", NOW)
 
 
 def unreserved_messages():
@@ -84,8 +86,10 @@ def unreserved_messages():
 def test_refund_ends_only_the_reservation_of_its_key(store):
     unreserved_messages()
 
-    with changes_only(message("scheduled", **RESERVED)):
+    with changes_only(reserved := message("scheduled", **RESERVED)):
         store.turns.end_reservation("jobs", "a", now=NOW)
+
+    assert values(reserved, "state, visible_at") == ("active", NOW)
 
 
 def test_key_waits_only_for_its_own_reservation_and_leases(store):
