@@ -175,6 +175,7 @@ def test_link_that_cannot_be_claimed_is_stored_and_announced(
     [{"fair": True}, {"max_in_flight": 1}, {"dedup_window": 60}, {"ordering_mode": "strict_fifo"}],
     ids=str,
 )
+@pytest.mark.sample
 def test_link_follows_at_once_in_any_kind_of_queue(note, ran, make_worker, options):
     Queue.objects.create_queue("celery", **options)
     chain(map(note.si, "abc")).delay()
@@ -216,6 +217,7 @@ def test_batch_that_gets_no_answer_hands_over_once(
 
 @pytest.mark.rule("28.2")
 @pytest.mark.parametrize("cause", ["lost lease", "deleted queue", "refusing queue"])
+@pytest.mark.sample
 def test_failed_continuation_spares_the_rest_of_its_batch(note, ran, make_worker, cause):
     Queue.objects.create_queue("side")
     broken = (note.si("a") | note.si("never").set(queue="side")).delay()

@@ -157,10 +157,10 @@ class Session:
             likelihood = (1 + weights[test]) * 3 ** len(stems(test) & stems(mutant.name))
             costs[test] = (self.seconds[test] + 0.02) / likelihood
         nearby = [others for place, others in self.reaching.items() if place.startswith(subject)]
-        for test in sorted(costs, key=costs.get):  # try each path through the subject early
+        for test in sorted(costs, key=costs.get):  # try each path and each table early
             path = tuple(test in others for others in nearby)
-            repeats[path] += 1
-            costs[test] *= repeats[path]
+            repeats.update([path, function := test.partition("[")[0]])
+            costs[test] *= repeats[path] * repeats[function] ** 2
         ranked = sorted(costs, key=costs.get)
         starts = accumulate(map(self.seconds.get, ranked), initial=0)
         return [t for t, start in zip(ranked, starts, strict=False) if start < self.budgets[mutant]]

@@ -99,6 +99,7 @@ def test_run_starts_at_each_delivery_and_finishes_once(sent, django_capture_on_c
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.sample
 def test_eager_batch_sends_the_signals_of_each_task_in_order(settings, sent, in_transaction):
     set_backend(settings, OPTIONS={"EAGER": True})
 

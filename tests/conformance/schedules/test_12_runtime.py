@@ -404,3 +404,16 @@ def test_health_names_some_overdue_schedules_and_counts_the_others(clock):
 
     assert len(reported) == 10
     assert reported[-1].text.startswith("Schedule s10009, like 15 more, has been due for 1 min 1 s")
+
+
+def test_missed_ticks_are_logged_for_their_own_schedule(
+    clock, caplog, django_capture_on_commit_callbacks
+):
+    schedules.create_schedule("skips", catch_up="none", every=3_600, queue="jobs")
+    schedules.create_schedule("daily", every=86_400, queue="jobs")
+    clock.advance(3.5 * 3_600)
+
+    with django_capture_on_commit_callbacks(execute=True):
+        dispatch()
+
+    assert caplog.messages == [schedule_ticks.MISSED % "skips"]

@@ -207,6 +207,7 @@ def test_message_without_a_valid_context_is_a_span_without_a_link(queue, exporte
 
 
 @pytest.mark.rule("22.2")
+@pytest.mark.sample
 def test_each_delivery_is_a_span_and_records_its_error(queue, exporter, handle):
     errors = [KeyError("first"), Retry(delay=1), Reject("Never")]
 
@@ -231,6 +232,7 @@ def test_each_delivery_is_a_span_and_records_its_error(queue, exporter, handle):
 
 @pytest.mark.rule("22.2")
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.sample
 def test_worker_makes_spans_for_functions_and_coroutines(queue, exporter):
     names = []
 

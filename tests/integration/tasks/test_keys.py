@@ -426,6 +426,16 @@ def test_unique_key_separates_models_with_equal_primary_keys(group_and_user, wra
 
 
 @pytest.mark.rule("13.9")
+def test_unique_key_separates_models_and_databases(group_and_user):
+    for alias in ("default", "north", "south", "north"):
+        for row in group_and_user:
+            row._state.db = alias
+            plain.using(unique="index-{value}").enqueue(row)
+
+    assert Message.objects.count() == 6
+
+
+@pytest.mark.rule("13.9")
 @pytest.mark.parametrize("debounce", [None, 5])
 @pytest.mark.parametrize("in_bulk", [False, True])
 def test_key_of_version_0_2_holds_only_for_its_model(group_and_user, in_bulk, debounce):

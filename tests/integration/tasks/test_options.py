@@ -394,3 +394,26 @@ def test_enqueue_many_in_a_queue_with_a_dedup_window(unique_queue, run_all):
     assert run_all() == 3
     with pytest.raises(InvalidTask, match="cannot use a message_id"):
         calls.note.using(message_id="a").enqueue_many([Draft(1)])
+
+
+@pytest.mark.parametrize(
+    ("option", "accepted", "refused"),
+    [
+        ("max_attempts", 2**31 - 1, 2**31),
+        ("ttl", 0.001, 0),
+        ("group_id", "g" * 1024, "g" * 1025),
+        ("group_id", "g", ""),
+        ("limit_key", "k", ""),
+        ("former_names", [], ["older", ""]),
+    ],
+)
+def test_option_is_accepted_up_to_its_limit(option, accepted, refused):
+    task_options(**{option: accepted})(lambda: None)
+
+    with pytest.raises(InvalidTask, match=option):
+        task_options(**{option: refused})(lambda: None)
+
+
+def test_debounce_without_a_maximum_refuses_run_after(tasks_queue):
+    with pytest.raises(InvalidTask, match="cannot have a run_after"):
+        calls.note.using(unique=True, debounce=5, run_after=LATER).enqueue()

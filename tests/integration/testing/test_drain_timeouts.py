@@ -235,6 +235,7 @@ def test_overdue_message_is_retried(run, queue, clock):
     assert [delivery.state for delivery in drain()] == ["scheduled", "completed"]
 
 
+@pytest.mark.sample
 def test_interrupt_of_late_handler_ends_the_test(run, queue, clock):
     @handler("jobs", timeout=60)
     def interrupt(message):

@@ -1,6 +1,7 @@
 """A request to shut down; its signals are tested with real workers."""
 
 import signal
+from functools import partial
 from itertools import count
 from types import SimpleNamespace
 
@@ -96,15 +97,15 @@ def test_immediate_exit_calls_back_and_flushes_first(monkeypatch):
 
 
 def test_other_signals_are_ignored_and_handlers_restored(request):
-    shutdown, before = Shutdown(), signal.signal(signal.SIGTERM, own := lambda *_: None)
-    request.addfinalizer(lambda: signal.signal(signal.SIGTERM, before))
-    on_interrupt = signal.getsignal(signal.SIGINT)
+    shutdown, own = Shutdown(), lambda *_: None
+    for number in (signal.SIGTERM, signal.SIGINT):
+        request.addfinalizer(partial(signal.signal, number, signal.signal(number, own)))
 
     with shutdown_on_signals(shutdown, [signal.SIGINT]):
         signal.raise_signal(signal.SIGTERM)
 
     assert (shutdown.requested, signal.set_wakeup_fd(-1)) == (False, -1)
-    assert list(map(signal.getsignal, (signal.SIGTERM, signal.SIGINT))) == [own, on_interrupt]
+    assert list(map(signal.getsignal, (signal.SIGTERM, signal.SIGINT))) == [own, own]
 
 
 @pytest.mark.skipif(not hasattr(signal, "pthread_sigmask"), reason="only POSIX can fork")

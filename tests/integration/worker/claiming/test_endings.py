@@ -307,3 +307,23 @@ def test_lost_claim_is_sought_each_second_for_a_minute(
         clock.advance(0.5)
 
     assert (found, claims.are_unchecked) == (found_after, False)
+
+
+def test_exit_frees_the_retry_of_an_overrun(make_consumer, queue, pool, clock):
+    enqueue(queue, 2)
+    (consumer := make_consumer()).poll()
+    ended, blocked = pool.running
+    for message in pool.running:
+        message.delivery.start(1_000)
+        pool.overruns.append(message)
+    clock.advance(7)
+    ended.delivery.end()
+    pool.end(ended)
+    consumer.poll(claim=False)
+    assert (state_of(ended), state_of(blocked)) == ("gone", "scheduled")
+
+    consumer.settles.release_running()
+
+    clock.advance(10)
+    activate()
+    assert claim_ids("jobs") == [blocked.pk]

@@ -417,3 +417,18 @@ def test_time_in_the_worker_counts_as_waiting_not_as_running(start, queue, clock
     entry.observer._add_ended()
 
     assert times == [(0, 0), (0, 200), (200, 0)]
+
+
+@pytest.mark.parametrize(
+    ("round_robin", "group", "count"), [(False, False, 6), (False, True, 2), (True, True, 6)]
+)
+def test_groups_stop_prefetching_only_among_ordered_queues(
+    start, queue, make_queue, round_robin, group, count
+):
+    make_queue("later")
+    for number in range(20):
+        enqueue("jobs", number, group_id=str(number) if group else None)
+
+    start("jobs", "later", round_robin=round_robin).step()
+
+    assert len(locked()) == count

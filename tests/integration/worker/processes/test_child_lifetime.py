@@ -1,6 +1,7 @@
 """The supervisor kills, replaces and accounts for its children at the right times."""
 # ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
 
+import logging
 from types import SimpleNamespace
 
 import pytest
@@ -77,6 +78,7 @@ def after(events, worker):
         ("limited start timeout", 12.5, TIMED_OUT),
         ("limited overrun", 300, TIMED_OUT),
         ("limited limited overrun end", 12.5, TIMED_OUT),
+        ("limited retire", 12.5, TIMED_OUT),
         ("limited stuck", 300, TIMED_OUT),
         ("start shutdown", 14, TOO_LATE),
         ("start close", 0, TOO_LATE),
@@ -89,7 +91,7 @@ def after(events, worker):
 )
 def test_child_is_killed_at_its_limit(make_worker, monkeypatch, clock, events, seconds, reason):
     monkeypatch.setattr(Child, "kill", lambda child, reason: vars(child).update(killed=reason))
-    worker = make_worker(threads=2, shutdown_timeout=11)
+    worker = make_worker(threads=2, shutdown_timeout=10.75)
     child, started_at = after(events, worker), worker.now
 
     while worker.pool.supervisor.poll() and not child.killed and worker.now < started_at + 310:
@@ -151,7 +153,7 @@ def test_exit_is_judged_by_its_cause(
 
 def test_death_records_the_memory_and_kills_the_orphans(make_worker, monkeypatch):
     sizes, orphaned = iter([5, 7, 9]), []
-    monkeypatch.setattr(supervisor, "resident_memory", lambda pid: next(sizes))
+    monkeypatch.setattr(supervisor, "resident_memory", lambda pid: pid == NO_PID and next(sizes))
     monkeypatch.setattr(Child, "kill_orphans", lambda child: orphaned.append(child.index))
     worker = make_worker(children=2, name="w7")
     parent, child = worker.pool.supervisor, after("start", worker)
@@ -257,7 +259,7 @@ def test_event_brings_the_next_check_forward(worker, monkeypatch, event):
     after(event, worker)
     parent._read(1 if event != "disconnect" else 0)
 
-    assert parent._check_at <= worker.now
+    assert (parent._check_at <= worker.now, parent._selector.select(0)) == (True, [])
     assert (parent.poll(), worker.pool.free) == (0.005 if event == "disconnect" else 0.2, 0)
 
 
@@ -303,3 +305,17 @@ def test_frozen_child_has_the_longest_lease_of_its_work(
     worker.wait(killed_after)
 
     assert kills == [worker.now]
+
+
+@pytest.mark.parametrize(
+    ("events", "level"), [("start end", logging.DEBUG), ("retire", logging.INFO)]
+)
+def test_only_a_routine_replacement_is_logged_quietly(make_worker, caplog, events, level):
+    worker = make_worker(max_messages=1)
+    caplog.set_level("DEBUG", "django_mqlite.worker")
+
+    after(f"{events} leave", worker).process.exitcode = 0
+    worker.wait(1)
+
+    (setup,) = worker.channels[1].receive()
+    assert (caplog.records[-1].levelno, setup.start_log_level) == (level, level)

@@ -157,6 +157,7 @@ def test_receivers_run_only_after_the_commit(child, is_committed):
     for _ in range(2):
         child.follow(protocol.Written(message.lock_token, is_committed, "completed", "noon"))
 
+    assert child.seconds_until_exit() == (None if is_committed else 0)
     assert child.run() == "Started Ended SignalsSent"
     assert (finished, child.seconds_until_exit()) == (["noon"] * is_committed, 0)
 
@@ -323,7 +324,7 @@ def test_worker_replaces_spent_children_until_the_queue_is_empty(
 def test_child_beats_each_second_and_polls_quickly_at_its_end(child, monkeypatch):
     def select(seconds):
         waits.append(seconds)
-        child.now += seconds
+        child.now += seconds + 0.125
         if len(waits) == 2:
             child.follow(protocol.Exit())
         if len(waits) == 3:

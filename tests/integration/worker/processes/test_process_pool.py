@@ -122,7 +122,8 @@ def test_death_before_the_start_refunds_the_attempt_and_token(
     worker.wait(1)
 
     assert state_of(message) != "locked"
-    assert row_of(message)["delivery_count"] == attempts
+    assert (row_of(message)["delivery_count"], message.delivery.has_ended) == (attempts, True)
+    assert sum(len(death.runs) for death in worker.pool.supervisor.deaths) == has_started
     assert len(claim_ids("jobs")) == 2 - attempts
 
 
@@ -150,6 +151,7 @@ def test_waiting_message_is_given_back_without_an_attempt(worker, reason):
 
     assert started_ids(worker) == [first.pk]
     assert (state_of(second), row_of(second)["delivery_count"]) == ("active", 0)
+    assert second.delivery.has_ended
 
 
 def test_unreadable_outcome_fails_only_its_delivery(make_worker):
@@ -372,3 +374,29 @@ def test_stacks_are_those_of_running_messages_in_any_child(make_worker):
     worker.report(1, protocol.Heartbeat({"slow": [second]}))
 
     assert worker.pool.stacks() == {"slow": [first, second]}
+
+
+@pytest.mark.parametrize(
+    ("loads", "silent", "chosen"),
+    [((0, 0), None, 0), ((2, 1), None, 1), ((1, 2), None, 0), ((0, 2), 0, 1), ((2, 0), 1, 0)],
+)
+def test_least_busy_responsive_child_gets_the_message(make_worker, loads, silent, chosen):
+    worker = make_worker(children=2, threads=3)
+    children = worker.pool.supervisor.children
+    for child, load in zip(children, loads, strict=True):
+        child.receivers = dict.fromkeys(range(load))
+        child.heard_at -= 2 * (child.index == silent)
+
+    worker.claim()
+
+    assert [child.index for child in children if child.messages] == [chosen]
+
+
+def test_lost_lease_of_a_finished_message_ends_nothing(worker):
+    message = start(worker)
+    end(worker, message)
+    worker.wait(0)
+
+    worker.pool.end_lease(message, discarded=False)
+
+    assert worker.pool.take_finished() == []

@@ -10,6 +10,7 @@ from django_mqlite.types import Completion
 from django_mqlite.worker.processes import channel, child, protocol
 
 from .fake_children import Worker
+from .test_process_pool import orders
 
 pytestmark = pytest.mark.rule("10.13")
 
@@ -112,3 +113,24 @@ def test_start_behind_other_unread_reports_prevents_a_take_back(worker, monkeypa
     worker.wait(0)
 
     assert Message.objects.get(pk=message.pk).state == "locked"
+
+
+def test_child_loses_a_message_whose_take_back_is_not_written_yet(worker):
+    message = worker.claim()
+    worker.wait(1, responsive=[1])
+    worker.now += 0.25
+    worker.pool.supervisor.poll()
+
+    worker.report(0, protocol.Late(message.claimed_token))
+
+    assert orders(worker, protocol.MayStart) == [(message.claimed_token, None)]
+
+
+def test_child_with_no_other_slot_loses_its_message_to_an_idle_one(worker):
+    worker.pool.supervisor.children[0].messages_left = 1
+
+    for _ in range(2):
+        message = worker.claim()
+        worker.wait(2, responsive=[1])
+
+        assert worker.is_taken_back(message)

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import sqlite3
 from contextlib import closing, suppress
+from subprocess import CalledProcessError
 from types import SimpleNamespace
 from unittest import mock
 
@@ -21,8 +22,9 @@ from django_mqlite.models import Message
 from django_mqlite.worker.running import cleanup
 from django_mqlite.worker.running.cancellation import Activity
 from django_mqlite.worker.running.executor import Executor
+from django_mqlite.worker.shutdown import Shutdown
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
-from tests.support.steps import HANDLER_FLAVOURS, function_of
+from tests.support.steps import HANDLER_FLAVOURS, function_of, plain_task
 from tests.support.transactions import another_connection
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -40,6 +42,15 @@ def run(act, message, flavour="plain"):
     function = function_of("async" if flavour == "atomic coroutine" else flavour, act)
     handler = Handler(queue=message.queue, function=function, atomic="atomic" in flavour)
     return Executor(handlers={message.queue: handler}, using="default").run(message)
+
+
+def run_as_pool(handler, message, **options):
+    """Run a function in this thread, and a coroutine in an event loop."""
+    executor = Executor(handlers={"jobs": handler}, using="default", **options)
+    with closing(executor.contexts) as contexts:
+        if executor.is_async(message):
+            return contexts.new_context().run(asyncio.run, executor.coroutine_of(message))
+        return executor.run(message)
 
 
 def work(message):
@@ -223,18 +234,11 @@ def test_lease_is_confirmed_after_a_freeze(
     function = function_of(
         flavour, lambda m: seen.append(m.locked_until.timestamp() - clock.ms / 1_000)
     )
-    executor = Executor(
-        handlers={"jobs": Handler(queue="jobs", function=function)}, using="default"
-    )
     clock.advance(frozen_for)
     if is_released:
         reap()
 
-    with closing(executor.contexts) as contexts:
-        if flavour == "async":
-            result = contexts.new_context().run(asyncio.run, executor.run_async(message))
-        else:
-            result = executor.run(message)
+    result = run_as_pool(Handler(queue="jobs", function=function), message)
 
     assert (seen, isinstance(result.error, LockLost)) == (lease_left, is_released)
 
@@ -262,10 +266,9 @@ def test_coroutine_may_finish_in_its_grace_period(
             await asyncio.sleep(0)
 
     handler = Handler(queue="jobs", function=function, timeout_ms=2_000)
-    executor = Executor(handlers={"jobs": handler}, using="default")
 
-    with closing(executor.contexts) as contexts, mock.patch.object(Activity, "end") as end:
-        result = contexts.new_context().run(asyncio.run, executor.run_async(message))
+    with mock.patch.object(Activity, "end") as end:
+        result = run_as_pool(handler, message)
 
     assert (result.error and type(result.error), end.called) == (error, ends_calls)
 
@@ -286,3 +289,62 @@ def test_subprocesses_end_with_an_overdue_or_stopped_handler(
         Executor(handlers={"jobs": handler}, using="default").run(message)
 
     assert kill.called == kills
+
+
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+@pytest.mark.parametrize(("code", "is_excused"), [(143, True), (1, False)])
+def test_failure_is_excused_if_the_shutdown_ended_a_subprocess(message, flavour, code, is_excused):
+    def convert(message):
+        raise CalledProcessError(code, "convert")
+
+    handler, shutdown = Handler(queue="jobs", function=function_of(flavour, convert)), Shutdown()
+    shutdown.request()
+
+    run_as_pool(handler, message, shutdown=shutdown)
+
+    assert message.delivery.ending.is_caused_by_shutdown == is_excused
+
+
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+@pytest.mark.parametrize("is_met", [False, True])
+def test_handler_runs_only_if_its_precondition_is_met(message, flavour, is_met):
+    handler = Handler(
+        queue="jobs", function=function_of(flavour, work), precondition=lambda: is_met
+    )
+
+    assert (run_as_pool(handler, message).error, was_done()) == (None, is_met)
+
+
+def test_timeout_ends_with_the_handler(message, clock):
+    run_as_pool(
+        Handler(queue="jobs", function=lambda _: clock.advance(3), timeout_ms=5_000), message
+    )
+    clock.advance(3)
+
+    assert not message.delivery.timer.is_overdue
+
+
+@pytest.mark.parametrize(("of_task", "expected"), [(None, 5_000), (7, 7_000)])
+def test_import_of_a_task_has_a_timeout(queue, monkeypatch, of_task, expected):
+    def slow_import(message, handlers):
+        timeouts.append(message.delivery.timer.timeout_ms)
+        return handler
+
+    handler, timeouts = Handler(queue="jobs", function=print, timeout_ms=5_000), []
+    monkeypatch.setattr("django_mqlite.worker.running.executor.handler_of", slow_import)
+    plain_task.using(queue_name="jobs", timeout=of_task).enqueue()
+    (message,) = claim_as_worker(queue)
+
+    Executor(handlers={"jobs": handler}, using="default").is_async(message)
+
+    assert (timeouts, message.delivery.is_interruptible) == ([expected], False)
+
+
+def test_transaction_that_a_receiver_leaves_open_is_rolled_back():
+    def receive():
+        transaction.atomic().__enter__()
+        work(None)
+
+    Executor(handlers={}, using="default").send_signals(receive)
+
+    assert (connection.in_atomic_block, was_done()) == (False, False)

@@ -274,6 +274,10 @@ def test_failing_database_is_logged_once_and_retried(renewer, message, clock, ca
     renewer.poll()
 
     assert row_of(message)["locked_until"] == clock.now + LEASE
+    clock.advance(LEASE / 3)
+    with failing_renewals():
+        renewer.poll()
+    assert len(caplog.records) == 2
 
 
 def test_ended_messages_are_forgotten(renewer, message, running, clock):

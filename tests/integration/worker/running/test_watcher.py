@@ -117,3 +117,20 @@ def test_both_threads_are_rolled_back_until_the_delivery_ends(queue, monkeypatch
     module._roll_back(delivery)
 
     assert aborted == [7, 8, 7, 8]
+
+
+def test_one_thread_watches_until_the_last_delivery_ends(queue, monkeypatch):
+    messages, threads = [enqueue_and_claim(queue) for _ in range(2)], []
+    ends = [message.delivery.end for message in messages]
+    monkeypatch.setattr(module, "time", SimpleNamespace(sleep=lambda _: ends.pop()()))
+    monkeypatch.setattr(
+        module, "Thread", lambda target, **_: SimpleNamespace(start=lambda: threads.append(target))
+    )
+    watcher = module.Watcher(messages.copy)
+    for message in messages:
+        watcher.watch(message.delivery)
+
+    threads[0]()
+    watcher.watch(messages[0].delivery)
+
+    assert (ends, len(threads)) == ([], 2)
