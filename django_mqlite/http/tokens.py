@@ -40,8 +40,8 @@ LINE_END = re.compile(r"\r\n?|\n")
 INVISIBLE = ("Cc", "Cf", "Zl", "Zp")
 """Unicode categories. Before a "#", such a character would make the comment a token."""
 
-SPELLED_ESCAPE = re.compile(r"\\(?:033|x1[bB]|e)(?=\[[\d;]*m)")
-"""The start of a color code, as `echo` writes it without -e."""
+COLOR_CODE = re.compile(r"(?:\\\w+|\^\[)\[[\d;]*[mK]|\[\d[\d;]*m")
+"""A color code whose escape character was spelled out, as by `echo` without -e, or was lost."""
 
 ADVICE = "Create a token with `python -c 'import secrets; print(secrets.token_hex())'`."
 
@@ -83,11 +83,14 @@ def _lines_without_comments(path: Path) -> Iterator[str]:
                 f"Line {number} of the tokens file {path} has an unknown encoding: save the file "
                 "as UTF-8."
             )
-        characters = SPELLED_ESCAPE.sub("\x1b", token.expandtabs())
-        if hidden := [c for c in characters if category(c) in INVISIBLE]:
+        if hidden := [c for c in token.expandtabs() if category(c) in INVISIBLE]:
             raise ImproperlyConfigured(
                 f"Line {number} of the tokens file {path} has the control character "
                 f"U+{ord(hidden[0]):04X}: save the file as plain text, without color codes."
+            )
+        if COLOR_CODE.match(token):
+            raise ImproperlyConfigured(
+                f"Line {number} of the tokens file {path} begins with a color code: remove it."
             )
         yield token
 

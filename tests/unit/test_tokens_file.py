@@ -39,20 +39,22 @@ def test_undecodable_token_is_refused_with_advice(tmp_path, content):
 
 
 @pytest.mark.parametrize(
-    "line",
-    [
-        "\x1b[32m# for the shop\x1b[0m",
-        "\x1b[0m # shop",
-        "\u200b#shop",
-        "a\x7fb",
-        "\x9b0m",
-        r"\033[32m# shop",
-    ],
+    "line", ["\x1b[32m# for the shop\x1b[0m", "\x1b[0m # shop", "\u200b#shop", "a\x7fb", "\x9b0m"]
 )
 def test_control_character_in_a_token_is_refused(tmp_path, line):
     (tmp_path / "tokens").write_bytes(f"{TOKEN}\r\n{line}\n".encode())
 
     with pytest.raises(ImproperlyConfigured, match=r"Line 2 of .* control character U\+"):
+        tokens_in(tmp_path / "tokens")
+
+
+@pytest.mark.parametrize(
+    "code", [r"\033[1;32m", r"\33[0m ", r"\E[m", r"\u001b[32m", r"\e[K", "^[[32m", "[32m"]
+)
+def test_color_code_without_its_escape_character_is_refused(tmp_path, code):
+    (tmp_path / "tokens").write_text(f"[m{TOKEN}[32m\n{code}# for the shop\n")
+
+    with pytest.raises(ImproperlyConfigured, match=r"Line 2 of .* begins with a color code"):
         tokens_in(tmp_path / "tokens")
 
 
