@@ -32,8 +32,8 @@ from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
 from .serializers.outlines import CANVASES
 from .serializers.policy import writes_json
-from .serializers.values import as_text, encoded_as_text, from_text, state_in
-from .sizes import check_result, opaque_size, result_limit
+from .serializers.values import as_text, encoded_as_text, from_text, opaque_size, state_in
+from .sizes import check_result, result_limit
 from .store import Records
 
 logger = get_logger("django_mqlite")

@@ -18,6 +18,7 @@ from kombu import serialization
 from kombu.compression import decompress
 from kombu.utils.json import dumps, loads
 
+from ..exceptions import MessageTooLarge
 from ..message import CELERY, MessageOptions
 from ..message.opaque import OPAQUE, is_opaque
 from ..timing import MAX_DURATION_MS
@@ -61,8 +62,11 @@ a newer worker. They postpone an unknown task, and they retry an end record with
 report with an invalid errback, and a join without a body."""
 
 
-def from_published(published: dict[str, Any], app: Any) -> dict[str, Any]:
-    """Return the envelope for what Celery has published. Raises NotSupported."""
+def from_published(published: dict[str, Any], app: Any, limit: int) -> dict[str, Any]:
+    """Return the envelope for what Celery has published. Raises NotSupported.
+
+    Raises MessageTooLarge if an opaque call is over the limit; JSON has been measured before.
+    """
     headers, body, kind = dict(published["headers"]), published["body"], published["content_type"]
     properties = {**published["properties"], "priority": published["priority"]}
     if not headers.keys() >= {"id", "task"}:
@@ -74,6 +78,8 @@ def from_published(published: dict[str, Any], app: Any) -> dict[str, Any]:
         body = decompress(body, compression)
     if unencoded := properties.pop(UNENCODED, None):
         _refuse_unwanted(kind, app)
+        if (size := values.opaque_size(body)) > limit:
+            raise MessageTooLarge(size, limit, is_exact=False)
         serializer, (_, _, embed) = unencoded
         opaque = values.wrap(kind, published["content_encoding"], body)
         call = _opaque_call(opaque, outlines.outline_of(embed or {}, serializer))

@@ -61,14 +61,6 @@ def check_result(result: object, limit: int) -> None:
         raise EncodeError(f"{error}{advice}") from error
 
 
-def opaque_size(serialized: str | bytes) -> int:
-    """Return the least size of a serializer's output in Base64, without making that copy.
-
-    Only the serializer can measure such a value, because it may compress it or share its parts.
-    """
-    return len(serialized) * 4 // 3
-
-
 def _converted(value: object) -> Any:
     """Count other objects as one byte: Kombu will convert them, and that may have an effect."""
     return " " * len(value) if type(value) is bytes else 0

@@ -93,7 +93,7 @@ def _least_size(value: object, limit: int, parts_of: PartsOf) -> int:  # noqa: C
             if size > limit:
                 break
             if (kind := type(part)) is str:  # each part is counted with one separator
-                size += len(part) + 3
+                size += _least_bytes(part, limit) + 3
             elif kind is int:
                 size += part.bit_length() // 4 + 1
             elif part is None or kind is float or kind is bool:
@@ -117,6 +117,11 @@ def _least_size(value: object, limit: int, parts_of: PartsOf) -> int:  # noqa: C
     return size
 
 
+def _least_bytes(text: str, limit: int) -> int:
+    """Return the size in UTF-8, or the length if that is already over the limit."""
+    return len(text) if text.isascii() or len(text) > limit else len(text.encode(errors="replace"))
+
+
 def _entered(value: Any, parts_of: PartsOf, depth: int) -> Iterator[Any]:
     if type(value) is list:
         return iter(value)
@@ -129,7 +134,9 @@ def _entered(value: Any, parts_of: PartsOf, depth: int) -> Iterator[Any]:
 
 def normalized_parts(value: object) -> Iterable[Any]:
     """Return the parts that Django's `normalize_json()` finds in a value. Raises TypeError."""
-    if isinstance(value, str | bytes):
+    if isinstance(value, str):
+        return [str.__str__(value)]  # a plain copy, whatever the subclass overrides
+    if isinstance(value, bytes):
         return [" " * len(value)]
     if isinstance(value, int | float):
         return ()

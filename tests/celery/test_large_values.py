@@ -1,6 +1,7 @@
 """A value over its limit is refused before the package makes copies of it."""
 
 import pytest
+from django.utils.safestring import SafeString
 from kombu.exceptions import EncodeError
 
 from django_mqlite import MessageTooLarge
@@ -9,6 +10,8 @@ from django_mqlite.testing import drain
 
 LIMIT = 100_000
 LARGE = "x" * 2_000_000
+WIDE = "世" * 1_100_000
+"""Text that is far over the limit only in bytes, not in characters."""
 
 
 @pytest.fixture(params=["json", "pickle"])
@@ -23,9 +26,10 @@ def app_settings(request, settings, monkeypatch):
     return {"task_serializer": name, "result_serializer": name, "accept_content": [name]}
 
 
-def test_large_call_is_refused_early(add):
+@pytest.mark.parametrize("compression", [None, "zlib"])
+def test_large_call_is_refused_early(add, compression):
     with pytest.raises(MessageTooLarge, match=r"at least .* limit of 100,000"):
-        add.delay(LARGE, "")
+        add.apply_async((LARGE, ""), compression=compression)
 
 
 def test_large_call_from_a_task_is_refused_early(task, add):
@@ -41,10 +45,13 @@ def test_large_call_from_a_task_is_refused_early(task, add):
     assert "at least" in result.get()
 
 
-def test_large_result_is_refused_early(task):
+@pytest.mark.parametrize(
+    "value", [LARGE, WIDE, SafeString(WIDE)], ids=["ascii", "beyond ascii", "subclass"]
+)
+def test_large_result_is_refused_early(task, value):
     @task
     def export():
-        return LARGE
+        return value
 
     result = export.delay()
     drain()

@@ -11,7 +11,6 @@ from django.db import connections
 from django.db.models.signals import post_migrate
 from kombu.entity import Queue
 
-from ...exceptions import MessageTooLarge
 from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...message.opaque import TrustedBody
 from ...models import Message
@@ -25,7 +24,7 @@ from ..exceptions import NotSupported
 from ..models import Record
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
-from ..sizes import call_limit, opaque_size
+from ..sizes import call_limit
 from .by_name import current_call
 from .queues import ensure_queue
 from .writes import Send, Write
@@ -72,10 +71,7 @@ def _matches(binding: Any, routing_key: str) -> bool:
 def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     """Store a task. One that continues the current task is stored with its completion."""
     limit = call_limit(published["headers"])
-    is_opaque = published["properties"].get(envelope.UNENCODED)
-    if is_opaque and (size := opaque_size(published["body"])) > limit:
-        raise MessageTooLarge(size, limit, is_exact=False)
-    contents = envelope.from_published(published, app)
+    contents = envelope.from_published(published, app, limit)
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
     options, headers = envelope.options_of(contents, app), contents["headers"]

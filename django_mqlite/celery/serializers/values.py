@@ -31,6 +31,14 @@ def wrap(content_type: str, content_encoding: str, data: str | bytes) -> Opaque:
     return {"content_type": content_type, "content_encoding": content_encoding, "data": text}
 
 
+def opaque_size(data: str | bytes) -> int:
+    """Return the least size that wrap() would give a serializer's output, without making copies.
+
+    The value cannot be measured earlier, because its serializer may compress it or share its parts.
+    """
+    return len(data) * 4 // 3
+
+
 def serialize(value: Any, serializer: str) -> Opaque:
     return wrap(*serialization.dumps(value, serializer))
 
