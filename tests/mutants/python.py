@@ -35,12 +35,14 @@ SUBJECTS = {
     "handlers": ("retries",),
     "schedules": ("dispatcher", "ticks", "runtime_ticks"),
     "task_backend": ("backend", "bulk", "keys", "options", "runner"),
-    "worker": ("shutdown",),
-    "worker/claiming": ("consumer", "lost_claims", "overruns", "pending_settles"),
-    "worker/processes": ("child_runner", "process_pool", "supervisor", "take_back"),
+    "worker": ("shutdown", "stop_signals"),
+    "worker/claiming": (
+        *("consumer", "lost_claims", "overruns", "pending_settles", "poison_messages"),
+    ),
+    "worker/processes": ("child", "child_runner", "process_pool", "supervisor", "take_back"),
     "worker/running": (
-        *("executor", "handler_calls", "lease_renewal", "prefetch", "receivers", "result"),
-        "watcher",
+        *("cancellation_leases", "executor", "handler_calls", "late_transactions", "lease_renewal"),
+        *("pool", "prefetch", "receivers", "result", "thread_pool", "watcher"),
     ),
 }
 """The modules that decide what happens to a message, by folder."""

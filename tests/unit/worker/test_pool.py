@@ -2,10 +2,12 @@
 
 import threading
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import pytest
 
 from django_mqlite.models import Message
+from django_mqlite.worker.running import thread_pool
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from tests.support.waiting import PATIENCE, wait_until
@@ -223,3 +225,96 @@ def test_thread_that_dies_is_reported_until_the_pool_is_closed(monkeypatch, is_c
 
     assert [type(error) for error in deaths] == ([] if is_closed else [SystemExit])
     assert pool.take_finished() == []
+
+
+@pytest.fixture
+def idle_pool():
+    """A pool with three slots and no threads, so that the test ends the deliveries."""
+    wakeups, loop = [], SimpleNamespace(is_blocked=lambda: False, start=lambda *_: None)
+    pool = ThreadPool(
+        print,
+        threads=3,
+        on_finished=lambda: wakeups.append(None),
+        is_async=lambda message: True,
+        loop=loop,
+        in_main_thread=True,
+    )
+    pool.wakeups, pool.messages = wakeups, [Message(id=id) for id in (1, 2, 3)]
+    return pool
+
+
+def finish(pool, message):
+    pool._finish(DeliveryResult(message=message, error=None))
+    pool.take_finished()
+
+
+def test_pool_is_spent_when_the_neighbors_of_a_stuck_handler_end(idle_pool):
+    stuck, neighbor, later = idle_pool.messages
+    idle_pool.start(stuck)
+    idle_pool.start(neighbor)
+    idle_pool.give_up(stuck)
+    idle_pool.start(later)
+    idle_pool.give_up(stuck)
+    assert (idle_pool.is_retiring, idle_pool.is_spent) == (True, False)
+    assert (idle_pool.awaited, len(idle_pool.wakeups)) == ([neighbor, later], 2)
+
+    finish(idle_pool, neighbor)
+    assert (idle_pool.is_retiring, idle_pool.is_spent) == (True, True)
+
+    finish(idle_pool, stuck)
+    idle_pool.give_up(stuck)
+    assert (idle_pool.is_retiring, idle_pool.is_spent) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("stuck", "is_blocked", "awaited"), [(0, True, [3]), (0, False, [2, 3]), (2, True, [1, 2])]
+)
+def test_coroutines_are_not_awaited_while_a_stuck_one_blocks(idle_pool, stuck, is_blocked, awaited):
+    for message in idle_pool.messages:
+        idle_pool.start(message)
+    for message in idle_pool.messages[:2]:
+        idle_pool._begin(message)
+    idle_pool._loop.is_blocked = lambda: is_blocked
+
+    idle_pool.give_up(idle_pool.messages[stuck])
+
+    assert [message.pk for message in idle_pool.awaited] == awaited
+
+
+@pytest.mark.parametrize("overruns", [False, True])
+def test_only_an_overrun_wakes_the_main_loop(idle_pool, overruns):
+    idle_pool.timed_out(message := idle_pool.messages[0], overruns=overruns)
+
+    assert (list(idle_pool.overruns), len(idle_pool.wakeups)) == ([message] * overruns, overruns)
+
+
+@pytest.mark.parametrize(
+    ("querying", "in_transaction", "is_saving"),
+    [(0, False, False), (1, False, True), (0, True, True)],
+)
+def test_pool_is_saving_unless_only_a_stuck_handler_is(
+    idle_pool, monkeypatch, querying, in_transaction, is_saving
+):
+    monkeypatch.setattr(thread_pool, "has_open_transaction", lambda: in_transaction)
+    for message, own_queries in zip(idle_pool.messages, (1, 0, querying), strict=True):
+        idle_pool.start(message)
+        message.delivery.own_queries = own_queries
+
+    idle_pool.give_up(idle_pool.messages[0])
+
+    assert idle_pool.is_saving == is_saving
+
+
+@pytest.mark.parametrize(
+    ("error", "can_open", "is_retiring"),
+    [(OSError(), False, True), (OSError(), True, False), (None, False, False)],
+)
+def test_pool_retires_if_a_failure_leaves_no_descriptors(
+    idle_pool, monkeypatch, error, can_open, is_retiring
+):
+    monkeypatch.setattr(thread_pool, "can_open_files", lambda: can_open)
+    idle_pool.start(message := idle_pool.messages[0])
+
+    idle_pool._finish(DeliveryResult(message=message, error=error))
+
+    assert (idle_pool.is_retiring, len(idle_pool.wakeups)) == (is_retiring, 1 + is_retiring)
