@@ -23,10 +23,11 @@ WORDS = frozenset(
     {
         *("true", "yes", "y", "on", "1", "enable", "enabled"),
         *("false", "no", "n", OFF, "0", "disable", "disabled"),
-        *("none", "null", "nil", "undefined", "unset", "empty", "bearer"),
+        *("none", "null", "nil", "undefined", "unset", "empty", "bearer", "-e"),
     }
 )
-"""Values that are meant as a switch, or that a template writes for a missing secret."""
+"""Values that are meant as a switch, or that a template writes for a missing secret. In dash,
+`echo -e "# comment"` also writes its option."""
 
 NOT_A_SECRET = re.compile(r"[\W_]*|(?:#|;|//)\s.*|\$[A-Z_]+|\$\{.*\}|\{\{.*\}\}", re.DOTALL)
 """Punctuation, a comment, or a variable that was not expanded."""
@@ -40,8 +41,8 @@ LINE_END = re.compile(r"\r\n?|\n")
 INVISIBLE = ("Cc", "Cf", "Zl", "Zp")
 """Unicode categories. Before a "#", such a character would make the comment a token."""
 
-COLOR_CODE = re.compile(r"(?:\\\w+|\^\[)\[[\d;]*[mK]|\[\d[\d;]*m")
-"""A color code whose escape character was spelled out, as by `echo` without -e, or was lost."""
+BROKEN_COMMENT = re.compile(r"(?:\\\w+|\^\[)\[[\d;]*[mK]|\[\d[\d;]*m|.*#\s")
+"""A color code whose escape character is spelled out or lost, or any text just before "# "."""
 
 ADVICE = "Create a token with `python -c 'import secrets; print(secrets.token_hex())'`."
 
@@ -88,9 +89,10 @@ def _lines_without_comments(path: Path) -> Iterator[str]:
                 f"Line {number} of the tokens file {path} has the control character "
                 f"U+{ord(hidden[0]):04X}: save the file as plain text, without color codes."
             )
-        if COLOR_CODE.match(token):
+        if BROKEN_COMMENT.match(token):
             raise ImproperlyConfigured(
-                f"Line {number} of the tokens file {path} begins with a color code: remove it."
+                f"Line {number} of the tokens file {path} has a color code or a comment inside its "
+                'token: remove the code, or put a space between the token and "#".'
             )
         yield token
 

@@ -52,9 +52,17 @@ def test_control_character_in_a_token_is_refused(tmp_path, line):
     "code", [r"\033[1;32m", r"\33[0m ", r"\E[m", r"\u001b[32m", r"\e[K", "^[[32m", "[32m"]
 )
 def test_color_code_without_its_escape_character_is_refused(tmp_path, code):
-    (tmp_path / "tokens").write_text(f"[m{TOKEN}[32m\n{code}# for the shop\n")
+    (tmp_path / "tokens").write_text(f"[m{TOKEN}[32m\n{code}#shop\n")
 
-    with pytest.raises(ImproperlyConfigured, match=r"Line 2 of .* begins with a color code"):
+    with pytest.raises(ImproperlyConfigured, match=r"Line 2 of .* has a color code"):
+        tokens_in(tmp_path / "tokens")
+
+
+@pytest.mark.parametrize("prefix", [r"\n", "`e[32m", "ï»¿", "<", "-e ", TOKEN])
+def test_text_before_a_comment_does_not_make_it_a_token(tmp_path, prefix):
+    (tmp_path / "tokens").write_text(f"a#{TOKEN}#\n{prefix}# for the shop\n", "utf-8")
+
+    with pytest.raises(ImproperlyConfigured, match=r"2 of the tokens file .* a comment"):
         tokens_in(tmp_path / "tokens")
 
 
