@@ -20,6 +20,10 @@ MAX_STORABLE = 1024**3
 MAX_CONVERSIONS = 1_000
 """The depth at which conversions count as endless: each item of a UserString is another one."""
 
+MAX_REMEMBERED, SMALL_PART = 10_000, 1_000
+"""After this many parts, those below this size are measured again if they recur. Remembering
+millions of rows would take more memory than encoding them."""
+
 MAX_REPEATED = 50_000_000
 """The characters that repetition may add to a repr() or a traceback."""
 
@@ -95,7 +99,7 @@ def _least_size(value: object, limit: int, parts_of: PartsOf) -> int:  # noqa: C
             if (kind := type(part)) is str:  # each part is counted with one separator
                 size += _least_bytes(part, limit) + 3
             elif kind is int:
-                size += part.bit_length() // 4 + 1
+                size += (part.bit_length() - 1) * 3 // 10 + 2  # a bit is 0.301 digits
             elif part is None or kind is float or kind is bool:
                 size += 4
             elif known := sizes.get(id(part)):
@@ -114,6 +118,8 @@ def _least_size(value: object, limit: int, parts_of: PartsOf) -> int:  # noqa: C
             _, part, start = levels.pop()
             size += size == start
             sizes[id(part)] = size - start, part
+            if len(sizes) > MAX_REMEMBERED and size - start < SMALL_PART:
+                del sizes[id(part)]
     return size
 
 
