@@ -4,8 +4,9 @@
 - processes: tests that use the fixture `subprocesses`, directly or through another fixture.
 - exhaustive: tests and cases with the mark of that name. CI leaves them out.
 
-On PostgreSQL, CI repeats only the rules, the quick tests in REPEATED, and those with the mark
-`sample`. The others are exhaustive there, as are all tests with the mark `any_database`.
+On PostgreSQL, CI runs the tests with the mark `postgresql_only` or `rule`, and the quick tests
+that are in REPEATED or have the mark `sample`. The others are exhaustive there, as are shared tests
+with the mark `any_database`.
 """
 
 import os
