@@ -44,4 +44,6 @@ class Trial:
             os._exit(0)
 
     def note(self, verdict: Verdict, test: str) -> None:
-        self.outcome.write_text(f"{verdict}\n{test}")
+        """Replace the file in one step, because a mutant can end the process at any moment."""
+        self.outcome.with_suffix(".new").write_text(f"{verdict}\n{test}")
+        self.outcome.with_suffix(".new").replace(self.outcome)
