@@ -1,5 +1,6 @@
 """A process pool with fake children."""
 
+import math
 from contextlib import closing
 from types import SimpleNamespace
 
@@ -18,9 +19,10 @@ class Worker:
 
     def __init__(self, monkeypatch, stack, **options):
         self.now, self.channels, self.shutdown = 1_000.0, [], shutdown.Shutdown()
-        self.wakeups = []
+        self.wakeups, self.fork_pids = [], []
 
-        def spawn(end, _):
+        def spawn(end, pids):
+            self.fork_pids.append(stack.enter_context(pids.dup()))
             self.channels.append(stack.enter_context(closing(Channel(end.dup(), blocking=True))))
             return SimpleNamespace(pid=NO_PID, exitcode=None, close=lambda: None)
 
@@ -46,6 +48,13 @@ class Worker:
     def report(self, index, report):
         self.channels[index].send(report)
         self.pool.supervisor._read(1)
+
+    def was_supervisor_woken(self):
+        """Return whether a check of the children was requested since the last call."""
+        parent = self.pool.supervisor
+        parent._check_at = math.inf
+        parent._read(0)
+        return parent._check_at <= self.now
 
     def claim(self):
         (message,) = Message.objects.claim("jobs")

@@ -123,6 +123,7 @@ def test_stall_of_the_supervisor_postpones_a_kill(worker, monkeypatch):
         ("unready", 1, "ERROR", False, None),
         ("unready kill", -9, "INFO", False, None),
         ("start", -9, "ERROR", True, 1),
+        ("limited", -9, "ERROR", True, 1),
         ("start", UNKNOWN_CODE, "ERROR", True, 1),
         ("start shutdown", -9, "INFO", True, 1),
         ("start shutdown", 0, "INFO", True, 1),
@@ -232,6 +233,7 @@ def test_worker_with_a_blocked_loop_exits_after_its_timeout(make_worker):
     worker.wait(int(11 + 3 + EXIT_TIMEOUT) + 1, responsive=[0])
 
     assert exits == [1]
+    assert 3 < worker.pool.save_timeout < 3 + EXIT_TIMEOUT  # the loop sees the kills, and then ends
 
 
 def test_failure_of_the_supervisor_kills_every_child_and_exits(make_worker, monkeypatch):

@@ -3,6 +3,7 @@
 import pickle
 import sys
 from contextlib import closing, nullcontext
+from dataclasses import replace
 from datetime import timedelta
 from threading import Lock, Thread
 from types import SimpleNamespace
@@ -21,6 +22,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes import child_runner, protocol
 from django_mqlite.worker.processes.channel import Channel
 from django_mqlite.worker.processes.readiness import READY_FILE
+from django_mqlite.worker.running.pool import unstarted
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from tests.support.operations import claim_as_worker, row_of
@@ -176,6 +178,7 @@ def test_awaited_completion_gets_one_answer(child, can_be_sent):
 
 def test_end_of_a_lease_reaches_only_its_delivery(child):
     first, second, ends = child.order(), child.order(), []
+    child.pool._given_up.add(id(first))
     child.pool.end_lease = lambda message, discarded: ends.append((message, discarded))
 
     child.follow(protocol.EndLease(second.lock_token, True))
@@ -234,16 +237,20 @@ def test_memory_limit_applies_once_after_the_first_message(child, is_large_at_st
 
 
 def test_heartbeat_writes_throttled_progress(transactional_db, child):
-    message = child.order()
+    message, _ = child.order(), child.order()
+    child.pool.give_up(message)
+    child.pool.send_stranded_signals = Mock()
     child.runner._beat()
     assert child.runner._side_thread is None
     message.delivery.progress.record(0.5, "half")
 
     child.runner._beat()
-    child.runner._side_call.result()
+    (write := child.runner._side_call).result()
+    child.runner._beat()
     child.runner._side_thread.close()
 
     assert (row_of(message)["progress"]["fraction"], child.runner._is_writing) == (0.5, False)
+    assert (child.runner._side_call, child.pool.send_stranded_signals.call_count) == (write, 3)
 
 
 @pytest.mark.parametrize(
@@ -278,6 +285,8 @@ def test_child_exits_after_its_work_or_its_timeout(child, orders, work, seconds)
         child.follow(getattr(protocol, name)())
 
     assert child.seconds_until_exit() == seconds
+    child.now += 0.25
+    assert child.runner._is_done == (seconds is not None)
     assert (protocol.Retiring(is_stuck=True) in child.reports) == ("stuck" in work)
 
 
@@ -355,3 +364,70 @@ def test_child_follows_the_clock_of_the_main_process(child):
         child.follow(protocol.Start({"id": 1}, message.delivery.claim, 7, 0))
 
     assert clock.offset_ms == 7
+
+
+@pytest.mark.parametrize(
+    ("event", "reports", "code"),
+    [
+        ("", "Ready Leaving", 0),
+        ("main thread", "Ready Leaving", 0),
+        ("too large", "", 1),
+        ("too large, embedded", "Ready Leaving", 0),
+        ("shutdown before", "Retiring Ready Leaving", 0),
+        ("failure", "Ready Retiring Leaving", 1),
+        ("stuck", "Retiring Ready Leaving", "at once with 0"),
+        ("stuck, failure", "Retiring Ready Leaving", "at once with 1"),
+    ],
+)
+def test_child_exits_with_the_code_of_its_end(child, monkeypatch, event, reports, code):
+    def select(seconds):
+        if "failure" in event:
+            child.shutdown.request(failed=True)
+        child.follow(protocol.Exit())
+        return []
+
+    selector, steps = SimpleNamespace(register=lambda *_: None, select=select), Mock()
+    selectors = SimpleNamespace(DefaultSelector=lambda: nullcontext(selector), EVENT_READ=1)
+    steps.swap_threads.side_effect = lambda serve, *_: serve()
+    monkeypatch.setattr(child_runner, "selectors", selectors)
+    monkeypatch.setattr(child_runner, "local_pool", lambda *_, **__: nullcontext(child.pool))
+    for name in ("swap_threads", "make_names_absolute", "connections"):
+        monkeypatch.setattr(child_runner, name, getattr(steps, name))
+    options = {"embedded": "embedded" in event, "in_main_thread": event == "main thread"}
+    child.runner._options = replace(child.runner._options, **options)
+    child.memory.exceeded, child.runner._side_thread = "too large" in event, steps.side_thread
+    if event == "shutdown before":
+        child.shutdown.request()
+    if "stuck" in event:
+        child.pool.give_up(child.order())
+
+    try:
+        result = child.runner.run()
+    except SystemExit as error:
+        result = f"at once with {error.code}"
+
+    assert (" ".join(type(report).__name__ for report in child.reports), result) == (reports, code)
+    swap = ["swap_threads"] * (event == "main thread")
+    served = ["connections.close_all", *swap, "side_thread.close"] if reports else []
+    assert [step[0] for step in steps.mock_calls] == ["make_names_absolute", *served]
+
+
+def test_each_outcome_of_a_batch_is_reported_with_its_follow_up(child):
+    awaited, taken_back, ended, unpicklable = (child.order() for _ in range(4))
+    ended.delivery.ending.follow_with(print)
+    unpicklable.delivery.ending.follow_with(lambda messages: None)
+    child.pool._finished += [
+        Settlement(awaited, Completion(), is_awaited=True),
+        unstarted(taken_back),
+    ]
+    child.pool._finished += [Settlement(m, Completion()) for m in (ended, unpicklable)]
+
+    child.runner._report_outcomes()
+
+    commit, *ends = child.reports
+    outcomes = [pickle.loads(end.outcome) for end in ends]
+    assert commit.token == awaited.lock_token
+    assert [(type(outcome).__name__, follow_up) for outcome, follow_up in outcomes] == [
+        ("Completion", print),
+        ("Abandonment", None),
+    ]

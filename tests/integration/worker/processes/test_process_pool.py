@@ -3,6 +3,7 @@
 import pickle
 from contextlib import ExitStack
 from functools import partial
+from queue import SimpleQueue
 
 import pytest
 from django.db.models.signals import post_init
@@ -19,6 +20,7 @@ from django_mqlite.worker.claiming.poison_messages import DEATHS
 from django_mqlite.worker.processes import protocol, supervisor
 from django_mqlite.worker.processes.child import Child
 from tests.support.operations import claim_ids, overwrite, row_of, state_of
+from tests.support.waiting import wait_until
 
 from .fake_children import Worker
 
@@ -80,13 +82,89 @@ def test_slot_is_busy_until_the_receivers_return(make_worker):
 
 
 def test_waiting_message_gets_the_next_free_slot(worker):
-    first, second = start(worker), worker.claim()
-    assert started_ids(worker) == [first.pk]
+    first = start(worker)
+    assert not worker.was_supervisor_woken()
+    second = worker.claim()
+    assert (started_ids(worker), worker.pool.free) == ([first.pk], 0)
+    assert worker.was_supervisor_woken()  # it may have to start a child
 
     end(worker, first)
     worker.wait(0)
 
-    assert started_ids(worker) == [second.pk]
+    assert (started_ids(worker), worker.was_supervisor_woken()) == ([second.pk], False)
+
+
+def test_end_in_a_retiring_child_wakes_the_supervisor(worker):
+    message = start(worker)
+    worker.report(0, protocol.Retiring(is_stuck=False))
+    end(worker, message)
+    worker.was_supervisor_woken()
+
+    worker.pool.take_finished()
+
+    assert worker.was_supervisor_woken()
+
+
+def test_large_order_is_sent_in_parts_by_the_supervisor(worker):
+    Message.objects.enqueue("jobs", bytes(1_000_000), priority=1)
+    message, received, parent = worker.claim(), [], worker.pool.supervisor
+    assert worker.was_supervisor_woken()
+
+    parent.poll()
+    while len(received) < 2:
+        received += worker.channels[0].receive()
+        parent._read(0)
+
+    assert (received[1].message["body"], parent._selector.select(0)) == (message.body, [])
+
+
+@pytest.mark.parametrize("is_lent", [False, True])
+def test_receivers_of_a_retiring_child_are_awaited(worker, is_lent):
+    end(worker, message := start(worker), has_receivers=True)
+    worker.report(0, protocol.Retiring(is_stuck=False))
+
+    if is_lent:
+        worker.pool.lend_slot(message)
+
+    assert worker.pool.in_receivers() == ([] if is_lent else [message])
+    assert worker.pool.has_receivers != is_lent
+
+
+def test_receivers_use_up_the_threads_of_their_queue(make_worker):
+    worker = make_worker(threads=3, queue_threads={"jobs": 1})
+    end(worker, first := start(worker), has_receivers=True)
+    worker.wait(0)
+    assert worker.pool.by_process == [[first]]
+
+    worker.claim()
+
+    assert started_ids(worker) == [first.pk]
+
+
+@pytest.mark.parametrize(
+    ("threads", "has_prefetched", "wakes"), [(1, True, False), (2, True, True), (1, False, True)]
+)
+def test_end_of_receivers_does_not_split_a_batch(make_worker, threads, has_prefetched, wakes):
+    worker = make_worker(threads=threads)
+    (child,), _ = worker.pool.supervisor.children, start(worker)
+    child.receivers["token"] = Message()
+    worker.pool.prefetch.messages += [Message()] * has_prefetched
+    worker.wakeups.clear()
+
+    worker.report(0, protocol.SignalsSent("token"))
+
+    assert bool(worker.wakeups) == wakes
+
+
+def test_lost_lease_gives_back_only_its_waiting_message(worker):
+    first, second, third = start(worker), worker.claim(), worker.claim()
+
+    for _ in range(2):
+        worker.pool.end_lease(second, discarded=False)
+    end(worker, first)
+    worker.wait(0)
+
+    assert (started_ids(worker), worker.pool.running) == ([first.pk, third.pk], [third])
 
 
 def test_slot_is_lent_only_while_the_settle_is_postponed(worker):
@@ -121,7 +199,8 @@ def test_death_before_the_start_refunds_the_attempt_and_token(
     child.process.exitcode, child.killed = -9, killed
     worker.wait(1)
 
-    assert state_of(message) != "locked"
+    assert state_of(message) == ("active" if attempts else "scheduled")
+    assert not killed or killed in str(row_of(message)["errors"])
     assert (row_of(message)["delivery_count"], message.delivery.has_ended) == (attempts, True)
     assert sum(len(death.runs) for death in worker.pool.supervisor.deaths) == has_started
     assert len(claim_ids("jobs")) == 2 - attempts
@@ -180,6 +259,7 @@ def test_unreadable_message_fails_without_reaching_a_child(worker):
     worker.wait(0)
 
     assert (started_ids(worker), state_of(message)) == ([], "scheduled")
+    assert message.delivery.has_ended
     assert "in a receiver" in str(row_of(message)["errors"])
 
 
@@ -220,8 +300,8 @@ def test_dead_letter_is_reported_by_its_child_or_else_here(transactional_db, wor
     if child == "gone":
         worker.pool.supervisor.children[0].channel.send = lambda order: False
 
-    def receive(reason, **_):
-        reasons.append(reason)
+    def receive(reason, using, **_):
+        reasons.append((reason, using))
 
     message_dead_lettered.connect(receive)
     try:
@@ -229,7 +309,7 @@ def test_dead_letter_is_reported_by_its_child_or_else_here(transactional_db, wor
     finally:
         message_dead_lettered.disconnect(receive)
 
-    assert reasons == ([] if child == "running" else ["Shut"])
+    assert reasons == ([] if child == "running" else [("Shut", "default")])
     if child != "gone":
         (answer,) = orders(worker, protocol.Written)
         assert answer.dead_letter == (None if reasons else ("Shut", "for good"))
@@ -363,6 +443,59 @@ def test_message_runs_alone_after_two_crashes(make_worker, threads, index):
     last = worker.pool.supervisor.children[-1]
     assert (last.index, last.load, last.is_retiring) == (index, [message], index == 1)
     assert (worker.pool.free, worker.pool.by_process) == (threads - 1, [[message]])
+    assert worker.pool.waiting_poison_candidates == 0
+
+
+def test_each_poison_candidate_gets_a_child_that_takes_nothing_else(make_worker):
+    worker = make_worker(threads=4)
+    overwrite(Message.objects.all(), delivery_count=2, errors=[{"class": DEATHS[0]}] * 2)
+    messages = [worker.claim() for _ in range(2)]
+    worker.wait(1, responsive=[0])
+    worker.pool.end_lease(messages.pop(), discarded=True)
+
+    for index in (1, 2):
+        worker.report(index, protocol.Ready())
+
+    children = worker.pool.supervisor.children
+    assert [(child.load, child.free) for child in children] == [([], 4), (messages, 0), ([], 1)]
+    assert (worker.pool.free, len(worker.pool.by_process)) == (3, 1)
+
+
+@pytest.mark.parametrize("fault", ["unreadable", "dead child"])
+def test_prefetched_message_that_cannot_be_passed_on_is_not_lost(make_worker, fault):
+    worker = make_worker(children=2)
+    first, (second,) = start(worker), Message.objects.claim("jobs")
+    worker.pool.prefetch.record_full_claim([second], wanted=1)
+    dead, alive = worker.pool.supervisor.children
+    if fault == "unreadable":
+        second.delivery.claim.read_error = LookupError()
+    else:
+        dead.channel.send = lambda order: False
+
+    end(worker, first)
+    worker.wait(0)
+
+    expected = ("scheduled", []) if fault == "unreadable" else ("locked", [second])
+    assert (state_of(second), alive.load, dead.load) == (*expected, [])
+
+
+def test_last_crash_is_reported_in_the_main_process(transactional_db, worker):
+    Queue.objects.configure("jobs", max_delivery_count=1)
+    message, reports = start(worker), SimpleQueue()
+    worker.pool.supervisor.children[0].process.exitcode = -9
+
+    def receive(using, **_):
+        reports.put(using)
+
+    message_dead_lettered.connect(receive)
+    try:
+        worker.wait(1)
+        wait_until(lambda: not worker.pool.has_receivers, "the receivers")
+    finally:
+        message_dead_lettered.disconnect(receive)
+
+    assert (state_of(message), reports.get_nowait()) == ("dead_lettered", "default")
+    assert (reports.empty(), worker.pool.may_have_enqueued) == (True, True)
 
 
 def test_stacks_are_those_of_running_messages_in_any_child(make_worker):

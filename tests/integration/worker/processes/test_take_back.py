@@ -29,6 +29,7 @@ def worker(queue, monkeypatch):
         pytest.param(4, [], [False], id="all children are slow"),
         pytest.param(2, [1], [True, False], id="a busy child responds"),
         pytest.param(5, [], [True, False], id="only another worker could help"),
+        pytest.param(6, [], [True, False], id="longer silence"),
         pytest.param(30, [], [True, True], id="long silence"),
     ],
 )
@@ -71,7 +72,7 @@ def test_late_child_retires_only_if_it_runs_its_last_message(worker, responsive)
     worker.wait(2, responsive=responsive)
 
     assert worker.is_taken_back(message) == bool(responsive)
-    assert first.is_retiring == (not responsive)
+    assert (first.is_retiring, first.messages_left) == (not responsive, len(responsive))
 
 
 @pytest.mark.parametrize("is_stopped", [False, True], ids=["hung", "frozen"])

@@ -9,12 +9,13 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError, connection, connections
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.exceptions import Discarded, LockLost
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.store import for_connection
 from django_mqlite.worker.running import lease_renewal
 from django_mqlite.worker.running.lease_renewal import (
     MAX_CHECK_INTERVAL,
@@ -29,7 +30,6 @@ from tests.support.operations import (
     claim_as_worker,
     claim_ids,
     enqueue_and_claim,
-    poll_until_idle,
     reap,
     row_of,
     state_of,
@@ -455,9 +455,11 @@ def test_group_of_a_discarded_handler_waits_while_its_code_runs(renewer, running
     running += claim_as_worker(queue)
     Message.objects.discard(running[0].pk)
 
-    for _ in range(20):
-        clock.advance(10)
+    seconds_left = []
+    for _ in range(9):
+        clock.advance(5)
         renewer.poll()
-    poll_until_idle("default")
+        (cancellation,) = for_connection(connections["default"]).cancellations.stored()
+        seconds_left.append((cancellation.until - clock.ms) / 1_000)
 
-    assert claim_ids(queue) == []
+    assert (seconds_left, claim_ids(queue)) == ([30, 25, 30, 25, 30, 25, 30, 25, 30], [])
