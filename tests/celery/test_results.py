@@ -61,6 +61,7 @@ def test_unusable_meta_does_not_fail_the_task(app, task, settings, meta, caplog)
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+@pytest.mark.sample
 def test_refused_state_does_not_fail_the_task(task, block, caplog):
     @task(bind=True)
     def work(self):

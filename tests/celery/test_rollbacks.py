@@ -53,6 +53,7 @@ def test_call_is_stored_once_however_its_blocks_end(alert, where, outer, inner):
 
 
 @everywhere
+@pytest.mark.sample
 def test_call_in_a_failed_transaction_is_stored_after_the_rollback(alert, where):
     with transaction.atomic():
         with pytest.raises(DatabaseError), connection.cursor() as cursor:

@@ -123,6 +123,7 @@ MANY_STEPS = """
 """
 
 
+@pytest.mark.sample
 def test_queries_use_the_index_of_waiting_runs(runs, viewer):
     with CaptureQueriesContext(connection) as queries:
         health("default")

@@ -9,6 +9,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.mark.parametrize("earlier_steps", [0, 30])
+@pytest.mark.sample
 def test_statements_of_a_call(make_worker, earlier_steps):  # noqa: F811
     def steps(flow):
         for number in range(earlier_steps):

@@ -212,6 +212,7 @@ def run_sweeps(clock):
 
 
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.sample
 def test_only_a_worker_decodes(ids, decoded, admin_client, clock, tmp_path, monkeypatch):
     monkeypatch.setattr(SLEEP, Mock(side_effect=KeyboardInterrupt))
     monkeypatch.setattr(type(Message.objects), "newest_id", lambda self: 0)  # tail shows all

@@ -94,6 +94,7 @@ def test_taken_name_is_refused_by_the_form(editor, key):
     assert AccessKey.objects.count() == 1
 
 
+@pytest.mark.sample
 def test_selected_keys_are_revoked(editor, key):
     response = editor.post(LIST, selection("revoke", key), follow=True)
 

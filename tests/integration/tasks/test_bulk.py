@@ -80,6 +80,7 @@ def test_invalid_call_stores_none_of_the_others(tasks_queue, call, error):
     assert not Message.objects.exists()
 
 
+@pytest.mark.sample
 def test_calls_are_unique_and_deduplicated_as_single_ones(unique_queue):
     unique = calls.report.enqueue(7)
     once = calls.note.using(message_id="once")

@@ -68,6 +68,7 @@ def _any_length(request, monkeypatch):
 
 
 @pytest.mark.usefixtures("_any_length")
+@pytest.mark.sample
 def test_search_finds_tasks_by_name_newest_first():
     ids = [stored(path) for path in (MAIL, OTHER_MAIL) * 3]
     plain, _ = store_lookalikes()
@@ -193,6 +194,7 @@ def test_unclear_task_changes_nothing(operation, known):
 @pytest.mark.parametrize("is_analyzed", [False, True])
 @pytest.mark.not_on_libsql("counts SQLite's steps")
 @pytest.mark.usefixtures("new_tables")
+@pytest.mark.sample
 def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
     # The limits shrink with the table, which a planner would otherwise rightly scan.
     monkeypatch.setattr("django_mqlite.store.lookup.SAMPLE", 20)

@@ -39,6 +39,7 @@ def either_kind_of_test(monkeypatch):
 
 @pytest.mark.usefixtures("either_kind_of_test")
 @pytest.mark.parametrize("has_fake_clock", [False, True])
+@pytest.mark.sample
 def test_wait_runs_the_task_and_its_retries(wait, has_fake_clock, request):
     if has_fake_clock:
         request.getfixturevalue("clock")

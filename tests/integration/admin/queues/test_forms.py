@@ -232,6 +232,7 @@ def test_subscription_is_added_with_its_queue(editor, db):
     assert LogEntry.objects.get().get_change_message() == f"Filter: {PLACED}"
 
 
+@pytest.mark.sample
 def test_subscription_form_changes_only_the_filter(editor, subscription):
     editor.post(STOCK, {"filter": "", "topic": "other"})
 

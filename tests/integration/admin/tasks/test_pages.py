@@ -95,6 +95,7 @@ def two_runs(clock):
     return failed
 
 
+@pytest.mark.sample
 def test_planted_slow_task_is_one_click_from_the_overview(reader, clock):
     for task in SIX_TASKS:
         record(task, [(ago, 20, False) for ago in range(1, 100)])
@@ -143,6 +144,7 @@ def test_user_without_permission_gets_a_count_and_no_page(viewer):
     assert [viewer.get(url).status_code for url in (TASKS, page_of(PLANTED))] == [403, 403]
 
 
+@pytest.mark.sample
 def test_list_is_filtered_by_name_and_period(reader):
     record("shop.mail", [(300, 20, False), (1, 20, False)])
     record("shop.index", [(1, 20, False)])

@@ -145,6 +145,9 @@ def test_overrun_fails_once_and_its_retry_waits_for_the_code(start_one, pool, cl
     assert answers == ([] if is_killed else [WriteResult(False)])
 
 
+fakes_a_lock = pytest.mark.sqlite_only("PostgreSQL's settles see only real locks: see tests/store")
+
+
 @pytest.fixture
 def locked(make_consumer, queue, pool, monkeypatch):
     """Two running messages. The store reports the groups of `ids` as held, as on PostgreSQL."""
@@ -155,6 +158,7 @@ def locked(make_consumer, queue, pool, monkeypatch):
     return SimpleNamespace(ids=ids, consumer=consumer, messages=pool.running)
 
 
+@fakes_a_lock
 def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, clock):
     waits, lent = [], []
     pool.lend_slot = lent.append
@@ -174,6 +178,7 @@ def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, c
     assert locked.consumer.settles.messages() == []
 
 
+@fakes_a_lock
 def test_postponed_outcomes_get_a_last_try_at_the_exit(locked, pool, caplog):
     for message in locked.messages:
         pool.end(message)
@@ -186,6 +191,7 @@ def test_postponed_outcomes_get_a_last_try_at_the_exit(locked, pool, caplog):
     assert caplog.text.count("was not stored") == 1
 
 
+@fakes_a_lock
 def test_postponed_continuation_keeps_its_slot(locked, pool):
     pool._report(Settlement(locked.messages[0], Continuation()))
     pool.end(locked.messages[1])
@@ -198,6 +204,7 @@ def test_postponed_continuation_keeps_its_slot(locked, pool):
     assert pool.running == [first]
 
 
+@fakes_a_lock
 def test_awaited_completion_is_refused_instead_of_postponed(locked, pool, caplog):
     answers = []
     pool._report(
@@ -210,6 +217,7 @@ def test_awaited_completion_is_refused_instead_of_postponed(locked, pool, caplog
     assert "was taken" not in caplog.text
 
 
+@fakes_a_lock
 def test_burst_waits_for_a_postponed_outcome(locked, make_consumer, pool, run):
     for message in locked.messages:
         pool.end(message)
