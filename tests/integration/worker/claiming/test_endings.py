@@ -1,10 +1,13 @@
 """A worker stores the right outcome at a shutdown, after an overrun, and behind a locked group."""
 # ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
 
+import math
+from contextlib import nullcontext
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
-from django.db import connection
+from django.db import OperationalError, connection
 
 from django_mqlite.message import new_message
 from django_mqlite.models import Message
@@ -12,6 +15,7 @@ from django_mqlite.queue.delivery.settle import Settlement, WriteResult
 from django_mqlite.store import for_connection
 from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.types import Completion
+from django_mqlite.worker import database_errors
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims
@@ -161,6 +165,7 @@ def locked(make_consumer, queue, pool, monkeypatch):
 @fakes_a_lock
 def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, clock):
     waits, lent = [], []
+    locked.consumer._waits.wakeup = SimpleNamespace(poll_interval=9)
     pool.lend_slot = lent.append
     for message in locked.messages:
         pool.end(message)
@@ -169,7 +174,7 @@ def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, c
     locked.ids.clear()
     locked.consumer.poll()
     assert locked.consumer.settles.messages() == lent == locked.messages
-    assert waits[1] <= 0.75
+    assert waits == [1, 0.75]
 
     clock.advance(0.5)
     locked.consumer.poll()
@@ -335,3 +340,109 @@ def test_exit_frees_the_retry_of_an_overrun(make_consumer, queue, pool, clock):
     clock.advance(10)
     activate()
     assert claim_ids("jobs") == [blocked.pk]
+
+
+@pytest.mark.parametrize(
+    ("work", "gives_up_on"),
+    [
+        ("", ["sqlite", "postgresql"]),
+        ("running", []),
+        ("finished", []),
+        ("lost claim", ["sqlite"]),
+        ("running, stuck", ["sqlite"]),  # only an exit frees the lock that it may hold
+        ("running, stuck, in a transaction", []),
+    ],
+)
+def test_worker_gives_up_on_its_database_only_without_work(
+    make_consumer, queue, pool, clock, monkeypatch, work, gives_up_on
+):
+    enqueue(queue, int("running" in work or work == "finished"))
+    monkeypatch.setattr(database_errors, "time", consumer_module.time)
+    (consumer := make_consumer()).poll()
+    if work == "finished":
+        pool.end(*pool.running)
+    if work == "lost claim":
+        consumer.settles.lost_claims.add("secret")
+    monkeypatch.setattr(FakePool, "is_retiring", "stuck" in work)
+    monkeypatch.setattr(consumer_module, "has_open_transaction", lambda: "transaction" in work)
+    monkeypatch.setattr(consumer, "_recover_lost_claims", Mock(side_effect=OperationalError))
+    consumer.poll()
+    clock.advance(61)
+
+    with pytest.raises(OperationalError) if connection.vendor in gives_up_on else nullcontext():
+        assert consumer.poll() > 0
+
+
+@pytest.mark.parametrize("write", ["nothing", "claim", "settle", "heartbeat"])
+def test_only_a_write_ends_an_outage(make_consumer, queue, pool, caplog, write):
+    caplog.set_level("INFO", "django_mqlite.worker")
+    entry = Mock(observer=None, **{"refresh.return_value": write == "heartbeat"})
+    enqueue(queue, int(write == "settle"))
+    (consumer := make_consumer(entry=entry)).poll()
+    with patch.object(consumer, "_recover_lost_claims", side_effect=OperationalError):
+        consumer.poll()
+    enqueue(queue, int(write == "claim"))
+    consumer._queues.expect_messages()
+    for message in pool.running:
+        pool.end(message)
+
+    consumer.poll()
+
+    assert ("available again" in caplog.text) == (write != "nothing")
+    assert (entry.record_error.call_count, entry.refresh.call_args.kwargs["with_checks"]) == (
+        1,
+        True,
+    )
+
+
+def test_worker_on_a_copy_settles_but_neither_claims_nor_sweeps(start_one, pool, monkeypatch):
+    consumer, message = start_one(reaper=True)
+    monkeypatch.setattr(consumer._check, "finds_copy", lambda: True)
+    enqueue("jobs", 1)
+    consumer._queues.expect_messages()
+    pool.end(message)
+
+    consumer.poll()
+
+    assert (state_of(message), pool.running, consumer._sweeps.reaper) == ("gone", [], None)
+
+
+@pytest.mark.parametrize(
+    ("options", "count", "text"),
+    [
+        ({"max_messages": 1}, 1, "for 1 running attempt\n"),
+        ({"max_messages": 2}, 2, "for 2 running attempts\n"),
+        ({"burst": True}, 1, ""),
+    ],
+)
+def test_worker_ends_with_its_last_handler(
+    make_consumer, queue, pool, run, caplog, options, count, text
+):
+    caplog.set_level("INFO", "django_mqlite.worker")
+    messages, consumer = enqueue(queue, count), make_consumer(**options)
+
+    seconds = run(consumer, {3: lambda: [pool.end(message) for message in pool.running]})
+
+    assert (3 <= seconds <= 4, consumer.has_retired) == (True, False)
+    assert list(map(state_of, messages)) == ["gone"] * count
+    assert (text in caplog.text, "no new work" in caplog.text) == (True, bool(text))
+
+
+def test_stuck_message_is_released_without_a_wait(start_one, shutdown, run, monkeypatch):
+    consumer, message = start_one()
+    monkeypatch.setattr(FakePool, "awaited", [])
+    shutdown.request()
+
+    assert (run(consumer, {}), state_of(message)) == (0, "active")
+
+
+@pytest.mark.parametrize("state", ["running", "unsettled"])
+def test_poison_candidate_is_not_recalled_beside_other_work(start_one, pool, state):
+    consumer, message = start_one()
+    consumer._poison._waiting, consumer._poison._until = [Message(id=99)], math.inf
+    if state == "unsettled":
+        pool.end(message)
+
+    consumer.poll()
+
+    assert consumer._poison.are_waiting

@@ -47,6 +47,10 @@ EVENTS = {
     "discard": lambda worker: worker.pool.end_lease(worker.pool.running[0], discarded=True),
     "release": lambda worker: worker.pool.end_lease(worker.pool.running[0], discarded=False),
     "end": lambda worker: (end(worker, worker.pool.running[0]), worker.wait(0)),
+    "receivers": lambda worker: (
+        end(worker, worker.pool.running[0], has_receivers=True),
+        worker.wait(0),
+    ),
     "shutdown": lambda worker: worker.shutdown.request(),
     "close": close,
     "disconnect": disconnect,
@@ -83,6 +87,7 @@ def after(events, worker):
         ("start shutdown", 14, TOO_LATE),
         ("start close", 0, TOO_LATE),
         ("close", EXIT_TIMEOUT + 3, TOO_LATE),
+        ("start receivers close", EXIT_TIMEOUT + 3, TOO_LATE),
         ("unready close", 2, TOO_LATE),
         ("leave", EXIT_TIMEOUT + 3, TOO_LATE),
         ("leave disconnect", 3, TOO_LATE),
@@ -99,15 +104,20 @@ def test_child_is_killed_at_its_limit(make_worker, monkeypatch, clock, events, s
         clock.advance(0.5)
 
     assert (worker.now - started_at if child.killed else None, child.killed) == (seconds, reason)
+    assert worker.pool.supervisor._reason_to_kill(child, worker.now + 0.25) == reason
 
 
-def test_stall_of_the_supervisor_postpones_a_kill(worker, monkeypatch):
+@pytest.mark.parametrize("stall", [0.5, 50])
+@pytest.mark.parametrize(("events", "seconds"), [("disconnect", 2), ("", 29)])
+def test_stall_of_the_supervisor_postpones_a_kill(worker, monkeypatch, events, seconds, stall):
     kills = []
     monkeypatch.setattr(Child, "kill", lambda *_: kills.append(worker.now))
-    after("disconnect", worker)
+    worker.wait(7, responsive=[0])
+    after(events, worker)
+    worker.wait(2)
 
-    worker.now += 50
-    worker.wait(4)
+    worker.now += stall
+    worker.wait(seconds)
 
     assert kills == [worker.now]
 
@@ -120,6 +130,8 @@ def test_stall_of_the_supervisor_postpones_a_kill(worker, monkeypatch):
         ("leave", 1, "ERROR", False, None),
         ("", 0, "ERROR", True, None),
         ("shutdown", 0, "INFO", False, None),
+        ("start receivers shutdown", 0, "INFO", False, None),
+        ("start receivers", -9, "ERROR", True, None),
         ("unready", 1, "ERROR", False, None),
         ("unready kill", -9, "INFO", False, None),
         ("start", -9, "ERROR", True, 1),
@@ -138,8 +150,10 @@ def test_exit_is_judged_by_its_cause(
     parent, child, running = worker.pool.supervisor, after(events, worker), worker.pool.running
 
     child.process.exitcode = code
+    worker.wakeups.clear()
     worker.wait(1)
 
+    assert worker.wakeups
     logged = [r.levelname for r in caplog.records if r.message.startswith("worker process")]
     assert (logged, parent.has_crashes) == ([level], level == "ERROR")
     assert (f"with code {code}" in caplog.text) == (code != UNKNOWN_CODE)
@@ -185,10 +199,12 @@ def test_death_records_the_memory_and_kills_the_orphans(make_worker, monkeypatch
 )
 def test_replacement_gets_the_slots_that_are_left(make_worker, options, events, free):
     worker = make_worker(**options)
+    worker.wakeups.clear()
     after(events, worker)
 
     worker.wait(2)
 
+    assert bool(worker.wakeups) == (events != "close")
     ends = [type(order).__name__ for order in orders(worker, protocol.Stop | protocol.Exit)]
     assert ends == (["Stop", "Exit"] if events == "shutdown" else ["Exit"])
     assert [child.index for child in worker.pool.supervisor.children] == ([0, 0] if free else [0])
@@ -222,6 +238,7 @@ def test_worker_gives_up_if_no_child_can_start(make_worker, monkeypatch, burst, 
         worker.wait(1)
 
     assert len(starts) == attempts
+    assert set(starts) <= set(worker.wakeups)
     assert (worker.pool.supervisor.has_crashes, worker.shutdown.failed) == (burst, not burst)
 
 
@@ -321,3 +338,63 @@ def test_only_a_routine_replacement_is_logged_quietly(make_worker, caplog, event
 
     (setup,) = worker.channels[1].receive()
     assert (caplog.records[-1].levelno, setup.start_log_level) == (level, level)
+
+
+def test_failed_starts_end_the_worker_only_after_its_work(make_worker, monkeypatch):
+    worker = make_worker(children=2)
+    parent = worker.pool.supervisor
+    after("start", worker)
+    parent._failures = 11
+    worker.wait(1, responsive=[0, 1])
+    assert not worker.shutdown.requested
+
+    after("end", worker)
+    worker.wait(1)
+
+    assert worker.shutdown.failed
+
+
+def test_delay_is_reset_only_when_all_children_are_ready(make_worker):
+    worker = make_worker(children=3)
+    parent, failures = worker.pool.supervisor, []
+    parent._failures = 4
+    for child in parent.children[:2]:
+        child.is_ready = False
+
+    for index in (0, 1):
+        worker.report(index, protocol.Ready())
+        failures.append(parent._failures)
+
+    assert failures == [4, 0]
+
+
+@pytest.mark.parametrize(("events", "indexes"), [("", [0]), ("shutdown", [0, 1])])
+def test_burst_drops_only_the_child_that_failed_to_start(make_worker, events, indexes):
+    worker = make_worker(children=2, burst=True)
+    parent = worker.pool.supervisor
+    after(events, worker)
+    parent.children[1].is_ready, parent.children[1].process.exitcode = False, 1
+
+    worker.wait(1)
+
+    assert (sorted(parent._indexes), parent.has_crashes) == (indexes, not events)
+
+
+def test_supervisor_sleeps_until_its_next_check_and_closes_its_sockets(worker, monkeypatch):
+    def read(seconds):
+        waits.append(seconds)
+        worker.now += min(seconds, 0.125) if seconds > 0 else 0
+        if len(waits) == 4:
+            parent.children.pop().close()
+            close(worker)
+
+    parent, waits, checks = worker.pool.supervisor, [], []
+    parent._check_at = worker.now + 0.25
+    monkeypatch.setattr(parent, "_read", read)
+    monkeypatch.setattr(parent, "poll", lambda: checks.append(len(waits)) or 0.25)
+    monkeypatch.setattr(parent._thread, "join", parent._run)
+
+    parent.close()
+
+    assert (waits, checks) == ([0.25, 0.125, 0.25, 0.125], [2, 4])
+    assert (parent._wakeup.fileno(), parent._waker.fileno()) == (-1, -1)

@@ -29,7 +29,6 @@ def worker(queue, monkeypatch):
         pytest.param(4, [], [False], id="all children are slow"),
         pytest.param(2, [1], [True, False], id="a busy child responds"),
         pytest.param(5, [], [True, False], id="only another worker could help"),
-        pytest.param(6, [], [True, False], id="longer silence"),
         pytest.param(30, [], [True, True], id="long silence"),
     ],
 )
@@ -135,3 +134,34 @@ def test_child_with_no_other_slot_loses_its_message_to_an_idle_one(worker):
         worker.wait(2, responsive=[1])
 
         assert worker.is_taken_back(message)
+
+
+@pytest.mark.parametrize(
+    ("event", "expected"),
+    [
+        ("late child retires", [True]),
+        ("other child retires", [False]),
+        ("receivers", [True, False]),
+    ],
+)
+def test_only_an_accepting_child_without_receivers_is_idle(worker, event, expected):
+    late, other = worker.pool.supervisor.children
+    other.receivers = {"token": Message()} if event == "receivers" else {}
+
+    for is_taken_back in expected:
+        message = worker.claim()
+        late.is_retiring, other.is_retiring = event.startswith("late"), event.startswith("other")
+        worker.wait(2, responsive=[1])
+
+        assert worker.is_taken_back(message) == is_taken_back
+
+
+def test_silence_counts_between_two_checks(worker):
+    worker.occupy_children()
+    worker.now += 0.5
+    message = worker.claim()
+    worker.pool.supervisor.poll()
+
+    worker.wait(5)
+
+    assert worker.is_taken_back(message)
