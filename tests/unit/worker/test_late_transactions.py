@@ -35,7 +35,8 @@ def scene(monkeypatch):
     return scene
 
 
-def test_transactions_are_rolled_back_once_at_the_timeout(scene):
+@pytest.mark.parametrize("left", [0, -0.5])
+def test_transactions_are_rolled_back_once_at_the_timeout(scene, left):
     def seconds_left(timeout):
         scene.checks.append(timeout)
         return scene.left
@@ -53,7 +54,7 @@ def test_transactions_are_rolled_back_once_at_the_timeout(scene):
         wait_for_checks()
         assert scene.aborted == []
 
-        scene.left = 0
+        scene.left = left
         wait_for_checks()
         wait_until(lambda: len(scene.aborted) >= 3, "the rollbacks")
 

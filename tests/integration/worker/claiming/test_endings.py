@@ -3,12 +3,15 @@
 
 import math
 from contextlib import nullcontext
+from datetime import timedelta
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
 import pytest
 from django.db import OperationalError, connection
 
+from django_mqlite.handlers.retries import NOT_RETRIED
+from django_mqlite.managers import MessageManager
 from django_mqlite.message import new_message
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import Settlement, WriteResult
@@ -18,8 +21,8 @@ from django_mqlite.types import Completion
 from django_mqlite.worker import database_errors
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
-from django_mqlite.worker.claiming import lost_claims
-from django_mqlite.worker.running.pool import Unfinished
+from django_mqlite.worker.claiming import lost_claims, pending_settles
+from django_mqlite.worker.running.pool import Unfinished, unstarted
 from tests.support.operations import activate, claim_as_worker, claim_ids, reap, row_of, state_of
 
 from .test_consumer import FakePool, enqueue, make_consumer, pool, shutdown, start_one  # noqa: F401
@@ -176,7 +179,7 @@ def test_postponed_outcomes_are_retried_a_second_after_the_first(locked, pool, c
     assert locked.consumer.settles.messages() == lent == locked.messages
     assert waits == [1, 0.75]
 
-    clock.advance(0.5)
+    clock.advance(0.625)
     locked.consumer.poll()
 
     assert list(map(state_of, locked.messages)) == ["gone", "gone"]
@@ -298,6 +301,8 @@ def test_refused_successor_fails_only_its_own_message(
     assert (state_of(first), state_of(second)) == (state, "gone")
     assert pool.running == ([first, third] if is_awaited else [third, fourth])
     assert ("missing" in str(row_of(first)["dead_letter_description"])) != is_awaited
+    assert row_of(first)["dead_letter_reason"] == (None if is_awaited else NOT_RETRIED)
+    assert not consumer.settles.lost_claims.are_unchecked
 
 
 @pytest.mark.parametrize(
@@ -446,3 +451,109 @@ def test_poison_candidate_is_not_recalled_beside_other_work(start_one, pool, sta
     consumer.poll()
 
     assert consumer._poison.are_waiting
+
+
+def test_entry_follows_the_work_of_its_worker(start_one, pool, shutdown, run, clock, monkeypatch):
+    entry = Mock(observer=None)
+    consumer, message = start_one(entry=entry, reaper=True, max_messages=1)
+    message.delivery.start(1_000)
+    clock.advance(7)
+    pool.overruns.append(message)
+    monkeypatch.setattr(FakePool, "awaited", [])
+    consumer.poll()
+    consumer.poll()
+
+    assert entry.refresh.call_args.kwargs["in_flight"] == 1
+    entry.set_timed_out.assert_called_with((message.pk,))
+    entry.count_receivers.assert_called_with(pool.in_receivers)
+    assert consumer.settles.tokens() == {message.claimed_token}
+
+
+@pytest.mark.parametrize(
+    ("ending", "counted", "unknown"),
+    [("done", 1, 0), ("awaited", 0, 0), ("given back", 0, 0), ("unknown task", 0, 1)],
+)
+def test_observer_learns_of_each_stored_outcome_once(start_one, pool, ending, counted, unknown):
+    observer = Mock()
+    consumer, message = start_one(entry=Mock(observer=observer))
+    if ending == "unknown task":
+        message.delivery.ending.postpone(5_000)
+        pool.end(message, LookupError())
+    elif ending == "given back":
+        pool._report(unstarted(message))
+    else:
+        pool._report(Settlement(message, Completion(), is_awaited=ending == "awaited"))
+
+    consumer.poll()
+
+    assert observer.delivery_ended.call_count == counted
+    assert observer.unknown_task_postponed.call_count == unknown
+
+
+def test_database_error_brings_the_checks_forward(start_one):
+    consumer, _ = start_one(reaper=True)
+
+    with patch.object(consumer, "_recover_lost_claims", side_effect=OperationalError):
+        consumer.poll()
+
+    assert consumer._check._due_at == 0
+    assert consumer._sweeps.due_at <= consumer_module.time.monotonic() + 1 / 16
+
+
+@pytest.mark.parametrize("source", ["receiver", "app"])
+def test_burst_looks_again_after_something_may_have_enqueued(
+    make_consumer, queue, pool, monkeypatch, source
+):
+    def sweep(using, limit):
+        return source == "app" and not Message.objects.exists() and enqueue(queue, 1)
+
+    apps = {"idle": Mock(sweep=lambda *_, **__: False), "busy": Mock(sweep=sweep)}
+    monkeypatch.setattr(consumer_module, "optional_apps", lambda: apps)
+    consumer = make_consumer(burst=True)
+    pool.may_have_enqueued = source == "receiver"
+
+    consumer.poll()
+
+    assert (consumer._done, pool.may_have_enqueued) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "timeouts"),
+    [
+        ("", []),
+        ("repeated", [()]),
+        ("continuation", [()]),
+        ("first, repeated continuation", [(0.05,)]),
+    ],
+)
+def test_only_a_repeated_continuation_waits_very_briefly(monkeypatch, outcomes, timeouts):
+    seen = []
+    monkeypatch.setattr(pending_settles, "short_lock_waits", lambda _, *args: seen.append(args))
+    settlements = [
+        Settlement(
+            Message(),
+            Continuation() if "continuation" in kind else Completion(),
+            skips_row_in_use="repeated" in kind,
+        )
+        for kind in filter(None, outcomes.split(", "))
+    ]
+
+    pending_settles._short_waits("default", settlements)
+
+    assert seen == timeouts
+
+
+@fakes_a_lock
+def test_settle_that_times_out_on_a_lock_keeps_its_lease(start_one, pool, clock, monkeypatch):
+    consumer, message = start_one()
+    pool.end(message)
+    clock.advance(29)
+    monkeypatch.setattr(pending_settles, "concerns_some_rows", bool)
+    monkeypatch.setattr(pending_settles, "is_lock_conflict", bool)
+
+    with patch.object(MessageManager, "settle_and_claim", side_effect=OperationalError):
+        consumer.poll(claim=False)
+
+    (postponed,) = consumer.settles.postponed
+    assert (postponed.skips_row_in_use, state_of(message)) == (True, "locked")
+    assert row_of(message)["locked_until"] >= clock.now + timedelta(seconds=30)

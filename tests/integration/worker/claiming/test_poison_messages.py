@@ -10,6 +10,8 @@ from django_mqlite.worker.claiming import poison_messages
 from django_mqlite.worker.claiming.poison_messages import (
     MAX_WAIT,
     PoisonMessages,
+    crashed,
+    give_back,
     is_poison_candidate,
 )
 from django_mqlite.worker.upkeep.registry import release_all
@@ -54,6 +56,7 @@ def seconds(monkeypatch):
     [
         ("died", False),
         ("died died", True),
+        ("failed died died", True),
         ("expired died", True),
         ("died interrupted died", True),
         ("failed died", False),
@@ -81,8 +84,31 @@ def test_long_handler_delays_its_worker_only_for_a_limited_time(after, seconds):
     candidate, worker = after("died", "died"), PoisonMessages()
     assert worker.set_aside([candidate], is_busy=True) == [candidate]
 
-    seconds.at += MAX_WAIT
+    seconds.at += MAX_WAIT + 1
 
     assert not worker.blocks_claims(is_busy=True)
     assert worker.set_aside([candidate], is_busy=True) == []
     assert worker.set_aside([candidate], is_busy=True) == [candidate]
+
+
+def test_wait_counts_from_the_first_candidate(after, seconds):
+    first, second, worker = after("died", "died"), after("died", "died"), PoisonMessages()
+    for candidate in (first, second):
+        worker.set_aside([candidate], is_busy=True)
+        seconds.at += MAX_WAIT / 2
+
+    assert worker.next_candidate() is first
+    assert not worker.blocks_claims(is_busy=False)
+    assert worker.set_aside([second], is_busy=True) == [second]  # an idle wait was not in vain
+    assert give_back(second).outcome.delay_ms == 60_000
+
+
+@pytest.mark.parametrize(("ends", "delay_ms"), [("failed", 0), ("died", None)])
+def test_second_crash_in_a_row_gets_the_backoff(after, ends, delay_ms):
+    assert crashed(after(ends), "it exited").outcome.delay_ms == delay_ms
+
+
+def test_unreadable_message_is_no_poison_candidate(after):
+    (message := after("died", "died")).delivery.claim.mark_unreadable(LookupError())
+
+    assert not is_poison_candidate(message)

@@ -69,6 +69,8 @@ def test_refused_text_is_stored_as_ascii(three_ended):
         poll_until_idle(consumer)
 
     assert row_of(rejected)["dead_letter_description"] == r"Caf\xe9 \u201cclosed\u201d"
+    assert row_of(rejected)["dead_letter_reason"] == "Shut"
+    assert r"Caf\xe9" in row_of(rejected)["errors"][-1]["message"]
     assert [state_of(message) for message in others] == ["gone", "gone"]
 
 

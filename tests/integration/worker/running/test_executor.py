@@ -7,8 +7,10 @@ handler leaves open are in test_context.py.
 import asyncio
 import logging
 import sqlite3
-from contextlib import closing, suppress
+from concurrent.futures import Future
+from contextlib import closing, nullcontext, suppress
 from subprocess import CalledProcessError
+from threading import get_ident
 from types import SimpleNamespace
 from unittest import mock
 
@@ -20,8 +22,11 @@ from django_mqlite import LockLost, Reject
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.worker.running import cleanup
+from django_mqlite.worker.running import executor as executor_module
 from django_mqlite.worker.running.cancellation import Activity
+from django_mqlite.worker.running.context import DeliveryContexts
 from django_mqlite.worker.running.executor import Executor
+from django_mqlite.worker.running.interrupts import Interruption
 from django_mqlite.worker.shutdown import Shutdown
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of, plain_task
@@ -348,3 +353,78 @@ def test_transaction_that_a_receiver_leaves_open_is_rolled_back():
     Executor(handlers={}, using="default").send_signals(receive)
 
     assert (connection.in_atomic_block, was_done()) == (False, False)
+
+
+@pytest.mark.parametrize("flavour", ["plain", "async"])
+@pytest.mark.parametrize("error", [None, KeyError()], ids=["success", "failure"])
+def test_surroundings_learn_how_a_delivery_ended(message, monkeypatch, flavour, error):
+    steps = mock.Mock()
+    monkeypatch.setattr(executor_module, "delivery_span", lambda _: nullcontext(steps.end_span))
+    monkeypatch.setattr(executor_module, "mutable_values", lambda: "the scopes")
+    monkeypatch.setattr(DeliveryContexts, "leave", steps.leave)
+    function = function_of(flavour, mock.Mock(side_effect=error, return_value=None))
+
+    result = run_as_pool(Handler(queue="jobs", function=function), message)
+
+    assert steps.mock_calls == [mock.call.end_span(error), mock.call.leave(has_failed=bool(error))]
+    assert result.settlement().context == ("the scopes" if error else None)
+
+
+@pytest.mark.parametrize(
+    ("timeout_ms", "options", "has_activity"),
+    [(None, {}, False), (9_000, {}, True), (None, {"in_main_thread": True}, True)],
+)
+def test_handler_can_be_stopped_only_if_that_may_be_needed(
+    message, timeout_ms, options, has_activity
+):
+    def function(message):
+        seen.append((message.delivery.code.thread, message.delivery.code.activity is not None))
+
+    seen = []
+
+    run_as_pool(Handler(queue="jobs", function=function, timeout_ms=timeout_ms), message, **options)
+
+    assert seen == [(get_ident(), has_activity)]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "raised", "reported"),
+    [(3, Interruption, TimeoutError), (1, Interruption, Interruption), (3, KeyError, KeyError)],
+)
+def test_only_the_interruption_of_an_overdue_call_is_a_timeout(
+    message, clock, seconds, raised, reported
+):
+    def precondition():
+        clock.advance(seconds)
+        raise raised
+
+    handler = Handler(queue="jobs", function=print, precondition=precondition, timeout_ms=2_000)
+
+    with mock.patch.object(Activity, "call", lambda _, function, *args: function(*args)):
+        result = run_as_pool(handler, message)
+
+    assert (type(result.error), message.delivery.is_interruptible) == (reported, False)
+
+
+def test_failing_hook_neither_repeats_nor_times_an_atomic_handler(message):
+    def hook():
+        seen.append((message.delivery.is_settled, message.delivery.own_queries))
+        raise KeyError
+
+    seen = []
+
+    result = run(lambda _: transaction.on_commit(hook), message, "atomic")
+
+    assert (seen, type(result.error), message.state) == ([(True, 0)], KeyError, "completed")
+
+
+def test_cancelled_delivery_still_waits_for_its_thread():
+    async def wait():
+        waiting = asyncio.create_task(executor_module._wait_for_thread(future := Future()))
+        await asyncio.sleep(0)
+        waiting.cancel()
+        await asyncio.sleep(0)
+        future.set_result("the result")
+        return await waiting
+
+    assert asyncio.run(wait()) == "the result"

@@ -138,6 +138,24 @@ def test_idle_renewer_ends_at_once(monkeypatch):
     assert not renewer._thread.is_alive()
 
 
+@pytest.mark.parametrize(
+    ("state", "is_woken", "waits"),
+    [("idle", False, [1]), ("idle", True, [1, 0.01]), ("busy", True, []), ("stopped", True, [])],
+)
+def test_renewer_waits_for_a_message_only_while_idle(renewer, running, state, is_woken, waits):
+    seen = []
+    renewer._pool.busy = mock.Mock(wait=lambda seconds: seen.append(seconds) or is_woken)
+    renewer._shutdown.wait, renewer._thread = seen.append, mock.Mock()
+    running += [Message()] * (state == "busy")
+    if state == "stopped":
+        renewer.stop()
+
+    renewer._wait_while_idle()
+
+    calls = [call[0] for call in renewer._pool.busy.mock_calls]
+    assert (seen, calls) == (waits, [*["set"] * (state == "stopped"), "clear"])
+
+
 # Renewals
 
 

@@ -134,3 +134,23 @@ def test_one_thread_watches_until_the_last_delivery_ends(queue, monkeypatch):
     watcher.watch(messages[0].delivery)
 
     assert (ends, len(threads)) == ([], 2)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_past_grace", "is_reported"),
+    [(4, False, True), (1, True, True), (4, True, False)],
+)
+def test_ended_lease_is_reported_unless_the_overrun_ended_it(
+    queue, clock, monkeypatch, seconds, is_past_grace, is_reported
+):
+    monkeypatch.setattr(module.Watcher, "_run", lambda _: None)
+    message = enqueue_and_claim(queue)
+    watcher = module.Watcher(lambda: [message])
+    message.delivery.start(3_000)
+    watcher.watch(message.delivery).is_past_grace = is_past_grace
+    clock.advance(seconds)
+
+    watcher.end_lease(message, discarded=False)
+    watcher.poll()
+
+    assert message.delivery.claim.is_loss_logged == is_reported
