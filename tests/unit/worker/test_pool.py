@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.models import Message
+from django_mqlite.types import Completion
 from django_mqlite.worker.running import thread_pool
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
@@ -99,7 +100,7 @@ def test_redelivered_message_gets_its_own_thread(pool, handlers):
 def test_closed_pool_ends_idle_threads(handlers):
     before = set(threading.enumerate())
     pool = ThreadPool(handlers.run, threads=3, on_finished=handlers.on_finished)
-    assert len(set(threading.enumerate()) - before) == 3
+    assert [thread.daemon for thread in set(threading.enumerate()) - before] == [True] * 3
 
     pool.close()
 
@@ -310,11 +311,55 @@ def test_pool_is_saving_unless_only_a_stuck_handler_is(
     [(OSError(), False, True), (OSError(), True, False), (None, False, False)],
 )
 def test_pool_retires_if_a_failure_leaves_no_descriptors(
-    idle_pool, monkeypatch, error, can_open, is_retiring
+    idle_pool, clock, monkeypatch, error, can_open, is_retiring
 ):
     monkeypatch.setattr(thread_pool, "can_open_files", lambda: can_open)
-    idle_pool.start(message := idle_pool.messages[0])
+    idle_pool.prefetch.record_full_claim([], wanted=0)
 
-    idle_pool._finish(DeliveryResult(message=message, error=error))
+    for message in idle_pool.messages[:2]:
+        idle_pool.start(message)
+        idle_pool._finish(DeliveryResult(message=message, error=error))
 
-    assert (idle_pool.is_retiring, len(idle_pool.wakeups)) == (is_retiring, 1 + is_retiring)
+    assert (idle_pool.is_retiring, len(idle_pool.wakeups)) == (is_retiring, 2 + is_retiring)
+    assert (idle_pool.prefetch.seconds_left < 0) == is_retiring
+
+
+@pytest.mark.parametrize(
+    ("stuck", "is_aside", "is_awaited"), [(2, False, True), (3, False, False), (3, True, True)]
+)
+def test_receivers_are_awaited_while_a_thread_can_run_them(idle_pool, stuck, is_aside, is_awaited):
+    idle_pool.signals.keep_slot(Message())
+    idle_pool._in_reports |= {1} if is_aside else set()
+    for message in idle_pool.messages:
+        idle_pool.start(message)
+
+    for message in idle_pool.messages[:stuck]:
+        idle_pool.give_up(message)
+
+    assert (idle_pool.has_receivers, idle_pool.free) == (is_awaited, 0)
+
+
+@pytest.mark.parametrize(
+    ("is_committed", "returned", "is_logged"),
+    [(True, Completion(), False), (True, None, True), (False, Completion(), True)],
+)
+def test_error_after_a_settle_is_logged_unless_it_is_stored(
+    idle_pool, caplog, is_committed, returned, is_logged
+):
+    idle_pool.start(message := Message(id=1, state="completed"))
+    if is_committed:
+        message.delivery.mark_settled()
+
+    idle_pool._finish(DeliveryResult(message=message, error=KeyError(), returned=returned))
+
+    assert ("after its attempt had ended" in caplog.text) == is_logged
+
+
+@pytest.mark.parametrize(("size", "calls"), [(2**22 - 1, []), (2**22, [2**22])])
+def test_large_body_makes_the_process_return_its_memory(idle_pool, monkeypatch, size, calls):
+    seen = []
+    monkeypatch.setattr(thread_pool, "system", SimpleNamespace(release_freed_blocks=seen.append))
+
+    idle_pool.start(Message(id=1, body=bytes(size)))
+
+    assert seen == calls

@@ -185,6 +185,10 @@ def test_end_of_a_lease_reaches_only_its_delivery(child):
     child.follow(protocol.EndLease(first.lock_token, False))
 
     assert ends == [(second, True), (first, False)]
+    assert (child.pool._watcher._running(), child.pool._watcher._is_replaceable) == (
+        [first, second],
+        True,
+    )
 
 
 def test_deadline_is_reported_when_it_has_moved_enough(child, clock):
