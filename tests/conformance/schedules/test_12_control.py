@@ -266,6 +266,7 @@ def test_tick_of_a_unique_task_is_skipped_while_the_same_call_is_unfinished(decl
     signals.task_enqueued.connect(receiver)
     try:
         tick(dispatcher, clock)
+        assert f"#{Message.objects.get().pk} is" in mqlite("schedules", "s")
         assert Schedule.objects.run_now("s") is None
     finally:
         signals.task_enqueued.disconnect(receiver)

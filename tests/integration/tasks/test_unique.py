@@ -206,6 +206,10 @@ def test_format_string_that_fits_no_call_is_refused_when_it_is_set(task, unique,
         task.using(unique=unique)
 
 
+def test_format_string_may_leave_out_the_numbers():
+    assert calls.report.using(unique="{}-{}").unique == "{}-{}"
+
+
 @pytest.mark.parametrize("unique", ["{9}", "{anything.real}", "{}{}"])
 def test_format_string_may_name_any_argument_of_a_function_that_takes_all(unique):
     assert calls.note.using(unique=unique).unique == unique

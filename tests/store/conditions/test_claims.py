@@ -152,6 +152,16 @@ def test_prefetch_ends_at_a_message_that_may_not_wait(store, columns):
         prefetch(store, [])
 
 
+@pytest.mark.postgresql_only("on SQLite, the time is read after the only lock")
+@pytest.mark.parametrize("take", [claim, deferred, prefetch])
+def test_lease_begins_after_the_wait_for_a_lock(store, monkeypatch, take):
+    monkeypatch.setitem(LEASE, "now", NOW - 5)
+
+    (row,) = take(store, [message(state_for(take))])
+
+    assert row.locked_at == NOW
+
+
 def test_lease_of_a_limited_queue_begins_at_the_time_of_its_token(store):
     _, id = message(), message("deferred")
     options = LEASE | {"now": NOW - 5, "limit": 1, "within_limits": True, "lock_duration": None}

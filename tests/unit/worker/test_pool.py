@@ -363,3 +363,12 @@ def test_large_body_makes_the_process_return_its_memory(idle_pool, monkeypatch, 
     idle_pool.start(Message(id=1, body=bytes(size)))
 
     assert seen == calls
+
+
+def test_each_start_wakes_the_renewer_and_each_wait_starts_afresh(idle_pool):
+    idle_pool._all_finished.set()  # by an earlier wait
+    idle_pool.start(idle_pool.messages[0])
+
+    idle_pool.wait_for_all(0)
+
+    assert (idle_pool.busy.is_set(), idle_pool._all_finished.is_set()) == (True, False)

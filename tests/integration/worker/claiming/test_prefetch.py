@@ -291,6 +291,21 @@ def test_nothing_is_prefetched_while_an_earlier_queue_waits_for_its_group(start,
     assert locked() == [100, 1]
 
 
+@pytest.mark.parametrize("waits_for_limits", [False, True])
+def test_nothing_is_prefetched_while_an_earlier_queue_waits_for_a_token(
+    start, queue, make_queue, waits_for_limits
+):
+    make_queue("urgent", rate="1/h")
+    enqueue_many("urgent", range(100, 101 + waits_for_limits))
+    enqueue_many("jobs", range(20))
+    worker = start("urgent", "jobs")
+
+    worker.step()
+    worker.step()
+
+    assert (len(locked()) == 2) == waits_for_limits
+
+
 def test_last_prefetched_message_wakes_the_loop_when_it_starts(worker, handled):
     woken_after = []
     worker.pool._on_finished = lambda: woken_after.append(handled[-1])

@@ -273,7 +273,7 @@ def test_event_brings_the_next_check_forward(worker, monkeypatch, event):
     with monkeypatch.context() as patch:
         patch.setattr(parent._thread, "start", list)
         parent.start()
-    parent._check_at = worker.now + 0.2
+    parent._check_at, parent._start_at = worker.now + 0.2, worker.now - 0.5
 
     after(event, worker)
     parent._read(1 if event != "disconnect" else 0)

@@ -9,8 +9,9 @@ import logging
 import sqlite3
 from concurrent.futures import Future
 from contextlib import closing, nullcontext, suppress
+from queue import SimpleQueue
 from subprocess import CalledProcessError
-from threading import get_ident
+from threading import Event, current_thread, get_ident
 from types import SimpleNamespace
 from unittest import mock
 
@@ -31,6 +32,7 @@ from django_mqlite.worker.shutdown import Shutdown
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of, plain_task
 from tests.support.transactions import another_connection
+from tests.support.waiting import PATIENCE
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -428,3 +430,34 @@ def test_cancelled_delivery_still_waits_for_its_thread():
         return await waiting
 
     assert asyncio.run(wait()) == "the result"
+
+
+@pytest.mark.parametrize("caller", ["handler", "receiver"])
+def test_old_connections_are_closed_before_the_code_runs(message, monkeypatch, caller):
+    steps = []
+    monkeypatch.setattr(executor_module, "close_old_connections", lambda: steps.append("close"))
+
+    if caller == "handler":
+        run(lambda _: steps.append("code"), message)
+    else:
+        Executor(handlers={}, using="default").send_signals(lambda: steps.append("code"))
+
+    assert steps == ["close", "code"]
+
+
+def test_hanging_retry_policy_delays_neither_the_failure_nor_the_exit(message, monkeypatch):
+    def hang(message, handlers):
+        threads.put(current_thread())
+        may_go_on.wait(PATIENCE)
+        return Handler(queue="jobs", function=print)
+
+    threads, may_go_on = SimpleQueue(), Event()
+    monkeypatch.setattr(executor_module, "handler_of", hang)
+    monkeypatch.setattr(executor_module, "POLICY_TIMEOUT", 0)
+    message.delivery.start(1_000)
+
+    result, thread = executor_module.timed_out(message, {}), threads.get(timeout=PATIENCE)
+
+    assert (type(result.error), thread.is_alive(), thread.daemon) == (TimeoutError, True, True)
+    may_go_on.set()
+    thread.join()
