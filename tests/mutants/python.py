@@ -99,15 +99,21 @@ def define_again(path: Path, tree: ast.Module, line: int) -> None:
             owner, node = kind, member
     defined: dict[str, object] = {}
     exec(compile(ast.Module([node], []), str(path), "exec"), vars(module), defined)
-    modules = [m for name, m in sys.modules.items() if name.startswith((PACKAGE.name, "tests."))]
     for name in defined.keys() & vars(owner).keys():
-        old = vars(owner)[name]
-        for holder in (owner, *modules, *manager_classes()):
-            if name in vars(holder) and vars(holder)[name] is old:
-                setattr(holder, name, defined[name])
+        rebind(owner, name, defined[name])
     for later in (other for other in tree.body if isinstance(other, FUNCTIONS)):
         if later.lineno > line and defined.keys() & map(ast.unparse, later.args.defaults):
             define_again(path, tree, later.lineno)
+
+
+def rebind(owner: object, name: str, value: object) -> None:
+    old = vars(owner)[name]
+    if isinstance(owner, type) and hasattr(value, "__set_name__"):
+        value.__set_name__(owner, name)
+    modules = [m for path, m in sys.modules.items() if path.startswith((PACKAGE.name, "tests."))]
+    for holder in (owner, *modules, *manager_classes()):
+        if name in vars(holder) and vars(holder)[name] is old:
+            setattr(holder, name, value)
 
 
 def manager_classes() -> set[type]:

@@ -40,7 +40,8 @@ def claim_once(limit):
 
 
 @pytest.mark.parametrize(("limit", "expected"), [(8, [(8, 1), (6, 3)]), (3, [(3, 1), (1, 1)])])
-def test_few_keys_need_few_rounds(make_queue, rounds, limit, expected):
+def test_few_keys_need_few_rounds(make_queue, rounds, monkeypatch, limit, expected):
+    monkeypatch.setattr(turns, "MAX_DIRTY_KEYS", 3)  # it counts keys, not messages
     make_queue("jobs", fair=True)
     fill("ab" * 9)
 

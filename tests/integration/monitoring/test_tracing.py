@@ -24,10 +24,12 @@ from django_mqlite import (
 )
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Subscription
+from django_mqlite.task_backend import Call, enqueue_tasks
 from django_mqlite.testing import drain
 from django_mqlite.utils import tracing
 from django_mqlite.worker.running.executor import Executor
 from tests.support.source import ROOT
+from tests.support.steps import plain_task
 
 pytestmark = pytest.mark.django_db
 
@@ -81,15 +83,18 @@ def test_enqueue_is_a_span_whose_context_is_stored(queue, caller, exporter):
     enqueue("jobs", 1, properties={"a": "b"})
     enqueue_many("jobs", [2, 3])
     publish("topic", 4)
+    enqueue_tasks([Call(plain_task.using(queue_name="jobs"))])
 
-    one, many, published = sends(exporter)
+    one, many, published, tasks = sends(exporter)
     assert [span.name for span in sends(exporter)] == [
         "enqueue jobs",
         "enqueue_many jobs",
         "publish topic",
+        "enqueue_many jobs",
     ]
     assert {span.parent.span_id for span in sends(exporter)} == {caller.span_id}
-    messages = list(Message.objects.order_by("pk"))
+    *messages, call = Message.objects.order_by("pk")
+    assert call.properties["traceparent"] == traceparent(tasks.context)
     assert [message.properties for message in messages] == [
         {"a": "b", "traceparent": traceparent(one.context)},
         *[{"traceparent": traceparent(many.context)}] * 2,
