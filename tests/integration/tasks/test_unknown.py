@@ -126,6 +126,7 @@ def test_delivery_that_cannot_start_its_task_does_not_count(
     assert (message.state, message.delivery_count, message.errors) == ("scheduled", 0, [])
     assert sent == []
     assert "will be retried after attempt 1: UnknownTask" in caplog.text
+    assert f"no task {message.subject!r}" in caplog.text
     monkeypatch.setitem(globals(), name, calls.note)
     clock.advance(1)
     run_once()
