@@ -65,7 +65,7 @@ report with an invalid errback, and a join without a body."""
 def from_published(published: dict[str, Any], app: Any, limit: int) -> dict[str, Any]:
     """Return the envelope for what Celery has published. Raises NotSupported.
 
-    Raises MessageTooLarge if an opaque call is over the limit; JSON has been measured before.
+    Raises MessageTooLarge if an opaque call is over the limit; the transport measures JSON.
     """
     headers, body, kind = dict(published["headers"]), published["body"], published["content_type"]
     properties = {**published["properties"], "priority": published["priority"]}

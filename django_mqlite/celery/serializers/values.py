@@ -32,7 +32,7 @@ def wrap(content_type: str, content_encoding: str, data: str | bytes) -> Opaque:
 
 
 def opaque_size(data: str | bytes) -> int:
-    """Return the least size that wrap() would give a serializer's output, without making copies.
+    """Return a lower bound on the size of a serializer's output after wrap(), without a copy.
 
     The value cannot be measured earlier, because its serializer may compress it or share its parts.
     """
