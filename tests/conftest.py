@@ -62,7 +62,7 @@ ON_BOTH_DATABASES = (
     "concurrency/test_discard", "concurrency/test_limits", "concurrency/test_schedules",
     "concurrency/test_unique_keys", "concurrency/test_workers",
     "crash/test_broker", "crash/test_own_backups", "crash/test_worker", "crash/test_workflows",
-    "docs/test_history", "docs/test_imports", "docs/test_operations",
+    "docs/test_checklist", "docs/test_history", "docs/test_imports", "docs/test_operations",
     "guards/test_connection_state",
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_alert_mail", "integration/monitoring/test_outage_alert",

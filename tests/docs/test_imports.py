@@ -113,7 +113,17 @@ def test_missing_or_empty_file_is_an_error_of_the_form(shop, rf, data):
     assert not Message.objects.exists()
 
 
-@pytest.mark.parametrize("line", [b"x" * 101, b"C\0up", "Théière".encode("cp1252")])
+def test_names_with_invisible_characters_are_imported(shop, result, tmp_path):
+    names = ["Cup\N{NO-BREAK SPACE}XL", "Mug \N{WOMAN}\N{ZERO WIDTH JOINER}\N{ROCKET}"]
+    (file,) = tmp_path.rglob("*.txt")
+    file.write_text("\n".join(names), encoding="utf-8")
+
+    drain("default")
+
+    assert imported(shop) == names
+
+
+@pytest.mark.parametrize("line", [b"x" * 101, b"C\0up", b"\x1b[0mCup", "Théière".encode("cp1252")])
 def test_invalid_file_imports_nothing_and_is_not_retried(shop, result, tmp_path, line):
     (file,) = tmp_path.rglob("*.txt")
     file.write_bytes(b"Cup\n" * 2_000 + line)

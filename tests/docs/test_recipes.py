@@ -194,16 +194,19 @@ def test_router_keeps_queues_in_a_second_database(subprocesses, tmp_path):
     assert tables == 0
 
 
+ENGINE = ("sqlite.md", '["ENGINE"] =')
+
+
 @pytest.mark.parametrize(
-    ("containing", "check"),
+    ("blocks", "check"),
     [
-        (['["ENGINE"] =', "synchronous"], "mqlite.W002"),
-        (['["ENGINE"] ='], "mqlite.W002"),
-        (["SILENCED"], "mqlite.W001"),
+        ([ENGINE, ("reference/databases.md", "synchronous")], "mqlite.W002"),
+        ([ENGINE], "mqlite.W002"),
+        ([("sqlite.md", "SILENCED")], "mqlite.W001"),
     ],
 )
-def test_documented_settings_solve_the_warning(subprocesses, tmp_path, containing, check):
-    write_settings(tmp_path, "".join(python_block("sqlite.md", text) for text in containing))
+def test_documented_settings_solve_the_warning(subprocesses, tmp_path, blocks, check):
+    write_settings(tmp_path, "".join(python_block(*block) for block in blocks))
 
     assert check not in manage(tmp_path, "check", "--database", "default")
 

@@ -53,7 +53,9 @@ SETUPS = [block for block in ALL if "INSTALLED_APPS" in block.text]
 """The examples that install the app, and so take the place of the Quick start's settings."""
 
 EXAMPLES = [block for block in ALL if block not in SETUPS]
-FOR_POSTGRESQL = [block for block in EXAMPLES if re.search("postgresql|production", block.page)]
+FOR_POSTGRESQL = [
+    block for block in EXAMPLES if re.search('postgresql|"pool"|keepalives', block.text)
+]
 NEEDS_A_SERVICE = re.compile("libsql|sentry")
 FOR_SQLITE = [
     block

@@ -1,6 +1,7 @@
 """The tables and figures of tasks.md, testing.md and schedules.md are true."""
 
 import re
+import sys
 from io import StringIO
 from unittest.mock import Mock
 
@@ -12,6 +13,7 @@ from django_mqlite import Reject, Retry, task
 from django_mqlite.models import Message, Schedule
 from django_mqlite.testing import drain
 from django_mqlite.workflows import workflow
+from tests.support.operations import activate
 from tests.support.pages import python_block
 from tests.support.schedulable import SETTINGS, report
 from tests.support.source import ROOT
@@ -106,3 +108,34 @@ def test_existing_schedule_is_kept_inside_a_transaction(make_queue, settings):
         exec(create, names)
 
     assert Schedule.objects.status("report-7").paused
+
+
+@pytest.mark.parametrize("state", ["ready", "scheduled", "running"])
+def test_calls_are_found_by_their_state(state, monkeypatch):
+    monkeypatch.setitem(sys.modules, "shop.tasks", Mock(charge=end_with))
+    end_with.enqueue("running")
+    Message.objects.claim("default")
+    end_with.enqueue("ready")
+    end_with.using(run_after="1h").enqueue("scheduled")
+    wait_for_event.enqueue(None)
+    names = {}
+
+    exec(python_block("tasks.md", "objects.find(").replace('"running"', repr(state)), names)
+
+    assert [result.args for result in names["running"]] == [[state]]
+
+
+@pytest.mark.parametrize(("debounce", "seen"), [(None, [1]), (5, [1, 2])])
+def test_only_debouncing_sees_a_change_during_the_task(debounce, seen, clock):
+    def enqueue(version):
+        end_with.using(unique="article", debounce=debounce).enqueue(version)
+        clock.advance(5)
+
+    enqueue(1)
+    activate()
+    (running,) = Message.objects.claim("default")
+
+    enqueue(2)
+    running.complete()
+
+    assert [call.data["args"][0] for call in (running, *drain("default"))] == seen

@@ -173,9 +173,9 @@ ERRORS = """\
 ## Errors
 
 Import these subclasses of `MqliteError` from `django_mqlite`.
-On PostgreSQL, a write can also raise [`TransactionConflict`](../postgresql.md#transaction-conflicts).
-The libSQL engine has [three errors of its own](../libsql.md#network-errors).
-"""  # noqa: E501
+On PostgreSQL, a write can also raise [`TransactionConflict`](databases.md#transaction-conflicts).
+The libSQL engine has [three errors of its own](databases.md#network-errors).
+"""
 
 NOTES = {
     "django_mqlite": """\

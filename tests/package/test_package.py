@@ -158,6 +158,10 @@ def test_sdist_contains_the_project_and_builds_the_wheel(sdist, wheel, tmp_path)
     assert files_in(rebuilt) == files_in(wheel)
 
 
+EXTRAS = "[sqlite]" if sys.version_info >= (3, 12) else "[sqlite,django-tasks]"
+"""The extras of the Quick start; only Python 3.11 gets Django 5.2."""
+
+
 def environment_with(package: object, directory: Path) -> Path:
     """Return the programs of a new environment with the package and its dependencies."""
     run(sys.executable, "-m", "venv", directory)
@@ -189,7 +193,7 @@ def test_wheel_without_extras_delivers_a_message(wheel, tmp_path, monkeypatch):
 @pytest.mark.exhaustive  # tests/docs follows the tutorial without the wheel
 @pytest.mark.skipif(shutil.which("curl") is None, reason="NOT TESTED: no curl")
 def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
-    bare = environment_with(f"{wheel}[django-tasks,sqlite]", tmp_path_factory.mktemp("bare"))
+    bare = environment_with(f"{wheel}{EXTRAS}", tmp_path_factory.mktemp("bare"))
     walk = Walk(directory=tmp_path, binaries=bare, marks=MARKS)
     file = run(bare / "python", "-c", "import django_mqlite as m; print(m.__file__)", cwd=tmp_path)
     assert Path(file).is_relative_to(bare.parent)
@@ -205,7 +209,7 @@ def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
 @pytest.mark.exhaustive  # the nox session `release` runs it
 @pytest.mark.parametrize("kind", ["wheel", "sdist"])
 def test_quick_start_works_outside_the_checkout(request, kind, tmp_path, tmp_path_factory):
-    package = f"{request.getfixturevalue(kind)}[django-tasks,sqlite]"
+    package = f"{request.getfixturevalue(kind)}{EXTRAS}"
     bare = environment_with(package, tmp_path_factory.mktemp("bare"))
 
     with new_project(tmp_path, binaries=bare) as walk:

@@ -68,7 +68,7 @@ IMPORT = re.compile(rf"^ *from ({PACKAGE}[\w.]*) import ([\w, ]+)$", re.MULTILIN
 SETTINGS_TABLES = {
     "MQLITE": (("reference/settings.md", "settings.md"), "MAX_BODY_BYTES"),
     "QUEUES": (("reference/settings.md", "settings.md"), "lock_duration"),
-    "DATABASES": (("engine.md", "sqlite.md"), "synchronous"),
+    "DATABASES": (("engine.md", "sqlite.md", "reference/databases.md"), "synchronous"),
     "TASKS": (("tasks.md",), "RESULT_TTL"),
 }
 """The names that the page of each setting has had, and one key in the table of its keys."""
@@ -215,9 +215,9 @@ def _own_annotations(cls: type) -> set[str]:
 
 def documented_settings(checkout: Path) -> Iterator[str]:
     for setting, (names, known_key) in SETTINGS_TABLES.items():
-        page = next(filter(Path.exists, (checkout / "docs" / name for name in names)))
-        tables = map(_keys_of_table, page.read_text(encoding="utf-8").split("\n\n"))
-        (keys,) = [keys for keys in tables if known_key in keys]
+        pages = filter(Path.exists, (checkout / "docs" / name for name in names))
+        text = "\n\n".join(page.read_text(encoding="utf-8") for page in pages)
+        (keys,) = [keys for keys in map(_keys_of_table, text.split("\n\n")) if known_key in keys]
         yield from (f"setting {setting} {key}" for key in keys)
 
 

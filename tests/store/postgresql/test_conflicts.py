@@ -25,7 +25,7 @@ pytestmark = [
 @pytest.fixture
 def in_transaction():
     """The retry that the documentation recommends."""
-    page = (ROOT / "docs/postgresql.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/databases.md").read_text(encoding="utf-8")
     blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (code,) = [block for block in blocks if "def in_transaction" in block]
     names = {}
