@@ -94,3 +94,21 @@ def test_guide_to_the_code_names_existing_files(name):
 
     assert named
     assert [path for path in named if f"/{path}" not in files] == []
+
+
+def test_production_checklist_has_at_most_seven_steps_without_links():
+    checklist = prose_of(ROOT / "docs/production.md").split("\n## ")[1]
+
+    steps = re.findall(r"^\d+\. .*(?:\n(?: .*)?$)*", checklist, re.MULTILINE)
+
+    assert 0 < len(steps) <= 7
+    assert [step for step in steps if LINK.search(step)] == []
+
+
+def test_each_release_begins_with_at_most_five_highlights():
+    _, *releases = prose_of(ROOT / "CHANGELOG.md").split("\n## ")
+
+    counts = {release.partition("\n### ")[0].count("\n- ") for release in releases}
+
+    assert counts
+    assert counts <= {1, 2, 3, 4, 5}
