@@ -80,7 +80,7 @@ def test_backup_has_the_order_and_its_task(shop):
     shop.evaluate(ORDER)
 
     if ON_POSTGRESQL:
-        name = shop.evaluate("print(settings.DATABASES['default']['NAME'])")
+        name = shop.evaluate("import shop.settings as s; print(s.DATABASES['default']['NAME'])")
         address = f"--host={postgresql.socket_directory()} --username=mqlite {name}"
         changes = [
             ("pg_dump", str(find_binaries() / "pg_dump")),
