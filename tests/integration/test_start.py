@@ -1,5 +1,6 @@
 """The modules that a new process imports, and the stand-ins for those that it does not."""
 
+import re
 from ast import literal_eval
 from importlib.util import find_spec
 
@@ -141,6 +142,21 @@ print((
 """)
 
     assert results == ("MAIL", "mock", False, True, True, True, True)
+
+
+def test_commands_with_a_selection_work_in_a_new_process(tmp_path):
+    with new_project(tmp_path, on_postgresql=IS_POSTGRESQL) as walk:
+        walk.manage("migrate", "--run-syncdb")
+        walk.evaluate("from shop.tasks import *; place_order('Ada'); print('placed')")
+
+        def count(command, key):
+            output = walk.manage("mqlite", *command.split(), "--yes", "--json")
+            return int(re.search(rf'"{key}": (\d+)', output)[1])
+
+        assert count("discard --queue mail", "discarded") == 1
+        assert count("retry --task confirm", "redriven") == 1
+        assert "Thank you, Ada!" in walk.manage("runworker", "--burst", "--queues=mail")
+        assert count("prune mail --all", "pruned") == 1
 
 
 def test_stand_ins_have_the_urls_and_become_the_real_admins(run):
