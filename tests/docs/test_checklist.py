@@ -1,6 +1,7 @@
 """Follow the production checklist, and the recipes for cron and logs, in a new project."""
 
 import re
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -43,13 +44,13 @@ def shop(tmp_path):
         yield walk
 
 
-def run_from_cron(walk, page, containing, changes=()):
+def run_from_cron(walk, page, containing, **changes):
     """Run the command of the page's crontab line, with this project's paths."""
     lines = block_of(page, "text", containing).text.splitlines()
     (command,) = [line.split(maxsplit=5)[5] for line in lines if containing in line]
     assert "%" not in command  # cron would end the command there
     paths = {"/srv/shop": ".", "/var/backups/shop": ".", ".venv/bin/python": sys.executable}
-    for old, new in (*paths.items(), *changes):
+    for old, new in (paths | changes).items():
         command = command.replace(old, new)
     environment = {"PATH": "/usr/bin:/bin"}
     subprocess.run(
@@ -81,12 +82,13 @@ def test_backup_has_the_order_and_its_task(shop):
 
     if ON_POSTGRESQL:
         name = shop.evaluate("import shop.settings as s; print(s.DATABASES['default']['NAME'])")
-        address = f"--host={postgresql.socket_directory()} --username=mqlite {name}"
-        changes = [
-            ("pg_dump", str(find_binaries() / "pg_dump")),
-            (".dump shop", f".dump {address}"),
-        ]
-        run_from_cron(shop, "production.md", "pg_dump", changes)
+        address = f"--host={postgresql.socket_directory()} --username=mqlite"
+        changes = {
+            "pg_dump": str(find_binaries() / "pg_dump"),
+            "--host=localhost": address,
+            ".dump shop": f".dump {name}",
+        }
+        run_from_cron(shop, "production.md", "pg_dump", **changes)
         (backup,) = shop.directory.glob("2*.dump")
         command = [find_binaries() / "pg_restore", "--data-only", "--file=-", backup]
         contents = subprocess.check_output(command, text=True)
@@ -100,6 +102,7 @@ def test_backup_has_the_order_and_its_task(shop):
     assert "shop.tasks.confirm" in contents
 
 
+@pytest.mark.skipif(shutil.which("flock") is None, reason="NOT TESTED: no flock")
 @pytest.mark.sqlite_only("logging does not depend on the database")
 def test_worker_from_cron_shows_info_only_with_the_logging_setting(shop):
     shop.append("shop/tasks.py", LOGGING_TASK)

@@ -158,7 +158,7 @@ def granted(routed, tmp_path):
             "ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC",
         ])  # fmt: skip
         try:
-            execute(statements_of(block_of("postgresql.md", "postgresql")))
+            execute(statements_of(block_of("reference/databases.md", "postgresql")))
             call_command("migrate", database=ALIAS, verbosity=0)
             yield database
         finally:

@@ -5,6 +5,7 @@ import sys
 from io import StringIO
 from unittest.mock import Mock
 
+import django
 import pytest
 from django.core.management import call_command
 from django.db import transaction
@@ -110,9 +111,11 @@ def test_existing_schedule_is_kept_inside_a_transaction(make_queue, settings):
     assert Schedule.objects.status("report-7").paused
 
 
-@pytest.mark.parametrize("state", ["ready", "scheduled", "running"])
-def test_calls_are_found_by_their_state(state, monkeypatch):
+@pytest.mark.parametrize("calls", [["ready"], ["running"], ["scheduled", "retrying"]])
+def test_calls_are_found_by_their_state(calls, monkeypatch):
     monkeypatch.setitem(sys.modules, "shop.tasks", Mock(charge=end_with))
+    end_with.enqueue("retrying")
+    Message.objects.claim("default")[0].abandon(delay=60)
     end_with.enqueue("running")
     Message.objects.claim("default")
     end_with.enqueue("ready")
@@ -120,9 +123,9 @@ def test_calls_are_found_by_their_state(state, monkeypatch):
     wait_for_event.enqueue(None)
     names = {}
 
-    exec(python_block("tasks.md", "objects.find(").replace('"running"', repr(state)), names)
+    exec(python_block("tasks.md", "objects.find(").replace('"running"', repr(calls[0])), names)
 
-    assert [result.args for result in names["running"]] == [[state]]
+    assert {result.args[0] for result in names["running"]} == set(calls)
 
 
 @pytest.mark.parametrize(("debounce", "seen"), [(None, [1]), (5, [1, 2])])
@@ -139,3 +142,14 @@ def test_only_debouncing_sees_a_change_during_the_task(debounce, seen, clock):
     running.complete()
 
     assert [call.data["args"][0] for call in (running, *drain("default"))] == seen
+
+
+@pytest.mark.skipif(django.VERSION < (6,), reason="only Django 6 reports failed tasks")
+@pytest.mark.parametrize("admins", [["ada@example.com"], []])
+def test_failed_task_adds_a_mail_only_for_admins(admins, settings, mailoutbox):
+    settings.ADMINS = admins
+    end_with.enqueue("error")
+
+    drain("default")
+
+    assert [address for mail in mailoutbox for address in mail.to] == admins
