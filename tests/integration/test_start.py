@@ -156,7 +156,7 @@ def test_commands_with_a_selection_work_in_a_new_process(tmp_path):
         assert count("discard --queue mail", "discarded") == 1
         assert count("retry --task confirm", "redriven") == 1
         assert "Thank you, Ada!" in walk.manage("runworker", "--burst", "--queues=mail")
-        assert count("prune mail --all", "pruned") == 1
+        assert count("prune mail --all", "deleted") == 1
 
 
 def test_stand_ins_have_the_urls_and_become_the_real_admins(run):
