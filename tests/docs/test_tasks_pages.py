@@ -145,11 +145,12 @@ def test_only_debouncing_sees_a_change_during_the_task(debounce, seen, clock):
 
 
 @pytest.mark.skipif(django.VERSION < (6,), reason="only Django 6 reports failed tasks")
-@pytest.mark.parametrize("admins", [["ada@example.com"], []])
-def test_failed_task_adds_a_mail_only_for_admins(admins, settings, mailoutbox):
-    settings.ADMINS = admins
+@pytest.mark.usefixtures("admins")
+@pytest.mark.parametrize("addresses", [["ada@example.com"], []])
+def test_failed_task_adds_a_mail_only_for_admins(addresses, settings, mailoutbox):
+    settings.ADMINS = addresses
     end_with.enqueue("error")
 
     drain("default")
 
-    assert [address for mail in mailoutbox for address in mail.to] == admins
+    assert [address for mail in mailoutbox for address in mail.to] == addresses
