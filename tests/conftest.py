@@ -23,7 +23,7 @@ TESTS_LIBSQL = os.environ.get("MQLITE_TEST_ENGINE") == "libsql"
 
 pytest_plugins = [
     f"tests.support.{name}"
-    for name in ("areas", "forks", "lanes", "resets", "rules", "tiers", "workers")
+    for name in ("areas", "forks", "lanes", "resets", "rules", "tiers", "watchers", "workers")
 ]
 
 if sys.platform == "win32":  # these import modules of POSIX, and have no quick tests

@@ -43,7 +43,6 @@ def shop(settings, make_queue, monkeypatch):
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "tests.http.shop"]
     make_queue("default")
     observe_polls(monkeypatch.setattr, print)
-    monkeypatch.setattr(waiting, "LINGER", 0)
 
 
 @pytest.fixture

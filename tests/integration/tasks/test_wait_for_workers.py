@@ -23,6 +23,7 @@ from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.utils.engines import engine_of
 from tests.support.systems import has_notifier
 from tests.support.waiting import HOUR, PATIENCE, wait_until
+from tests.support.watchers import end_watchers, watcher_threads
 from tests.support.worker_app.tasks import double
 from tests.support.workers import WorkerRouter
 
@@ -36,11 +37,7 @@ def watchers(monkeypatch):
     monkeypatch.setattr(postgresql, "_awaited_until", {})
     monkeypatch.setattr(sqlite, "_missing_until", {})
     yield
-    wait_until(lambda: not watcher_threads(), "the watcher to end")
-
-
-def watcher_threads():
-    return [thread for thread in threading.enumerate() if thread.name == "mqlite-results"]
+    end_watchers()
 
 
 @pytest.fixture
