@@ -85,7 +85,7 @@ def test_backup_has_the_order_and_its_task(shop):
         address = f"--host={postgresql.socket_directory()} --username=mqlite"
         changes = {
             "pg_dump": str(find_binaries() / "pg_dump"),
-            "--host=localhost": address,
+            "--host=localhost --username=shop": address,
             ".dump shop": f".dump {name}",
         }
         run_from_cron(shop, "production.md", "pg_dump", **changes)
