@@ -1,4 +1,4 @@
-"""A pytest plugin that ends the thread that reads awaited results after each test.
+"""A pytest plugin that keeps the thread that reads results from outliving a test.
 
 That thread outlives its last waiter, and shares the database's settings. If the next test turned on
 Django's pool, the thread would fail to close its connection, which is not from that pool.
