@@ -17,7 +17,8 @@ from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, 
 
 DIRECTORY = Path(__file__).parent
 FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
-FORMAT_5, VERSION_0_5, VERSION_0_6 = "2592717", "f8ef92c", "e2d9603"  # all have format 5
+FORMAT_5 = "2592717"
+VERSION_0_5, VERSION_0_6, VERSION_0_7 = "f8ef92c", "e2d9603", "8f8c0ff"  # all have format 5
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
@@ -47,6 +48,8 @@ def features(commit: str | None) -> dict[str, str]:
     parts = ["FORMAT_4"] if commit == FORMAT_4 else ["FORMAT_4", "FORMAT_5"]
     if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5):
         parts.append("VERSION_0_6")
+    if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5, VERSION_0_6):
+        parts.append("VERSION_0_7")
     return optional_apps(commit) | {f"MQLITE_TEST_{part}": "1" for part in parts}
 
 

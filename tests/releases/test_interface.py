@@ -159,7 +159,8 @@ def errors_of(setting: str, key: str) -> str:
 
 
 def test_releases_are_recorded():
-    commits = {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717", "f8ef92c", "e2d9603"}
+    commits = {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717"}
+    commits |= {"f8ef92c", "e2d9603", "8f8c0ff"}
 
     assert commits <= RELEASES.keys()
 

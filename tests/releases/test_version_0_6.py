@@ -1,13 +1,16 @@
-"""A pickled Celery task and a unique key of 0.6.0 are kept."""
+"""A pickled Celery task and a unique key of 0.6.0 or later are kept."""
 
 import re
 
 import pytest
 
 from tests.releases.project.reports import summarize
-from tests.releases.releases import VERSION_0_6
+from tests.releases.releases import VERSION_0_6, VERSION_0_7
 
-pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", [VERSION_0_6])]
+pytestmark = [
+    pytest.mark.rule("11.4"),
+    pytest.mark.parametrize("release", [VERSION_0_6, VERSION_0_7]),
+]
 
 
 def test_workers_run_the_pickled_task_once(finish):

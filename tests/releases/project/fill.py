@@ -255,6 +255,13 @@ def fill_pickle_and_key():
     summarize.using(message_id="unique").enqueue(month="May")
 
 
+def fill_call_without_timeout():
+    """Leave a call that is exempt from every timeout."""
+    from tests.releases.project.reports import summarize  # noqa: PLC0415
+
+    summarize.using(message_id="no timeout", timeout=False).enqueue("July")
+
+
 def fill_hold():
     """Leave the hold of a discarded call, its follower, and the dead worker's registration."""
     from tests.releases.project.parcels import print_label  # noqa: PLC0415
@@ -281,6 +288,8 @@ with FakeClock():
         fill_renamed_task()
     if "MQLITE_TEST_VERSION_0_6" in os.environ:
         fill_pickle_and_key()
+    if "MQLITE_TEST_VERSION_0_7" in os.environ:
+        fill_call_without_timeout()
     if "MQLITE_TEST_FORMAT_5" in os.environ:
         fill_doubt_and_alert()
         fill_remaining_recipients()
