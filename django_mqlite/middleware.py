@@ -17,7 +17,7 @@ from django.http import HttpRequest, HttpResponse
 from django.utils import timezone, translation
 
 from .transactions.django_internals import on_commit_first
-from .transactions.own_connections import own_wrapper
+from .utils.foreign_code import own_wrapper
 
 if TYPE_CHECKING:
     from .models import Message

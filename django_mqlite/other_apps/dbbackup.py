@@ -66,7 +66,7 @@ def _replace(original: Callable[..., Any], replacement: Callable[..., Any]) -> C
 def _create_dump(connection: Any) -> IO[bytes]:
     with TemporaryDirectory() as directory:
         path = Path(directory, "backup")
-        with _connect(connection) as source, closing(connection.Database.connect(path)) as target:
+        with _connect(connection) as source, _open(connection, path) as target:
             source.backup(target, progress=_raise_if_locked)
         dump = SpooledTemporaryFile(max_size=10 * 2**20)  # noqa: SIM115 - the caller reads it
         with path.open("rb") as file:
@@ -87,7 +87,7 @@ def _restore_dump(connection: Any, dump: IO[bytes]) -> None:
         with path.open("wb") as file:
             file.write(FILE_HEADER)
             shutil.copyfileobj(dump, file)
-        with closing(connection.Database.connect(path)) as source, _connect(connection) as target:
+        with _open(connection, path) as source, _connect(connection) as target:
             try:
                 if was_mounted(target):  # or the backup would put it back into WAL mode
                     leave_wal_mode(path, timeout=0)
@@ -107,9 +107,13 @@ def _connect(connection: Any) -> Iterator[Any]:
         yield connection.connection
         return
     name, options = connection.settings_dict["NAME"], connection.get_connection_params()
-    opened = connection.Database.connect(name, uri=True, timeout=options.get("timeout", 5))
-    with closing(opened):
+    with _open(connection, name, uri=True, timeout=options.get("timeout", 5)) as opened:
         yield opened
+
+
+def _open(connection: Any, name: object, **options: object) -> closing[Any]:
+    """Avoid connect(), from which monitoring agents return a proxy that backup() refuses."""
+    return closing(connection.Database.Connection(name, **options))
 
 
 def _raise_if_locked(status: int, *_: int) -> None:

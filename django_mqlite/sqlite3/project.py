@@ -10,6 +10,7 @@ from django.conf import settings
 from django.db import connections
 from django.db.backends.sqlite3.base import DatabaseWrapper
 
+from ..utils.foreign_code import own_wrapper
 from ..utils.introspection import METHOD, DatabaseIntrospection, collations, table_names
 from ..utils.platforms import system
 from .file_access import protect, protect_open_databases
@@ -148,6 +149,7 @@ def _watching(engine: type) -> type:
     return type(engine.__name__, (WatchesFiles, engine), {"__module__": engine.__module__})
 
 
+@own_wrapper
 def _execute(
     execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
 ) -> Any:

@@ -1,8 +1,9 @@
 """Adjust a connection for the package's own queries: its pool, timeouts, logs and wrappers."""
 
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -11,7 +12,9 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 
+from ..logs import current_message
 from ..store.base.connection_state import state_of
+from ..utils.foreign_code import is_own_wrapper
 
 T = TypeVar("T")
 
@@ -71,7 +74,7 @@ class UntracedDebugCursor(CursorDebugWrapper, UntracedCursor):
 
 @contextmanager
 def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Hide the queries from Sentry, which would send a trace for each poll.
+    """Hide the queries from Sentry and OpenTelemetry, which would send a trace for each poll.
 
     The wrappers of connection.execute_wrapper() still see them.
     """
@@ -81,16 +84,18 @@ def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
     for name in added:
         attributes[name] = partial(cursors[name], db=connection)
     try:
-        yield
+        with _without_opentelemetry():
+            yield
     finally:
         for name in added:
             del attributes[name]
 
 
-def own_wrapper(wrapper: T) -> T:
-    """Mark an execute wrapper that has to see the statements of past_wrappers() too."""
-    vars(wrapper)["is_mqlite_wrapper"] = True
-    return wrapper
+def _without_opentelemetry() -> AbstractContextManager[None]:
+    """Suppress all instrumentations in this context, unless that would hide a task's own code."""
+    utils = sys.modules.get("opentelemetry.instrumentation.utils")
+    suppression = getattr(utils, "suppress_instrumentation", nullcontext)
+    return suppression() if current_message.get() is None else nullcontext()
 
 
 class _OwnWrappers(list[Any]):
@@ -102,7 +107,7 @@ class _OwnWrappers(list[Any]):
     """
 
     def __reversed__(self) -> Iterator[Any]:
-        return (wrapper for wrapper in self[::-1] if hasattr(wrapper, "is_mqlite_wrapper"))
+        return filter(is_own_wrapper, self[::-1])
 
 
 def past_wrappers(connection: BaseDatabaseWrapper, query: Callable[[], T]) -> T:

@@ -30,6 +30,7 @@ from ..store.database.transactions import (
 from ..utils.cursor_observers import is_unobserved
 from .clocks import follows_server
 from .conflicts import TransactionConflict
+from .own_connections import past_wrappers
 from .reused_cursor import ReusedCursor
 
 CONFLICTS = ("40001", "40P01")
@@ -57,7 +58,8 @@ def write_transaction(connection: DatabaseWrapper) -> Iterator[tuple[DatabaseWra
     level = connection.settings_dict["OPTIONS"].get("isolation_level", 0)
     with _translated_errors(), transaction.atomic(connection.alias):
         if is_outermost and level > IsolationLevel.READ_COMMITTED:
-            read_committed(connection)  # whatever the project has configured
+            # It must be the first statement, and an execute wrapper may put another before it.
+            past_wrappers(connection, partial(read_committed, connection))
         yield connection, _now(connection, is_outermost=is_outermost)
 
 
@@ -95,7 +97,7 @@ class OneStatement:
         cursor = self._state.reused_cursor
         with connection.wrap_database_errors:
             if cursor is None or cursor.driver is not driver:
-                is_service = self._state.is_service and "wait" in vars(driver)
+                is_service = self._state.is_service and "wait" in _attributes_of(driver)
                 cursor = self._state.reused_cursor = ReusedCursor(driver, is_service=is_service)
             return cursor.execute(sql, params)
 
@@ -158,7 +160,7 @@ def service_connection(connection: DatabaseWrapper, lock_timeout: float) -> Iter
     finally:
         state.lock_timeout = state.reused_cursor = None
         if connection.connection is not None:
-            vars(connection.connection).pop("wait", None)
+            _attributes_of(connection.connection).pop("wait", None)
 
 
 @contextmanager
@@ -176,7 +178,7 @@ def borrowed_connection(connection: DatabaseWrapper, lock_timeout: float | None)
     finally:
         state.is_borrowed, state.lock_timeout = False, None
         if connection.connection is not None:
-            vars(connection.connection).pop("wait", None)
+            _attributes_of(connection.connection).pop("wait", None)
 
 
 @contextmanager
@@ -189,12 +191,12 @@ def limited_end(connection: DatabaseWrapper) -> Iterator[int]:
         now = limit_idle(connection, idle=ANSWER_TIMEOUT)
         yield now if follows_server(clock) else set_time(connection, clock.now_ms())
     finally:
-        vars(driver).pop("wait", None)
+        _attributes_of(driver).pop("wait", None)
 
 
 def extend_timeouts(connection: DatabaseWrapper, factor: float) -> None:
     """Multiply ANSWER_TIMEOUT for the rest of the open transaction, if its waits are limited."""
-    attributes = vars(connection.connection)
+    attributes = _attributes_of(connection.connection)
     seconds = min(round(ANSWER_TIMEOUT * factor), MAX_WRITE_TIMEOUT)
     if "wait" in attributes:
         extend_idle(connection, idle=seconds)
@@ -219,7 +221,15 @@ def _prepare_service(connection: DatabaseWrapper, **_: Any) -> None:
 
 def limit_silence(driver: Any, seconds: float | None = None) -> None:
     """Close the connection if the server does not answer for `seconds`, or else ANSWER_TIMEOUT."""
-    driver.wait = partial(_wait, driver, seconds)
+    _attributes_of(driver)["wait"] = partial(_wait, driver.connection, seconds)
+
+
+def _attributes_of(driver: Any) -> dict[str, Any]:
+    """Return the attributes of psycopg's connection, which a monitoring agent may wrap in a proxy.
+
+    Its property `connection` returns the connection itself, also through a proxy.
+    """
+    return vars(driver.connection)
 
 
 def _wait(

@@ -104,3 +104,13 @@ def get_logger(name: str) -> GuardedLogger:
 
 
 logger = get_logger("django_mqlite")
+
+
+def own_wrapper(wrapper: T) -> T:
+    """Mark an execute wrapper as the package's own, so that it sees every statement unchanged."""
+    vars(wrapper)["is_mqlite_wrapper"] = True
+    return wrapper
+
+
+def is_own_wrapper(wrapper: object) -> bool:
+    return hasattr(wrapper, "is_mqlite_wrapper")

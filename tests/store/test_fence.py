@@ -18,6 +18,7 @@ from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.timing import now_ms
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion, Lease
+from django_mqlite.utils.foreign_code import own_wrapper
 from django_mqlite.workflows.store import Row, steps_of
 from tests.support.engines import execute
 from tests.support.operations import claim_as_worker, reap
@@ -215,6 +216,7 @@ def statements_with_a_lease() -> dict[Statement, str]:
 def test_table_runs_every_statement_that_takes_a_lease(claim_twice):
     executed = set()
 
+    @own_wrapper  # it reads the named form of the statements
     def record(execute, sql, *arguments):
         executed.add(Statement(sql))
         return execute(sql, *arguments)

@@ -72,3 +72,17 @@ class Running(Thread):
         self.join(60)
         assert not self.is_alive(), "the thread hangs"
         return self.error
+
+
+@contextmanager
+def configured(**settings) -> Iterator[None]:
+    """Replace the connection with an open one that has these settings."""
+    usual = connections["default"]
+    connections["default"] = other = type(usual)({**usual.settings_dict, **settings}, "default")
+    try:
+        other.ensure_connection()
+        yield
+    finally:
+        connections["default"] = usual
+        other.close()
+        other.close_pool()

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from django.db import connection
 
-from django_mqlite.transactions.own_connections import own_wrapper
+from django_mqlite.utils.foreign_code import own_wrapper
 from tests.support.engines import execute
 
 COUNTERS = """

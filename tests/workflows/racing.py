@@ -13,6 +13,7 @@ from django_mqlite import Reject
 from django_mqlite.models import Message
 from django_mqlite.store.base.statement import Statement
 from django_mqlite.task_backend.compat import task
+from django_mqlite.utils.foreign_code import own_wrapper
 from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, workflow
 from django_mqlite.workflows.models import Step
@@ -112,6 +113,7 @@ class Paused(Caller):
         super().__init__()
         self._reached, self._resumed = Event(), Event()
 
+        @own_wrapper  # it reads the named form of the statements
         def observe(execute: Any, sql: str, *arguments: Any) -> Any:
             self._pause_if(before is not None and sql == before.sql)
             is_reached, driver = after is not None and sql == after.sql, connection.connection

@@ -8,7 +8,7 @@ from django.db.backends.signals import connection_created
 
 from ...exceptions import TransactionRefused
 from ...transactions.django_internals import is_in_test_case
-from ...transactions.own_connections import own_wrapper
+from ...utils.foreign_code import own_wrapper
 from ...worker.claiming.startup import check_writable
 
 LOCK_TIMEOUT, RETRY_INTERVAL = 30.0, 0.002

@@ -1,10 +1,13 @@
 """SQL statements and their cursors."""
 
+import re
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, ClassVar, Protocol, TypeVar
 
+from ...utils.foreign_code import is_own_wrapper
 from .connection_state import state_of
 
 R = TypeVar("R")
@@ -16,6 +19,8 @@ class Connection(Protocol):
     vendor: str
     connection: Any
     """The connection of the driver."""
+    execute_wrappers: list[Any]
+    settings_dict: dict[str, Any]
 
     def cursor(self) -> AbstractContextManager[Any]: ...
 
@@ -96,7 +101,7 @@ class Statement:
         if execute:
             return int(execute(self.sql, params)[1])
         with connection.cursor() as cursor:
-            cursor.execute(self.sql, params)
+            cursor.execute(*self._arguments(connection, params))
             return int(cursor.rowcount)
 
     def submit(self, connection: Connection, **params: object) -> None:
@@ -114,12 +119,32 @@ class Statement:
             rows, _ = with_any_text(connection, execute, self.sql, params)
             return rows
         with connection.cursor() as cursor:
-            return with_any_text(connection, self._fetch, cursor, params)
+            return with_any_text(connection, _fetch, cursor, *self._arguments(connection, params))
 
-    def _fetch(self, cursor: Any, params: dict[str, object]) -> list[tuple[Any, ...]]:
-        cursor.execute(self.sql, params)
-        rows: list[tuple[Any, ...]] = cursor.fetchall()
-        return rows
+    def _arguments(self, connection: Connection, params: dict[str, object]) -> tuple[str, Any]:
+        """Return the SQL and its parameters: positional ones if the project has an execute wrapper.
+
+        The ORM passes only those, so wrappers such as that of django-pgtrigger expect no others.
+        With server-side binding, the names stay: PostgreSQL infers one type for all uses of a name.
+        """
+        wrappers, options = connection.execute_wrappers, connection.settings_dict["OPTIONS"]
+        if all(map(is_own_wrapper, wrappers)) or options.get("server_side_binding"):
+            return self.sql, params
+        sql, names = _positional(self.sql)
+        return sql, tuple(params[name] for name in names)
+
+
+@lru_cache(maxsize=512)
+def _positional(sql: str) -> tuple[str, list[str]]:
+    """Return the SQL with `%s` for each `%(name)s`, and the names in their order."""
+    parts = re.split(r"%\((\w+)\)s", sql)
+    return "%s".join(parts[::2]), parts[1::2]
+
+
+def _fetch(cursor: Any, sql: str, params: Any) -> list[tuple[Any, ...]]:
+    cursor.execute(sql, params)
+    rows: list[tuple[Any, ...]] = cursor.fetchall()
+    return rows
 
 
 class Template(Statement):

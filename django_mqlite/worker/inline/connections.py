@@ -12,7 +12,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...transactions import VENDORS, is_in_transaction
-from ...transactions.own_connections import own_wrapper
+from ...utils.foreign_code import own_wrapper
 
 SAVEPOINT = "mqlite_worker"
 

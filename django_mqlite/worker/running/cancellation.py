@@ -18,8 +18,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...queue.delivery.state import Delivery
-from ...transactions.own_connections import own_wrapper
-from ...utils.foreign_code import get_logger
+from ...utils.foreign_code import get_logger, own_wrapper
 from ..stop_signals import watch_process
 from ..subprocesses import MARK, kill, started_processes, with_descendants
 

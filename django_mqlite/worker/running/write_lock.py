@@ -16,7 +16,7 @@ from django.db import OperationalError
 from ...logs import current_message
 from ...sqlite3.connection import Connection, is_busy
 from ...sqlite3.statements import WRITE
-from ...transactions.own_connections import own_wrapper
+from ...utils.foreign_code import own_wrapper
 from ..brief_logger import logger
 from .cancellation import current_activity
 

@@ -12,7 +12,7 @@ from typing import Any
 from django.db import connections
 
 from ...task_backend.value_errors import Missing
-from ...transactions.own_connections import own_wrapper
+from ...utils.foreign_code import own_wrapper
 from ..exceptions import UnknownVersion
 from ..journal import Journal
 from ..store import Row

@@ -15,6 +15,7 @@ from django_mqlite import (
 from django_mqlite.models import Message
 from django_mqlite.queue.sending import enqueue_rows
 from django_mqlite.utils.engines import engine_of
+from django_mqlite.utils.foreign_code import own_wrapper
 from tests.support.operations import claim_ids, row_of
 from tests.support.transactions import committed_messages
 
@@ -46,6 +47,7 @@ def inserts():
     """The parameters of each INSERT into the messages."""
     parameters = []
 
+    @own_wrapper  # it reads the named form of the statements
     def watch(execute, sql, params, *arguments):
         if "INSERT INTO mqlite_messages" in sql:
             parameters.append(params)

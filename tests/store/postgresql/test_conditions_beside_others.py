@@ -8,6 +8,7 @@ from django_mqlite.store import for_connection
 from django_mqlite.store.base.postgresql_locks import GROUPS, lock_names
 from django_mqlite.store.base.rows import CancellationLease
 from django_mqlite.types import NewMessage
+from django_mqlite.utils.foreign_code import own_wrapper
 from tests.store.conditions.rows import NOW, changes_only, configure, dedup_row, message
 from tests.store.conditions.test_claims import MAY_NOT_WAIT, delete, delete_chosen, prefetch
 from tests.support.engines import execute
@@ -28,6 +29,7 @@ def unlocked_ids():
 def prefetch_after_a_lock(connection):
     """Prefetch with a statement that waits after its snapshot, and before it locks any row."""
 
+    @own_wrapper  # it reads the named form of the statements
     def pause(execute, sql, *arguments):
         waiting = "(SELECT %(limit)s FROM pg_advisory_xact_lock(1))"
         return execute(sql.replace("%(limit)s", waiting), *arguments)

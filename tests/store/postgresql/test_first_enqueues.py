@@ -16,7 +16,6 @@ from django_mqlite.store.enqueue import postgresql as store
 from django_mqlite.store.enqueue.postgresql import FIRST_ENQUEUES
 from django_mqlite.utils.validation import MAX_INTEGER
 from tests.crash.test_database_server import PGBOUNCER, pooler  # noqa: F401 - a fixture
-from tests.store.postgresql.test_reused_cursor import configured
 from tests.store.postgresql.test_round_trip_parity import (
     AWKWARD,
     ENQUEUES,
@@ -24,7 +23,7 @@ from tests.store.postgresql.test_round_trip_parity import (
     rows_of,
     start_again,
 )
-from tests.support.engines import execute
+from tests.support.engines import configured, execute
 from tests.support.sessions import Caller
 from tests.support.worker_app.tasks import double_async
 

@@ -1,8 +1,5 @@
 """An enqueue reuses a cursor of the driver, and behaves as it would with Django's."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import pytest
 from django.db import IntegrityError, OperationalError, connection, connections, transaction
 from django.db.transaction import TransactionManagementError
@@ -14,27 +11,13 @@ from django_mqlite.store.base.connection_state import state_of
 from django_mqlite.transactions import service_connection
 from django_mqlite.utils.validation import MAX_INTEGER
 from tests.store.postgresql.round_trips import round_trip, states
-from tests.support.engines import Running, execute
+from tests.support.engines import Running, configured, execute
 
 pytestmark = [
     pytest.mark.postgresql_only("is about the cursors of psycopg"),
     pytest.mark.django_db(transaction=True),
     pytest.mark.usefixtures("queue", "unobserved"),
 ]
-
-
-@contextmanager
-def configured(**settings) -> Iterator[None]:
-    """Replace the connection with an open one that has these settings."""
-    usual = connections["default"]
-    connections["default"] = other = type(usual)({**usual.settings_dict, **settings}, "default")
-    try:
-        other.ensure_connection()
-        yield
-    finally:
-        connections["default"] = usual
-        other.close()
-        other.close_pool()
 
 
 def reused_cursor():
