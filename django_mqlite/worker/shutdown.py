@@ -13,6 +13,7 @@ from threading import Event, Thread, local
 from types import FrameType
 from typing import Any, NoReturn
 
+from ..exceptions import MqliteError
 from ..logs import flush_streams
 from ..utils.foreign_code import call_briefly
 from ..utils.platforms import system
@@ -33,6 +34,12 @@ TERM_REPEAT_PERIOD = 5.0
 
 FLUSH_TIMEOUT = 1.0
 """Seconds that an immediate exit waits for buffered log records to be written."""
+
+NOT_IN_MAIN_THREAD = (
+    "A worker or another service needs a process of its own, because only the main thread can "
+    "handle signals. Run this command from a shell or a service manager, or with subprocess.run(). "
+    "To run tasks in a test, use django_mqlite.testing.drain()."
+)
 
 
 class Shutdown:
@@ -113,7 +120,12 @@ def shutdown_on_signals(
     expected = tuple(signals)
     reader, writer = socket.socketpair()
     writer.setblocking(False)
-    previous_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+    try:
+        previous_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+    except ValueError:  # no check of the thread, because gevent replaces Python's idea of it
+        reader.close()
+        writer.close()
+        raise MqliteError(NOT_IN_MAIN_THREAD) from None
     previous_handlers = {number: signal.getsignal(number) for number in expected}
     for number in expected:
         ignore(number)

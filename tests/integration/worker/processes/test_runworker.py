@@ -6,7 +6,8 @@ How they end: test_signals.py. Several processes: test_supervisor.py.
 import os
 import signal
 import threading
-from contextlib import contextmanager, nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -152,6 +153,17 @@ def break_database(monkeypatch):
         raise OperationalError("disk I/O error")
 
     return lambda *_: monkeypatch.setattr(MessageManager, "data_version", fail)
+
+
+@in_process
+@pytest.mark.parametrize("command", [["runworker", "--burst"], ["runreaper", "--skip-checks"]])
+def test_service_outside_the_main_thread_is_refused(command):
+    def run():
+        with closing(connections["default"]):
+            call_command(*command)
+
+    with ThreadPoolExecutor() as thread, pytest.raises(CommandError, match="process of its own"):
+        thread.submit(run).result()
 
 
 def signal_state():
