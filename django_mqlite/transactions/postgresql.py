@@ -229,7 +229,8 @@ def _attributes_of(driver: Any) -> dict[str, Any]:
 
     Its property `connection` returns the connection itself, also through a proxy.
     """
-    return vars(driver.connection)
+    attributes: dict[str, Any] = vars(driver.connection)
+    return attributes
 
 
 def _wait(

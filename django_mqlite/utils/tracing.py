@@ -68,6 +68,12 @@ def has_provider() -> bool:
     return getattr(api[0], "_TRACER_PROVIDER", True) is not None
 
 
+def flush_spans() -> None:
+    """Export the finished spans, because a fork does not run the provider's `atexit` function."""
+    if has_provider() and (flush := getattr(_api()[0].get_tracer_provider(), "force_flush", None)):
+        run_guarded(flush)
+
+
 def _tracer() -> "Tracer":
     trace, *_ = _api()
     tracer: Tracer = trace.get_tracer("django_mqlite")

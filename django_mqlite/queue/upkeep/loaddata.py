@@ -16,6 +16,7 @@ from ...store.base.connection_state import state_of
 from ...store.database import ids
 from ...store.database.ids import without_sequence_reset
 from ...transactions.django_internals import commit_hooks
+from ...utils.foreign_code import own_wrapper
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -28,7 +29,7 @@ def keep_ids(sender: Any, *, raw: bool, using: str, **_: Any) -> None:
         state_of(connection).keeps_ids = True
         resets = connection.ops.sequence_reset_sql(no_style(), [sender])
         # It goes first, because execute_wrapper() removes the last one when its block ends.
-        connection.execute_wrappers.insert(0, partial(_replace_reset, resets))
+        connection.execute_wrappers.insert(0, own_wrapper(partial(_replace_reset, resets)))
 
 
 def _replace_reset(resets: list[str], execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
