@@ -64,6 +64,13 @@ ESTABLISHED_SITE = (
     *("django-structlog~=11.0", "django-db-logger~=0.1.13", "django-health-check~=4.8"),
     "django-import-export~=4.4",
 )
+AGENTS = (
+    *("ddtrace~=4.16", "newrelic~=14.5", "elastic-apm~=6.26", "trustme", "django-pgtrigger~=4.17"),
+    *("rollbar~=1.5", "bugsnag~=4.9", "honeybadger~=1.3"),
+    *("opentelemetry-distro", "opentelemetry-exporter-otlp-proto-http"),
+    *(f"opentelemetry-instrumentation-{name}" for name in ("psycopg", "sqlite3", "threading")),
+    *(f"opentelemetry-instrumentation-{name}" for name in ("django", "celery", "logging")),
+)
 CELERY_NEIGHBORS = (
     *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
@@ -169,6 +176,19 @@ def engines(session: nox.Session) -> None:
     session.install("--compile", *OTHER_ENGINES, f"Django~={OLDEST[1]}.0")
     environment = {"MQLITE_TEST_NEIGHBORS": "1", **POSTGRESQL}
     pytest(session, OTHER_ENGINE_TESTS, "--no-skips", env=environment)
+
+
+@nox.session(python=ESTABLISHED, tags=["extra"])
+@nox.parametrize("engine", [POSTGRESQL, {}], ids=["postgresql", "sqlite"])
+def agents(session: nox.Session, engine: dict[str, str]) -> None:
+    """Run real monitoring agents against a stub, in a network namespace that has only loopback."""
+    install(session, NEWEST[1])
+    session.install("--compile", *AGENTS, f"Django~={NEWEST[1]}.0")
+    as_user = () if os.geteuid() == 0 else ("--map-current-user", "--keep-caps")
+    isolated = ("unshare", "--net", *as_user, "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
+    tests = ("python", "-m", "pytest", "-q", "-n", "2", "-p", "no:ddtrace", "tests/agents")
+    environment = {"MQLITE_TEST_AGENTS": "1", **engine}
+    session.run(*isolated, *tests, "--no-skips", *session.posargs, env=environment, external=True)
 
 
 @nox.session(name="established-site", tags=["extra"])

@@ -90,6 +90,8 @@ jobs:
           container=$(docker create ghcr.io/tursodatabase/libsql-server:v0.24.32)
           sudo docker cp "$container:/bin/sqld" /usr/local/bin/sqld
         if: startsWith(matrix.session, 'libsql')
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 # for a network namespace
+        if: startsWith(matrix.session, 'agents')
       - run: make nox ARGS="--session \"$SESSION\""
         env:
           SESSION: ${{ matrix.session }}

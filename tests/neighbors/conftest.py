@@ -5,7 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import psutil
@@ -60,12 +60,14 @@ class Project:
 
     directory: Path
     database: dict[str, str]
+    variables: dict[str, str] = field(default_factory=dict)
 
     def start(self, *arguments: str) -> Worker:
         """Start Python with these arguments in the project's directory."""
         log = self.directory.parent / f"{len(list(self.directory.parent.glob('*.log')))}.log"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         del environment["DJANGO_SETTINGS_MODULE"]  # manage.py has the project's
+        environment |= self.variables
         with log.open("wb") as output:
             popen = subprocess.Popen(
                 [sys.executable, *arguments],

@@ -149,9 +149,7 @@ def test_parameters_keep_their_names_with_server_side_binding(make_queue):
     assert Message.objects.claim("jobs") == [message]
 
 
-def test_own_wrappers_cause_no_conversion(queue, monkeypatch):
-    monkeypatch.setattr(connection, "execute_wrappers", [])  # loaddata leaves one
-
+def test_own_wrappers_cause_no_conversion(queue):
     with parameter_types(own_wrapper) as types:
         enqueue("jobs", 1)
 

@@ -1,6 +1,8 @@
 """Tasks in real `runworker` processes, including killed ones."""
 
+import os
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -8,13 +10,15 @@ from django.test import override_settings
 
 from django_mqlite.task_backend.compat import TaskResultStatus
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
-from tests.support.waiting import HOUR, wait_until
+from tests.support.forks import start_module
+from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import (
     break_transaction_until_the_last,
     double,
     double_async,
     fail_until_the_last,
     hang,
+    stop_at_a_breakpoint,
 )
 from tests.support.workers import WorkerRouter
 
@@ -41,6 +45,20 @@ def test_worker_serves_the_queue_that_migrate_created(database):
     assert [result.status for result in results] == [TaskResultStatus.SUCCESSFUL] * 2
     assert [result.return_value for result in results] == [42, 8]
     assert f":{worker.pid}:" in results[0].worker_ids[0]
+
+
+@pytest.mark.any_database
+def test_breakpoint_in_a_task_reads_the_input_of_the_worker(database):
+    result = stop_at_a_breakpoint.enqueue(21)
+    command = ("django", "runworker", "--threads=1", "--burst")
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+
+    with start_module(*command, env=os.environ | database.environment(), **pipes) as worker:
+        output, _ = worker.communicate("p number * 2\ncontinue\n", timeout=PATIENCE)
+
+    result.refresh()
+    assert (result.return_value, result.attempts) == (21, 1)
+    assert "(Pdb) 42" in output
 
 
 def test_worker_serves_a_queue_of_tasks_by_name(database):

@@ -183,3 +183,9 @@ async def linger(how, path):
         await sync_to_async(wait_for)(Path(path))
     else:
         wait_for(Path(path))
+
+
+@task
+def stop_at_a_breakpoint(number):
+    breakpoint()  # noqa: T100
+    return number

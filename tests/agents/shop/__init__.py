@@ -1,0 +1,1 @@
+"""An app with a task of each kind, each of which leaves a row."""
