@@ -120,8 +120,7 @@ def _back_up(using: str, path: Path, progress: Callable[[int, int], object]) -> 
 def _copy(using: str, path: Path, progress: Callable[[int, int], object]) -> list[str]:
     connection = connections[using]
     connection.ensure_connection()
-    # Not connect(), from which monitoring agents return a proxy that the driver's backup() refuses.
-    connect = connection.Database.Connection  # type: ignore[attr-defined]
+    connect = connection.Database.connect  # type: ignore[attr-defined]
     with connection.wrap_database_errors, closing(connect(path)) as copy:
         return store.back_up(connection.connection, copy, progress)
 

@@ -17,6 +17,7 @@ from django.core.management.base import CommandError
 from ..routers import queue_alias
 from ..sqlite3.mounts import leave_wal_mode, was_mounted
 from ..sqlite3.project import ENGINE
+from ..utils.foreign_code import without_proxies
 
 DJANGOS_ENGINE = "django.db.backends.sqlite3"
 FILE_HEADER = b"SQLite format 3\0"
@@ -66,8 +67,8 @@ def _replace(original: Callable[..., Any], replacement: Callable[..., Any]) -> C
 def _create_dump(connection: Any) -> IO[bytes]:
     with TemporaryDirectory() as directory:
         path = Path(directory, "backup")
-        with _connect(connection) as source, _open(connection, path) as target:
-            source.backup(target, progress=_raise_if_locked)
+        with _connect(connection) as source, closing(connection.Database.connect(path)) as target:
+            source.backup(without_proxies(target), progress=_raise_if_locked)
         dump = SpooledTemporaryFile(max_size=10 * 2**20)  # noqa: SIM115 - the caller reads it
         with path.open("rb") as file:
             shutil.copyfileobj(file, dump)
@@ -87,11 +88,11 @@ def _restore_dump(connection: Any, dump: IO[bytes]) -> None:
         with path.open("wb") as file:
             file.write(FILE_HEADER)
             shutil.copyfileobj(dump, file)
-        with _open(connection, path) as source, _connect(connection) as target:
+        with closing(connection.Database.connect(path)) as source, _connect(connection) as target:
             try:
                 if was_mounted(target):  # or the backup would put it back into WAL mode
                     leave_wal_mode(path, timeout=0)
-                source.backup(target, progress=_raise_if_locked)
+                source.backup(without_proxies(target), progress=_raise_if_locked)
             except connection.Database.Error as error:
                 raise CommandError(
                     f"SQLite could not restore the backup: {error}. If the database is damaged, "
@@ -107,13 +108,9 @@ def _connect(connection: Any) -> Iterator[Any]:
         yield connection.connection
         return
     name, options = connection.settings_dict["NAME"], connection.get_connection_params()
-    with _open(connection, name, uri=True, timeout=options.get("timeout", 5)) as opened:
+    opened = connection.Database.connect(name, uri=True, timeout=options.get("timeout", 5))
+    with closing(opened):
         yield opened
-
-
-def _open(connection: Any, name: object, **options: object) -> closing[Any]:
-    """Avoid connect(), from which monitoring agents return a proxy that backup() refuses."""
-    return closing(connection.Database.Connection(name, **options))
 
 
 def _raise_if_locked(status: int, *_: int) -> None:

@@ -21,7 +21,7 @@ class DatabaseCreation(creation.DatabaseCreation):
             return
         remove(target)
         self.connection.ensure_connection()
-        with closing(Database.Connection(target)) as clone:  # connect() may return an agent's proxy
+        with closing(Database.connect(target)) as clone:
             self.connection.connection.backup(clone)
 
     def setup_worker_connection(self, _worker_id: Any) -> None:

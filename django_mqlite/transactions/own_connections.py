@@ -92,7 +92,7 @@ def without_tracing(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 
 def _without_opentelemetry() -> AbstractContextManager[None]:
-    """Suppress all instrumentations in this context, unless that would hide a task's own code."""
+    """Suppress the instrumentations in this context, unless that would hide a task's own code."""
     utils = sys.modules.get("opentelemetry.instrumentation.utils")
     suppression = getattr(utils, "suppress_instrumentation", nullcontext)
     return suppression() if current_message.get() is None else nullcontext()

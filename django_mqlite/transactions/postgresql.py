@@ -28,6 +28,7 @@ from ..store.database.transactions import (
     set_time,
 )
 from ..utils.cursor_observers import is_unobserved
+from ..utils.foreign_code import without_proxies
 from .clocks import follows_server
 from .conflicts import TransactionConflict
 from .own_connections import past_wrappers
@@ -221,15 +222,12 @@ def _prepare_service(connection: DatabaseWrapper, **_: Any) -> None:
 
 def limit_silence(driver: Any, seconds: float | None = None) -> None:
     """Close the connection if the server does not answer for `seconds`, or else ANSWER_TIMEOUT."""
-    _attributes_of(driver)["wait"] = partial(_wait, driver.connection, seconds)
+    driver = without_proxies(driver)
+    driver.wait = partial(_wait, driver, seconds)
 
 
 def _attributes_of(driver: Any) -> dict[str, Any]:
-    """Return the attributes of psycopg's connection, which a monitoring agent may wrap in a proxy.
-
-    Its property `connection` returns the connection itself, also through a proxy.
-    """
-    attributes: dict[str, Any] = vars(driver.connection)
+    attributes: dict[str, Any] = vars(without_proxies(driver))
     return attributes
 
 

@@ -18,7 +18,7 @@ class ReusedCursor:
 
         self.driver = driver
         self._prepares = is_service and is_direct(driver)
-        self.cursor: Any = psycopg.Cursor(driver.connection) if self._prepares else driver.cursor()
+        self.cursor: Any = psycopg.Cursor(driver) if self._prepares else driver.cursor()
 
     def execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
         """Execute a statement that returns rows; return them and their number."""

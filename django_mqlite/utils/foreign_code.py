@@ -107,10 +107,15 @@ logger = get_logger("django_mqlite")
 
 
 def own_wrapper(wrapper: T) -> T:
-    """Mark an execute wrapper as the package's own, so that it sees every statement unchanged."""
+    """Mark an execute wrapper that accepts named parameters, and runs inside past_wrappers()."""
     vars(wrapper)["is_mqlite_wrapper"] = True
     return wrapper
 
 
 def is_own_wrapper(wrapper: object) -> bool:
     return hasattr(wrapper, "is_mqlite_wrapper")
+
+
+def without_proxies(driver: Any) -> Any:
+    """Return the driver's own connection, which a monitoring agent may have wrapped."""
+    return inspect.unwrap(driver)

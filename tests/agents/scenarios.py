@@ -54,6 +54,7 @@ def replaced_children():
 def successes_and_a_failure():
     for kind in (tasks.plain, tasks.coroutine, tasks.failing):
         kind.enqueue().wait(timeout=PATIENCE)
+    tasks.in_celery.delay("celery").get(timeout=PATIENCE)
 
 
 def tasks_with_pauses():

@@ -14,6 +14,11 @@ from .vendors import Agent, Datadog, Elastic, NewRelic, OpenTelemetry
 TASKS = "tests.agents.shop.tasks"
 
 
+def attempts(site):
+    names = site.agent.reports().names
+    return Counter(name.removeprefix(TASKS) for name in names if name.startswith(TASKS))
+
+
 def add_middleware(site):
     if isinstance(site.agent, Datadog):
         site.project.append("mysite/apm.py", python_block("monitoring.md", "class Datadog"))
@@ -31,10 +36,16 @@ def test_middleware_records_each_attempt_and_its_error(site, pool):
     with site.worker(pool):
         site.play("successes_and_a_failure", with_agent=False)
 
-    names, errors = site.agent.reports()
-    attempts = Counter(name.removeprefix(TASKS) for name in names if name.startswith(TASKS))
-    assert attempts == {".plain": 1, ".coroutine": 1, ".failing": 2}
-    assert errors.count("out of stock") == 2
+    assert attempts(site) == {".plain": 1, ".coroutine": 1, ".failing": 2, ".in_celery": 1}
+    assert site.agent.reports().errors.count("out of stock") == 2
+
+
+@under(Datadog, NewRelic, Elastic)
+def test_only_celery_tasks_are_recorded_without_a_middleware(site):
+    with site.worker("celery prefork"):
+        site.play("successes_and_a_failure", with_agent=False)
+
+    assert attempts(site) == {".in_celery": 1}
 
 
 @under(Datadog)
@@ -47,7 +58,7 @@ def test_sampling_rule_drops_only_the_queries_outside_tasks(site):
         site.play("successes_and_a_failure", with_agent=False)
 
     kept = [trace for trace in site.agent.traces() if trace[0]["_sampling_priority_v1"] > 0]
-    assert len(site.agent.traces()) > len(kept) == 4
+    assert len(site.agent.traces()) > len(kept) == 5
     assert all(any("shop_effect" in span["resource"] for span in trace) for trace in kept)
 
 

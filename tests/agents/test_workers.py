@@ -34,11 +34,23 @@ def test_functions_with_the_decorator_of_the_agent_run(site):
 
 @under_each
 @pytest.mark.sqlite_only("PostgreSQL is backed up by its own tools")
-def test_backup_has_the_queues(site):
+@pytest.mark.parametrize("engine", ["django_mqlite.sqlite3", "django.db.backends.sqlite3"])
+def test_backups_are_written_and_restored(site, engine):
+    site.configure(
+        "from django_mqlite.conf import sqlite_options\n"
+        f"DATABASES['default']['ENGINE'] = {engine!r}\n"
+        f"DATABASES['default']['OPTIONS'] = {'{}' if 'mqlite' in engine else 'sqlite_options()'}\n"
+        "INSTALLED_APPS += ['dbbackup']\n"
+    )
+
+    site.manage("mqlite", "enqueue", "celery", "{}")
+    site.manage("dbbackup", "--output-path=backup")
+    site.manage("mqlite", "enqueue", "celery", "{}")
+    site.manage("dbrestore", "--noinput", "--input-path=backup")
     site.manage("mqlite", "backup", "copy")
 
     with closing(sqlite3.connect(site.project.directory / "copy")) as copy:
-        assert ("default",) in copy.execute("SELECT name FROM mqlite_queues").fetchall()
+        assert copy.execute("SELECT queue FROM mqlite_messages").fetchall() == [("celery",)]
 
 
 @under(Agent)

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ...store.base.statement import Connection, Statement
+from ...utils.foreign_code import without_proxies
 
 # Reads every page.
 INTEGRITY = Statement("""
@@ -74,7 +75,7 @@ def back_up(driver: Any, copy: Any, progress: Callable[[int, int], object]) -> l
     """
     with _snapshot(driver):
         driver.backup(
-            copy,
+            without_proxies(copy),
             pages=PAGES_PER_STEP,
             progress=lambda _status, remaining, total: progress(total - remaining, total),
             sleep=0,

@@ -20,7 +20,6 @@ class Connection(Protocol):
     connection: Any
     """The connection of the driver."""
     execute_wrappers: list[Any]
-    settings_dict: dict[str, Any]
 
     def cursor(self) -> AbstractContextManager[Any]: ...
 
@@ -101,7 +100,7 @@ class Statement:
         if execute:
             return int(execute(self.sql, params)[1])
         with connection.cursor() as cursor:
-            cursor.execute(*self._arguments(connection, params))
+            cursor.execute(*self._arguments(connection, cursor, params))
             return int(cursor.rowcount)
 
     def submit(self, connection: Connection, **params: object) -> None:
@@ -119,17 +118,22 @@ class Statement:
             rows, _ = with_any_text(connection, execute, self.sql, params)
             return rows
         with connection.cursor() as cursor:
-            return with_any_text(connection, _fetch, cursor, *self._arguments(connection, params))
+            return with_any_text(
+                connection, _fetch, cursor, *self._arguments(connection, cursor, params)
+            )
 
-    def _arguments(self, connection: Connection, params: dict[str, object]) -> tuple[str, Any]:
+    def _arguments(
+        self, connection: Connection, cursor: object, params: dict[str, object]
+    ) -> tuple[str, Any]:
         """Return the SQL and its parameters: positional ones if the project has an execute wrapper.
 
         The ORM passes only those, so wrappers such as that of django-pgtrigger expect no others.
         With server-side binding, the names stay: PostgreSQL infers one type for all uses of a name.
         """
-        wrappers, options = connection.execute_wrappers, connection.settings_dict["OPTIONS"]
-        if all(map(is_own_wrapper, wrappers)) or options.get("server_side_binding"):
+        if all(map(is_own_wrapper, connection.execute_wrappers)):
             return self.sql, params
+        if connection.vendor == "postgresql" and not hasattr(cursor, "mogrify"):
+            return self.sql, params  # only psycopg's cursors for client-side binding have mogrify()
         sql, names = _positional(self.sql)
         return sql, tuple(params[name] for name in names)
 

@@ -25,16 +25,16 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 class Proxy:
-    """Forward attributes, which is all that Django needs from a connection of the driver."""
+    """Forward attributes. Unlike the agents' proxies, it does not even imitate `__class__`."""
 
     def __init__(self, wrapped):
-        vars(self)["wrapped"] = wrapped
+        vars(self)["__wrapped__"] = wrapped
 
     def __getattr__(self, name):
-        return getattr(self.wrapped, name)
+        return getattr(self.__wrapped__, name)
 
     def __setattr__(self, name, value):
-        setattr(self.wrapped, name, value)
+        setattr(self.__wrapped__, name, value)
 
 
 @pytest.fixture
@@ -70,14 +70,17 @@ def test_worker_and_wait_work_behind_proxies(proxied, make_queue, set_tasks, mon
 
 @pytest.mark.postgresql_only("is about the waits of psycopg")
 def test_silence_behind_a_proxy_is_limited_only_inside_the_block(proxied, monkeypatch):
-    monkeypatch.setattr("django_mqlite.transactions.postgresql.ANSWER_TIMEOUT", 0.2)
-    with service_connection("default"):
-        pass
+    def sleep(seconds):
+        with monkeypatch.context() as patch:
+            patch.setattr("django_mqlite.transactions.postgresql.ANSWER_TIMEOUT", 0.05)
+            return execute(connection, f"SELECT pg_sleep({seconds})")
 
-    assert execute(connection, "SELECT pg_sleep(0.4)") == [("",)]
-    pid = connection.connection.info.backend_pid
+    with service_connection("default"):
+        pid = connection.connection.info.backend_pid
+
+    assert sleep(0.3) == [("",)]
     with service_connection("default"), pytest.raises(OperationalError, match="silent"):
-        execute(connection, f"SELECT pg_sleep({PATIENCE})")
+        sleep(PATIENCE)
 
     connection.close()
     execute(connection, f"SELECT pg_terminate_backend({pid}, 60000)")
@@ -89,7 +92,7 @@ def test_backup_works_behind_proxies(proxied, queue, tmp_path):
 
     call_command("mqlite", "backup", str(tmp_path / "copy"))
 
-    with closing(sqlite3.Connection(tmp_path / "copy")) as copy:
+    with closing(sqlite3.connect(tmp_path / "copy")) as copy:
         assert copy.execute("SELECT body FROM mqlite_messages").fetchall() == [(b"kept",)]
 
 
@@ -140,8 +143,11 @@ def parameter_types(decorate=lambda wrapper: wrapper):
 
 
 @pytest.mark.postgresql_only("is about server-side binding")
-def test_parameters_keep_their_names_with_server_side_binding(make_queue):
-    with configured(OPTIONS={"server_side_binding": True}), parameter_types() as types:
+@pytest.mark.parametrize("option", ["server_side_binding", "cursor_factory"])
+def test_parameters_keep_their_names_with_server_side_binding(make_queue, option):
+    value = connection.Database.Cursor if option == "cursor_factory" else True
+
+    with configured(OPTIONS={option: value}), parameter_types() as types:
         make_queue("jobs")  # PostgreSQL could not infer the type of each separate use of a name
         message = enqueue("jobs", 1)
 
