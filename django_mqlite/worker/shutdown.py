@@ -122,7 +122,7 @@ def shutdown_on_signals(
     writer.setblocking(False)
     try:
         previous_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
-    except ValueError:  # a check of the thread would refuse gevent's greenlets, which work
+    except ValueError:  # this is not the main thread
         reader.close()
         writer.close()
         raise MqliteError(NOT_IN_MAIN_THREAD) from None

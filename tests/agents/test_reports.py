@@ -38,6 +38,9 @@ def test_middleware_records_each_attempt_and_its_error(site, pool):
 
     assert attempts(site) == {".plain": 1, ".coroutine": 1, ".failing": 2, ".in_celery": 1}
     assert site.agent.reports().errors.count("out of stock") == 2
+    if isinstance(site.agent, Elastic):
+        outcomes = [event["outcome"] for event in site.agent.events("transaction")]
+        assert outcomes.count("failure") == 2
 
 
 @under(Datadog, NewRelic, Elastic)

@@ -92,11 +92,13 @@ class Elastic(Agent):
             "ELASTIC_APM_CLOUD_PROVIDER": "none",
         }
 
-    def reports(self):
+    def events(self, kind):
         lines = b"".join(self.stub.bodies("/intake/v2/events")).splitlines()
-        events = [json.loads(line) for line in lines]
-        names = [event["transaction"]["name"] for event in events if "transaction" in event]
-        errors = [event["error"]["exception"]["message"] for event in events if "error" in event]
+        return [event[kind] for event in map(json.loads, lines) if kind in event]
+
+    def reports(self):
+        names = [transaction["name"] for transaction in self.events("transaction")]
+        errors = [error["exception"]["message"] for error in self.events("error")]
         return Reports(names, [error.partition(": ")[2] for error in errors])
 
 

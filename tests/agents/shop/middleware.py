@@ -21,6 +21,7 @@ class ElasticMiddleware:
             yield
         except Exception:
             client.capture_exception()
+            elasticapm.set_transaction_outcome("failure")
             raise
         finally:
             client.end_transaction(message.subject or message.queue)
