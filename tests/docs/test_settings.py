@@ -56,7 +56,7 @@ EXAMPLES = [block for block in ALL if block not in SETUPS]
 FOR_POSTGRESQL = [
     block for block in EXAMPLES if re.search('postgresql|"pool"|keepalives', block.text)
 ]
-NEEDS_A_SERVICE = re.compile("libsql|sentry")
+NEEDS_A_SERVICE = re.compile("libsql|sentry|Datadog")  # tests/agents runs the recipe for Datadog
 FOR_SQLITE = [
     block
     for block in EXAMPLES
