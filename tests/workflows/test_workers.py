@@ -168,7 +168,9 @@ def test_blocked_child_keeps_its_lease_and_is_shown_as_timed_out(database, share
     run = saga.enqueue(str(database.beside), "child", "blocks")
     worker = database.start()
     database.wait_started()
-    child = Message.objects.get(state="locked", queue="default")
+    locked = Message.objects.filter(state="locked", queue="default")
+    wait_until(lambda: locked.count() == 1, "the run to suspend itself")  # the child may be faster
+    child = locked.get()
 
     shared_clock.advance(61)
     worker.wait_stuck(shared_clock)
