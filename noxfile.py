@@ -48,7 +48,7 @@ IN_OWN_SESSIONS = [
 
 NEIGHBORS = (
     *("wagtail~=8.1", "django-tenants~=4.0", "django-debug-toolbar~=9.0"),
-    "django-test-migrations~=1.7",
+    *("django-test-migrations~=1.7", "django-post-office~=3.13.0"),
 )
 OTHER_ENGINES = (
     *("django-db-geventpool~=4.0", "gevent", "django-db-connection-pool~=1.2"),
@@ -159,7 +159,7 @@ def prometheus(session: nox.Session) -> None:
 @nox.session(tags=["extra"])
 @nox.parametrize(("python", "django"), [OLDEST, (ESTABLISHED, NEWEST[1])])
 def neighbors(session: nox.Session, django: str) -> None:
-    """Run Wagtail, django-tenants, Django Debug Toolbar and django-test-migrations."""
+    """Run Wagtail, django-tenants, Django Debug Toolbar and other popular apps."""
     install(session, django)
     session.install("--compile", *NEIGHBORS, f"Django~={django}.0")
     for engine in ({}, POSTGRESQL):

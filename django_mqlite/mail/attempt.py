@@ -7,6 +7,7 @@ from email.utils import parseaddr
 from smtplib import SMTP, SMTPRecipientsRefused
 from typing import Any
 
+from ..utils.foreign_code import has_failed_silently
 from . import smtp
 from .failures import (
     Failure,
@@ -45,6 +46,8 @@ class Attempt:
     late_error: Exception | None = None
     """An error that was raised after the mail had been sent, for example by a signal receiver."""
     provider_id: str = ""
+    is_pending: bool = False
+    """True if the backend has taken the mail, but has not counted it as sent."""
     is_limited: bool = False
     """True if the server takes only some of the recipients at a time."""
     transactions: int = 0
@@ -75,7 +78,7 @@ def offer(email: StoredEmail, backend: Any, *, timeout: float | None) -> Attempt
     elif ses_id := _id_from_django_ses(email, headers):
         attempt = Attempt(sent=dict.fromkeys(email.recipients(), ses_id), provider_id=ses_id)
     else:
-        attempt = _plain_attempt(email, count, error)
+        attempt = _plain_attempt(email, backend, count, error)
     if attempt.sent:
         attempt.late_error = error
     elif attempt.failure and traffic.has_stopped_early:
@@ -163,11 +166,13 @@ def _id_from_django_ses(email: StoredEmail, old_headers: Mapping[str, Any]) -> s
     return str(new) if new != old_headers.get("message_id") else ""
 
 
-def _plain_attempt(email: StoredEmail, count: int | None, error: Exception | None) -> Attempt:
-    if error is None and count != 0:
-        return Attempt(sent=dict.fromkeys(email.recipients(), ""))
+def _plain_attempt(
+    email: StoredEmail, backend: object, count: int | None, error: Exception | None
+) -> Attempt:
     if error is not None:
         return Attempt(failure=failure_of(error))
+    if not has_failed_silently(backend, count):
+        return Attempt(sent=dict.fromkeys(email.recipients(), ""), is_pending=count == 0)
     text = "the real backend sent nothing and raised no error"
     return Attempt(failure=Failure(Verdict.REFUSED, NotAccepted(text), text))
 

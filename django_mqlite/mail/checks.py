@@ -98,6 +98,11 @@ def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
         raise ImproperlyConfigured(f"{options['backend']!r} is not an email backend.")
     if options["backend"].startswith("anymail."):
         _check_anymail_options(alias)
+    if kind.__module__.startswith("post_office.") and _post_office_delivers_through(alias):
+        text = "django-post-office passes each mail back to the queue, so none is ever sent."
+        option = "DEFAULT_MAILER" if mailers() else "BACKENDS"
+        hint = f"Set POST_OFFICE[{option!r}], so that it uses a backend that sends mail."
+        yield Warning(text, hint=hint, id="mqlite.W045")
     # Other constructors may need credentials or the database, or create a directory.
     package, _, module = kind.__init__.__module__.rpartition(".")
     if package == "django.core.mail.backends" and module != "filebased":
@@ -113,6 +118,14 @@ def _check_anymail_options(alias: str | None) -> None:
     except ImproperlyConfigured as error:
         if "Unknown options" in str(error):  # rather than a missing key
             raise
+
+
+def _post_office_delivers_through(alias: str | None) -> bool:
+    options = getattr(settings, "POST_OFFICE", {})
+    if mailers():
+        return alias == (options.get("DEFAULT_MAILER") or "default")
+    is_chosen = options.get("BACKENDS") or options.get("EMAIL_BACKEND")
+    return not is_chosen and is_queueing({"BACKEND": settings.EMAIL_BACKEND})
 
 
 def _smtp_mistakes(options: Mapping[str, Any]) -> Iterator[str]:

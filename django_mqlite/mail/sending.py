@@ -182,18 +182,21 @@ def _groups(attempt: Attempt) -> list[list[str]]:
 
 
 def _log_sent(message: Message, attempt: Attempt) -> None:
+    name = f"mail #{message.pk} <{printable(message.correlation_id or '')}>"
+    if attempt.is_pending:
+        logger.info("%s was passed to the real backend, which has not sent it yet", name)
+        return
     provider_id = printable(attempt.provider_id[:MAX_ID])
     logger.info(
-        "mail #%s <%s> was sent to %d of %d recipients%s",
-        message.pk,
-        printable(message.correlation_id or ""),
+        "%s was sent to %d of %d recipients%s",
+        name,
         len(attempt.sent),
         len(attempt.sent) + len(attempt.remaining),
         f", with the provider's id {provider_id}" if provider_id else "",
     )
     if attempt.late_error is not None:
-        name = type(attempt.late_error).__name__
-        logger.warning("mail #%s was sent, then %s was raised", message.pk, name)
+        kind = type(attempt.late_error).__name__
+        logger.warning("mail #%s was sent, then %s was raised", message.pk, kind)
 
 
 def _failed(failure: Failure, doubts: int) -> HandlerResult:

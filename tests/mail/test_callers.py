@@ -258,9 +258,24 @@ class Looping(BaseEmailBackend):
         return EmailBackend().send_messages(emails)
 
 
-class Silent(BaseEmailBackend):
+class Storing(BaseEmailBackend):
     def send_messages(self, emails):
         return 0
+
+
+class Silent(Storing):
+    def open(self):
+        self.fail_silently = True
+
+
+def test_mail_that_the_real_backend_stores_for_later_is_finished(use_backend, caplog):
+    caplog.set_level("INFO", "django_mqlite")
+    use_backend(f"{__name__}.Storing")
+    send()
+
+    assert [message.state for message in drain()] == ["completed"]
+    assert "has not sent it yet" in caplog.text
+    assert "was sent" not in caplog.text
 
 
 @pytest.mark.parametrize(("name", "state"), [("Looping", "scheduled"), ("Silent", "dead_lettered")])

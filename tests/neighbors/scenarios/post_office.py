@@ -1,0 +1,38 @@
+"""Alerts and queued mail that django-post-office takes over."""
+
+from django.core import mail
+from django.core.management import call_command
+from post_office.mail import send_queued
+from post_office.models import Email
+
+from django_mqlite import enqueue
+from django_mqlite.models import Message
+from django_mqlite.monitoring.alerts import Alerts, announcer
+from django_mqlite.queue.workers import register
+from django_mqlite.testing import FakeClock
+from tests.support.operations import record
+
+
+def alert():
+    announcer.FIRST_RETRY_DELAY = 0
+    with FakeClock() as clock:
+        enqueue("jobs", None)
+        for _ in range(15):
+            clock.advance(61)
+            register("default", record(alerts=True, queues=()))
+            alerts = Alerts("default", "w1")
+            alerts._is_first = False
+            alerts.poll()
+            alerts.close()
+    (subject,) = Email.objects.values_list("subject", flat=True)
+    assert "problem unserved has begun: jobs" in subject
+
+
+def queued_mail():
+    mail.send_mail("Your order", "Thank you.", None, ["ann@example.com"])
+    call_command("runworker", "--burst", "--queues=mqlite-mail")
+    send_queued(processes=1)
+    assert [(sent.subject, sent.to) for sent in mail.outbox] == [
+        ("Your order", ["ann@example.com"])
+    ]
+    assert not Message.objects.exclude(state="completed").exists()

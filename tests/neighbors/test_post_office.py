@@ -1,0 +1,41 @@
+"""django-post-office, whose backend stores each mail for later and returns 0."""
+
+import django
+import pytest
+
+from django_mqlite.extensions.mail import MAIL_BACKEND
+
+pytestmark = pytest.mark.exhaustive
+
+POST_OFFICE, LOCMEM = "post_office.EmailBackend", "django.core.mail.backends.locmem.EmailBackend"
+SETTINGS = """
+INSTALLED_APPS += ["post_office"]
+DEBUG, ADMINS = False, ["ops@example.com"] if {has_mailers} else [("Ops", "ops@example.com")]
+SERVER_EMAIL = DEFAULT_FROM_EMAIL = "shop@example.com"
+MQLITE = {{"QUEUES": {{"jobs": {{}}}}}}
+"""
+HAS_MAILERS = django.VERSION >= (6, 1)
+
+
+def install(project, backend, more=""):
+    mailers = {"default": {"BACKEND": backend}, "real": {"BACKEND": LOCMEM}}
+    setting = f"MAILERS = {mailers}" if HAS_MAILERS else f"EMAIL_BACKEND = {backend!r}"
+    project.install_shop(f"{SETTINGS.format(has_mailers=HAS_MAILERS)}{setting}\n{more}\n")
+
+
+def test_lasting_problem_is_mailed_once(project):
+    install(project, POST_OFFICE)
+
+    project.play("post_office:alert")
+
+
+def test_queued_mail_arrives_once_and_a_loop_is_reported(project, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(project.directory))  # for its lock file
+    install(project, MAIL_BACKEND, f"MQLITE['MAIL_BACKEND'] = {POST_OFFICE!r}")
+    assert "mqlite.W045" in project.run("manage.py", "check")
+    options = {"DEFAULT_MAILER": "real"} if HAS_MAILERS else {"BACKENDS": {"default": LOCMEM}}
+
+    project.append("mysite/settings.py", f"POST_OFFICE = {options}\n")
+
+    assert "mqlite.W045" not in project.run("manage.py", "check")
+    project.play("post_office:queued_mail")
