@@ -22,24 +22,6 @@ PLAIN = {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "other.sqlit
 WAL = PLAIN | {"OPTIONS": {"init_command": "PRAGMA journal_mode=WAL"}}
 """
 
-ADMINS = 'ADMINS = ["ops@example.com"]'
-BUFFERED = """
-import logging
-
-class Own(logging.NullHandler):
-    pass
-
-LOGGING = {
-    "version": 1,
-    "disable_existing_loggers": False,
-    "handlers": {
-        "own": {"()": Own},
-        "buffer": {"class": "logging.handlers.MemoryHandler", "capacity": 10, "target": "own"},
-    },
-    "loggers": {"shop": {"handlers": ["buffer"]}},
-}
-"""
-
 TASKS = """
 import subprocess, time
 from django_mqlite.models import Message
@@ -71,8 +53,9 @@ OF_SQLITE = {
     "CursorWrapper.__iter__",
     "CursorWrapper.executemany",
     "DatabaseWrapper.get_connection_params",
+    "BaseDatabaseWrapper.set_autocommit",
+    "Handler.handle",
 }
-OF_LOG_HANDLERS = {"BaseDatabaseWrapper.set_autocommit", "Handler.handle"}
 SESSIONS = "DatabaseWrapper.get_new_connection"
 FILTERS = {"filter django.dispatch", "filter django.tasks", "filter django_tasks"}
 
@@ -108,15 +91,6 @@ def test_ordinary_project_has_only_these_patches(project):
 
     assert of_web(walk) == web
     assert of_worker(walk) == web | OF_ANY_WORKER | of_database | FILTERS
-
-
-@pytest.mark.sqlite_only("other databases have no write lock to wait for")
-@pytest.mark.parametrize("text", [ADMINS, BUFFERED], ids=["admins", "buffered"])
-def test_log_handlers_are_patched_if_one_may_write(project, text):
-    walk = project(text)
-    of_web(walk)
-
-    assert of_worker(walk) >= OF_LOG_HANDLERS
 
 
 @pytest.mark.parametrize(
@@ -156,5 +130,5 @@ def test_tables_in_another_file_are_protected_and_can_be_inspected(project):
 def test_reference_names_each_patch():
     page = (ROOT / "docs/reference/patches.md").read_text()
 
-    for name in (MENU, SESSIONS, *OF_ANY_WORKER, *OF_SQLITE, *OF_LOG_HANDLERS, *FILTERS):
+    for name in (MENU, SESSIONS, *OF_ANY_WORKER, *OF_SQLITE, *FILTERS):
         assert name.removeprefix("filter ").removeprefix("DatabaseWrapper.") in page

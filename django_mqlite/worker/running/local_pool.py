@@ -79,7 +79,7 @@ def local_pool(
         if has_sqlite_alias():
             stack.enter_context(tracked_cursors())
             stack.enter_context(calls_row_by_row())
-        stack.enter_context(postponing_log_records(using))
+            stack.enter_context(postponing_log_records())
         stack.enter_context(ending_late_transactions(pool, shutdown, options.shutdown_timeout))
         yield pool
 

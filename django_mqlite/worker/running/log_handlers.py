@@ -5,7 +5,6 @@ threads would deadlock. Instead, the writer emits its record once its transactio
 """
 
 import logging
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
@@ -14,10 +13,8 @@ from functools import partial
 from threading import get_ident
 from typing import Any
 
-from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.utils.log import AdminEmailHandler
 
 HANDLER_TIMEOUT = 0.02
 """Seconds that a writer waits for a log handler. One that prints is nearly always free by then."""
@@ -27,11 +24,8 @@ _postponed: dict[int, dict[int, list[Callable[[], None]]]] = {}
 
 
 @contextmanager
-def postponing_log_records(using: str) -> Iterator[None]:
-    """Apply the rule to all log handlers during the block, if one may write to SQLite."""
-    if connections[using].vendor != "sqlite" or not any(map(_may_write, _handlers())):
-        yield
-        return
+def postponing_log_records() -> Iterator[None]:
+    """Apply the rule to all log handlers during the block, including those that tasks add."""
     handler_class: Any = logging.Handler
     wrapper_class: Any = BaseDatabaseWrapper
     originals = handle, set_autocommit = handler_class.handle, wrapper_class.set_autocommit
@@ -54,21 +48,6 @@ def postponing_log_records(using: str) -> Iterator[None]:
         yield
     finally:
         handler_class.handle, wrapper_class.set_autocommit = originals
-
-
-def _handlers() -> list[logging.Handler]:
-    loggers = logging.root, *logging.root.manager.loggerDict.copy().values()
-    return [handler for logger in loggers for handler in getattr(logger, "handlers", ())]
-
-
-def _may_write(handler: logging.Handler) -> bool:
-    """Return False for the standard library's handlers, and for Django's without ADMINS."""
-    if type(handler) is AdminEmailHandler:  # its email backend may save rows
-        return bool(settings.ADMINS)
-    if type(handler).__module__.partition(".")[0] not in sys.stdlib_module_names:
-        return True
-    target = getattr(handler, "target", None)  # that of a MemoryHandler
-    return target is not None and _may_write(target)
 
 
 def _is_writer() -> bool:

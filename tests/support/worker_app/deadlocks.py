@@ -26,7 +26,6 @@ class SavesRows(logging.Handler):
 
 
 logger = logging.getLogger("rows")
-logger.addHandler(SavesRows())
 
 
 @contextmanager
@@ -58,6 +57,7 @@ def inside(context, way, directory):
 
 @task(takes_context=True, queue_name="jobs")
 def outside(context, way, directory):
+    logger.addHandler(SavesRows())  # as an import would, long after the worker's start
     Path(directory, "started").touch()
     wait_for(Path(directory, "writing"))
     save_with_lock(context, way, Path(directory), "outside")

@@ -145,7 +145,7 @@ def test_records_for_a_busy_log_handler_keep_their_order_and_context(shop, capsy
     def log(text, *args):
         handler.handle(logging.makeLogRecord({"msg": text, "args": args}))
 
-    with postponing_log_records("shop"):
+    with postponing_log_records():
         with transaction.atomic("shop"):
             waiter = Running(handler_thread("shop")(log), "outside")
             assert is_busy.wait(PATIENCE)
