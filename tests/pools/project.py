@@ -11,7 +11,7 @@ import stat
 import sys
 import time
 from contextlib import suppress
-from threading import get_ident
+from threading import Lock, get_ident
 from traceback import walk_stack
 from uuid import uuid4
 
@@ -140,6 +140,23 @@ def failing_cleanup(port):
 def blocked_socket(port):
     with socket.create_connection(("127.0.0.1", port)) as stream:
         stream.recv(1)
+
+
+LOCK = Lock()
+
+
+def hold_the_lock():
+    with LOCK:
+        wait("holding")
+
+
+def use_the_lock():
+    note(f"acquiring in {os.getpid()}")
+    LOCK.acquire()
+    try:
+        note("acquired")
+    finally:
+        LOCK.release()
 
 
 def slow_query(port):

@@ -149,6 +149,38 @@ def test_timeout_is_on_time_shows_the_hang_and_spares_the_others(scene, pool, da
     assert errbacks == (["errback TimeLimitExceeded"] if pool.name.startswith("celery") else [])
 
 
+@pytest.mark.rule("14.3")
+@pools("children")
+def test_later_tasks_get_a_lock_that_an_interruption_has_left_held(pool, database, shared_clock):
+    def pids(label):
+        return [line.split()[-1] for line in notes() if line.startswith(label)]
+
+    database.queue("default", lock_duration=HOUR)
+    worker = pool.start("--threads=2")
+    for count in (1, 2):
+        pool.call(project.hold_the_lock)
+        wait_until(lambda count=count: len(set(pids("holding"))) == count, "a holder in a child")
+    for _ in range(2):
+        project.call_once.enqueue("use_the_lock")
+    wait_until(lambda: len(pids("acquiring")) == 2, "the tasks to wait for their locks")
+    shared_clock.advance(TIMEOUT + GRACE + 0.1)
+
+    def have_failed():
+        shared_clock.advance(0.01)
+        return DeadLetter.objects.count() == 2
+
+    wait_until(have_failed, "the failures")
+    database.go_on()
+    wait_until(lambda: not cancellation_leases(), "the end of the code")
+
+    pool.call(project.use_the_lock)
+
+    wait_until(lambda: len(pids("acquiring")) == 3, "the later task")
+    assert len(set(pids("acquiring"))) == 3
+    wait_until(lambda: "acquired" in notes(), "the lock")
+    assert "is stuck" not in worker.output
+
+
 @pools("processes", "celery threads")
 def test_timeout_keeps_an_error_that_the_task_raises_afterwards(scene, database):
     message = scene.hang("failing_cleanup")

@@ -264,6 +264,9 @@ class ChildRunner:
     def report_timeout(self, delivery: Delivery, *, overruns: bool) -> None:
         self._channel.post(protocol.TimedOut(delivery.token, delivery.timer.stack, overruns))
 
+    def report_end_of_grace(self) -> None:
+        self._channel.post(protocol.PastGrace())
+
     def _beat(self) -> None:
         self._channel.post(protocol.Heartbeat(self._pool.stacks()))
         self._pool.send_stranded_signals()

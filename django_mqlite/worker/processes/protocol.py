@@ -152,6 +152,10 @@ class Heartbeat(NamedTuple):
     stacks: dict[str, list[str]]
 
 
+class PastGrace(NamedTuple):
+    """Code has outlasted its grace period, and its interruption may leave a lock held."""
+
+
 class Retiring(NamedTuple):
     """The child has reached its memory limit, has received TERM, or is stuck or out of files."""
 

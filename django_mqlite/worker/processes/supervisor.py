@@ -212,6 +212,8 @@ class Supervisor:
                 child.is_stuck |= is_stuck
                 self.retire(child)
                 self._deliveries.on_change()
+            case protocol.PastGrace():
+                self._replace(child)
             case protocol.Leaving():
                 child.is_leaving = True
                 child.kill_at = min(child.kill_at, time.monotonic() + EXIT_TIMEOUT + KILL_AFTER)
@@ -219,6 +221,15 @@ class Supervisor:
                 self._deliveries.on_signals_sent(child, token)
             case _:
                 self._deliveries.on_report(child, report)
+
+    def _replace(self, child: Child) -> None:
+        """Retire a child that can probably still work, unless no replacement could start."""
+        if not child.is_retiring and len(self.children) < self._options.children * MAX_GROWTH:
+            text = "replacing worker process %s, because it has to interrupt a task"
+            logger.info(text, child.process.pid)
+            child.retire()
+            self.wake()
+            self._deliveries.on_change()
 
     def _record_start(self, child: Child, token: protocol.Token) -> None:
         del child.unstarted[token]

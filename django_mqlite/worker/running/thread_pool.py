@@ -45,6 +45,8 @@ class Parent(Protocol):
 
     def report_timeout(self, delivery: Delivery, *, overruns: bool) -> None: ...
 
+    def report_end_of_grace(self) -> None: ...
+
 
 class ThreadPool(Pool):
     """A fixed number of slots and as many threads; an async handler moves on to the event loop.
@@ -123,6 +125,11 @@ class ThreadPool(Pool):
         elif overruns:
             self.overruns.append(message)
             self._on_finished()
+
+    def end_grace(self) -> None:
+        """Have a child replaced. A worker's only process goes on, or a slow call would stop it."""
+        if self._parent is not None:
+            self._parent.report_end_of_grace()
 
     def give_up(self, message: Message) -> None:
         """Retire until the stuck handler has stopped, and do not wait for it at the exit."""

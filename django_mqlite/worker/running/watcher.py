@@ -6,7 +6,8 @@ Every pool, and an inline delivery, takes the same measures:
 2. At the timeout or after a discard, a coroutine is cancelled. A function sees its lease as lost,
    and is interrupted if it runs in the main thread. A timeout also ends queries and subprocesses.
 3. CANCEL_GRACE_MS later, the handler is interrupted in any thread, and its transactions are rolled
-   back. If it does not stop then, it *overruns*: see `worker/claiming/overruns.py`.
+   back. A child process retires, because the interruption may leave one of its locks held.
+   If the code does not stop then, it *overruns*: see `worker/claiming/overruns.py`.
 4. CANCEL_GRACE_MS after its cancellation or interruption, it is *stuck*, and its process retires.
 
 A lease is renewed until the code has stopped, so that no retry starts beside it.
@@ -46,6 +47,9 @@ class Owner(Protocol):
 
     def timed_out(self, message: Message, *, overruns: bool) -> None:
         """Receive a delivery at its deadline, and again if its code outlasts the grace period."""
+
+    def end_grace(self) -> None:
+        """Learn that code has outlasted its grace period, before the code is interrupted."""
 
     def give_up(self, message: Message) -> None: ...
 
@@ -180,6 +184,7 @@ class Watcher:
         if owner is None or now < since + CANCEL_GRACE_MS:
             return
         if not measures.is_past_grace:
+            owner.end_grace()
             _end_grace(message.delivery, measures, now=now)
         if now >= measures.overruns_at and is_overdue(message):
             measures.overruns_at = math.inf

@@ -56,6 +56,7 @@ EVENTS = {
     "disconnect": disconnect,
     "leave": lambda worker: worker.report(0, protocol.Leaving()),
     "retire": lambda worker: worker.report(0, protocol.Retiring(is_stuck=False)),
+    "interruption": lambda worker: worker.report(0, protocol.PastGrace()),
     "stuck": lambda worker: worker.report(0, protocol.Retiring(is_stuck=True)),
     "unready": lambda worker: vars(worker.pool.supervisor.children[0]).update(is_ready=False),
     "kill": lambda worker: vars(worker.pool.supervisor.children[0]).update(killed=TOO_LATE),
@@ -192,6 +193,8 @@ def test_death_records_the_memory_and_kills_the_orphans(make_worker, monkeypatch
         ({"max_messages": 1}, "start end", 1),
         ({"burst": True}, "retire", None),
         ({"burst": True}, "stuck", 1),
+        ({"burst": True}, "interruption retire", 1),
+        ({"threads": 3}, "start interruption", 2),
         ({"burst": True, "in_main_thread": True}, "retire", 1),
         ({}, "shutdown", None),
         ({}, "close", None),
@@ -222,6 +225,17 @@ def test_stuck_children_are_replaced_up_to_a_limit(make_worker):
         worker.wait(1)
 
     assert [child.index for child in worker.pool.supervisor.children] == [0, 1] * 4
+
+
+def test_child_goes_on_after_an_interruption_if_no_replacement_could_start(make_worker):
+    worker = make_worker(threads=2)
+
+    for index in range(4):
+        worker.report(index, protocol.Ready())
+        worker.report(index, protocol.PastGrace())
+        worker.wait(1)
+
+    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True] * 3 + [False]
 
 
 @pytest.mark.parametrize(("burst", "attempts"), [(False, 10), (True, 1)])

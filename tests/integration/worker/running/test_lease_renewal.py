@@ -55,7 +55,9 @@ def stuck():
 def watcher(running, stuck, monkeypatch):
     """The watcher of a child, which polls only when the test says so."""
     monkeypatch.setattr(Watcher, "_run", lambda watcher: None)
-    owner = SimpleNamespace(give_up=stuck.append, timed_out=lambda message, overruns: None)
+    owner = SimpleNamespace(
+        give_up=stuck.append, timed_out=lambda message, overruns: None, end_grace=lambda: None
+    )
     return Watcher(running.copy, owner=owner, is_replaceable=True)
 
 

@@ -28,6 +28,7 @@ def watch(queue, clock, monkeypatch):
     monkeypatch.setattr(module, "Thread", lambda name, **_: SimpleNamespace(start=starts[name]))
     owner = SimpleNamespace(
         timed_out=lambda _, overruns: note("overrun" if overruns else "timeout"),
+        end_grace=lambda: note("retire"),
         give_up=lambda _: note("stuck"),
     )
 
@@ -71,13 +72,13 @@ def start(message, traits, note):
     return message
 
 
-RAISED = {3.25: "timeout Interruption queries lost", 8: "rollback overrun stuck"}
+RAISED = {3.25: "timeout Interruption queries lost", 8: "retire rollback overrun stuck"}
 
 MEASURES = {
     "healthy": {},
     "limited": {
         3.25: "timeout queries lost",
-        8: "Interruption rollback",
+        8: "retire Interruption rollback",
         8.5: "overrun",
         13: "stuck",
     },
@@ -85,7 +86,7 @@ MEASURES = {
     "limited, soft": {1.25: "UserWarning", **RAISED},
     "limited, async": {
         3.25: "timeout queries TimeoutError",
-        8: "Interruption rollback overrun stuck lost",
+        8: "retire Interruption rollback overrun stuck lost",
     },
     "limited, inline": {3.25: "queries lost"},
     "limited, settled": {},
@@ -97,8 +98,11 @@ MEASURES = {
     "released, settled": {},
     "discarded, saving": {0: "lost"},
     "discarded, async": {0: "Discarded lost"},
-    "discarded, child": {0: "lost", 5: "Interruption rollback", 10: "stuck"},
-    "discarded, main thread of a child": {0: "Interruption queries lost", 5: "rollback stuck"},
+    "discarded, child": {0: "lost", 5: "retire Interruption rollback", 10: "stuck"},
+    "discarded, main thread of a child": {
+        0: "Interruption queries lost",
+        5: "retire rollback stuck",
+    },
 }
 
 
