@@ -11,6 +11,7 @@ from django.db import connections
 from ..exceptions import NotPossible
 from ..queue.upkeep.storage import DatabaseFile, storage
 from ..transactions import in_callers_transaction, yield_to_other_writers
+from ..transactions.notifier import database_path
 from ..utils.engines import engine_of
 from .store import sqlite_file as store
 
@@ -21,14 +22,18 @@ VACUUM_ADVICE = (
     "psql returns it to the disk, and blocks everything that uses the table meanwhile."
 )
 
+WRONG_FILE = "Run this command with the same settings and environment variables as your site."
+
 
 def require_file(using: str, advice: str) -> DatabaseFile:
-    """Return the facts about the file; raise NotPossible on a server."""
+    """Return the facts about the file; raise NotPossible on a server, or if it is missing."""
     if engine_of(connections[using]).uses_http:
         raise NotPossible(
             f"Database {using!r} is on a libSQL server, and this command needs a file. Use the "
             "server's own tools for backups and disk space."
         )
+    if (path := database_path(using)) and not path.exists():  # connecting would create it
+        raise NotPossible(f"Database {using!r} does not exist: there is no {path}. {WRONG_FILE}")
     facts = storage(using)
     if isinstance(facts, DatabaseFile):
         return facts
@@ -97,7 +102,9 @@ def back_up(using: str, path: Path, progress: Callable[[int, int], object]) -> i
 
 
 def _back_up(using: str, path: Path, progress: Callable[[int, int], object]) -> int:
-    require_file(using, BACKUP_ADVICE)
+    location = require_file(using, BACKUP_ADVICE).location
+    if not connections[using].introspection.table_names():
+        raise NotPossible(f"Database {using!r} at {location} has no tables. {WRONG_FILE}")
     if path.exists():
         raise _exists(path)
     if not path.parent.is_dir():

@@ -25,6 +25,11 @@ PRODUCTION = """
 DEBUG, ALLOWED_HOSTS = False, ["127.0.0.1"]
 MQLITE["HEALTH_MAX_AGE"] = 2  # instead of a minute
 """
+FROM_ENVIRONMENT = """
+import os
+
+DATABASES["default"]["NAME"] = os.environ.get("SHOP_DATABASE", BASE_DIR / "fallback.sqlite3")
+"""
 ORDER = "from shop.tasks import place_order; print(place_order('Ada'))"
 LOGGING_TASK = """
 import logging
@@ -50,6 +55,8 @@ def run_from_cron(walk, page, containing, **changes):
     (command,) = [line.split(maxsplit=5)[5] for line in lines if containing in line]
     assert "%" not in command  # cron would end the command there
     paths = {"/srv/shop": ".", "/var/backups/shop": ".", ".venv/bin/python": sys.executable}
+    paths["/etc/shop.env"] = "./shop.env"
+    walk.append("shop.env", "")
     for old, new in (paths | changes).items():
         command = command.replace(old, new)
     environment = {"PATH": "/usr/bin:/bin"}
@@ -93,6 +100,12 @@ def test_backup_has_the_order_and_its_task(shop):
         command = [find_binaries() / "pg_restore", "--data-only", "--file=-", backup]
         contents = subprocess.check_output(command, text=True)
     else:
+        shop.append("shop/settings.py", FROM_ENVIRONMENT)
+        with pytest.raises(subprocess.CalledProcessError):
+            run_from_cron(shop, "production.md", "mqlite backup")
+        assert [*shop.directory.glob("fallback*"), *shop.directory.glob("2*")] == []
+        assert "EnvironmentFile=/etc/shop.env" in block_of("production.md", "ini").text
+        shop.append("shop.env", f"SHOP_DATABASE='{shop.directory / 'db.sqlite3'}'\n")
         run_from_cron(shop, "production.md", "mqlite backup")
         (backup,) = shop.directory.glob("2*.sqlite3")
         with closing(sqlite3.connect(backup)) as copy:

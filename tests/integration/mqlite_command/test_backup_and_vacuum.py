@@ -51,6 +51,18 @@ def test_backup_is_a_complete_copy(database, path):
     assert answer("backup", second, *HERE) == {"path": str(second), "bytes": size}
 
 
+def test_backup_of_a_database_without_tables_is_refused(database, path):
+    with database.other_program() as other:
+        other.execute("PRAGMA foreign_keys = OFF")
+        for table in connections[ALIAS].introspection.table_names():
+            other.execute(f"DROP TABLE {table}")
+
+    with pytest.raises(CommandError, match="has no tables"):
+        mqlite("backup", path, *HERE)
+
+    assert files_beside(path) == []
+
+
 def test_backup_beside_a_writer_has_the_state_of_its_start(database, path, monkeypatch):
     monkeypatch.setattr(store, "PAGES_PER_STEP", 1)
     database.enqueue("jobs", b"before")
