@@ -166,6 +166,43 @@ def test_second_database_runs_no_data_migration_again(shop):
     assert work(shop) == ["Alan"]
 
 
+AT_RUN_TIME = """
+from django_mqlite.models import Queue, Schedule
+from shop.tasks import confirm
+
+Schedule.objects.create_schedule("created", every=3600, task=confirm, args=[1])
+Schedule.objects.pause("declared")
+Queue.objects.create_queue("exports").pause()
+print("done")
+"""
+TICKING = (
+    "MQLITE['SCHEDULES'] = {'declared': {'every': 1, 'task': 'shop.tasks.confirm', 'args': [1]}}\n"
+)
+PAUSES = """
+from django_mqlite.models import Queue, Schedule
+
+schedules = [(status.name, status.paused) for status in Schedule.objects.statuses(limit=2)]
+print(schedules, Queue.objects.get(name="exports").paused)
+"""
+
+
+def test_second_database_keeps_the_schedules_and_pauses(shop):
+    shop.append("shop/settings.py", TICKING)
+    shop.evaluate(AT_RUN_TIME)
+    assert work(shop) == ["Ada"]
+
+    follow(shop, "sqlite.md", "dumpdata")
+    shop.append("shop/settings.py", python_block("sqlite.md", "MqliteOnlyRouter"))
+    follow(shop, "sqlite.md", "migrate --database queue")
+    assert "created" in shop.manage("mqlite", "schedules", "--database", "default")
+    follow(shop, "sqlite.md", "loaddata")
+
+    assert work(shop) == []
+    assert shop.evaluate(PAUSES) == "[('created', False), ('declared', True)] True"
+    shop.manage("mqlite", "schedules", "created", "run")
+    assert work(shop) == ["Ada"]
+
+
 @pytest.mark.sqlite_only("one database is enough for a check")
 def test_router_that_lets_data_migrations_run_again_is_reported(shop):
     settings = python_block("sqlite.md", "MqliteOnlyRouter").replace("Only", "")
