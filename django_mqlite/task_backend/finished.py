@@ -103,6 +103,7 @@ def _send(
     except Exception:  # other actions after this commit must still run
         logger.exception("task_finished is not sent for task #%s", message.pk)
         return False
+    object.__setattr__(result, "_finished", message)
     sender = type(shared_backend(result.backend))
     send = partial(send_signal, "task_finished", sender, result)
     try:

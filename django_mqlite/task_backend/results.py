@@ -1,8 +1,8 @@
 """The TaskResult and the TaskContext of this backend."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, TypedDict, cast
@@ -34,8 +34,10 @@ from .values import StoredValue
 
 if TYPE_CHECKING:
     from ..models import Message
+    from ..worker.running import middleware
     from . import waiting
 else:
+    middleware = LazyModule("django_mqlite.worker.running.middleware")
     waiting = LazyModule("django_mqlite.task_backend.waiting")
 
 
@@ -72,6 +74,8 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     progress: Progress | None = None
     batch: BatchLike | Any = None
     _first_queue: str | None = field(default=None, compare=False, repr=False)
+    _finished: "Message | None" = field(default=None, compare=False, repr=False)
+    """The message in a result for task_finished, because its row may be gone."""
 
     if TYPE_CHECKING:  # without django-stubs, type checkers may not know the base class
         id: str
@@ -161,6 +165,21 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     async def adiscard(self) -> bool:
         """Call discard() from async code."""
         return await sync_to_async(self.discard)()
+
+    @contextmanager
+    def restore_context(self) -> Iterator[None]:
+        """Run the block inside the call's middleware, for example with its language and tenant.
+
+        Receivers of task_finished need this, because they run outside the middleware.
+        Raises the errors of the middleware. Outside that signal, it reads the call from the
+        database, and raises TaskResultDoesNotExist if the call is no longer stored.
+        """
+        if (message := getattr(self, "_finished", None) or self._message()) is None:
+            raise TaskResultDoesNotExist(self.id)
+        wrappers = middleware.Wrappers(message)
+        with wrappers.stack:
+            wrappers.enter()
+            yield
 
     def _message(self) -> "Message | None":
         message = _model().objects.of_task(self.id, self.task.queue_name)

@@ -11,10 +11,12 @@ from unittest.mock import ANY, Mock
 import pytest
 from django.apps.registry import Apps
 from django.db import connection, models
+from django.utils import translation
 
 from django_mqlite import task
 from django_mqlite.conf import get_settings
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import FakeClock, drain
@@ -340,3 +342,27 @@ def test_user_is_told_once_when_the_task_has_failed_for_good(
         signals.task_finished.disconnect(reader.on_finished)
 
     assert [mail.to for mail in mailoutbox] == [["bad@example.com"]]
+
+
+@pytest.mark.parametrize("end", ["failure", "discard", "crash"])
+def test_apology_is_in_the_language_of_the_call(reader, make_queue, settings, clock, end):
+    settings.MQLITE = mqlite_setting("middleware.md")
+    make_queue("default")
+    recipe = python_block("retries.md", "def apologize").replace("attempts=3", "attempts=1")
+    exec(recipe.replace("(email): ...", "(email): 1 / 0"), vars(reader))
+    languages = []
+    reader.send_mail = lambda *_: languages.append(translation.get_language())
+    with translation.override("de"):
+        result = reader.export_orders.enqueue("ann@example.com")
+
+    try:
+        if end == "discard":
+            result.discard()
+        elif end == "crash":
+            Message.objects.claim("default", worker="killed")
+            release_worker("default", "killed", reason="dead", limit=1)
+        drain("default")
+    finally:
+        signals.task_finished.disconnect(reader.on_finished)
+
+    assert (languages, translation.get_language()) == (["de"], "en-us")

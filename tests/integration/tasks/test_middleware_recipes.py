@@ -3,6 +3,7 @@
 import sys
 from contextlib import contextmanager
 from contextvars import copy_context
+from copy import deepcopy
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -15,6 +16,7 @@ from django.utils import timezone, translation
 
 from django_mqlite.middleware import LocaleMiddleware
 from django_mqlite.models import Message
+from django_mqlite.task_backend.compat import TaskResultDoesNotExist, signals
 from tests.support import steps
 from tests.support.middleware import path_to
 from tests.support.pages import mqlite_setting, python_block
@@ -53,6 +55,34 @@ def test_each_task_runs_in_the_locale_of_its_caller(tasks_queue, settings, monke
     assert [tuple(result.return_value) for result in results[::2]] == locales
     assert [tuple(result.return_value) for result in results[1::2]] == locales
     assert sorted(calls.seen) == sorted(locales)
+
+
+@pytest.mark.django_db(transaction=True)
+def test_receiver_restores_the_locale_of_a_call_that_is_not_kept(
+    tasks_queue, settings, monkeypatch
+):
+    def receiver(task_result, **_):
+        seen.append(active_locale())
+        with deepcopy(task_result).restore_context():
+            seen.append(active_locale())
+
+    settings.MQLITE, seen = mqlite_setting("middleware.md"), []
+    settings.TASKS = {"default": settings.TASKS["default"] | {"OPTIONS": {"RESULT_TTL": 0}}}
+    monkeypatch.setattr(calls, "action", list)
+    with translation.override("de"), timezone.override("Asia/Tokyo"):
+        result = calls.perform.enqueue()
+    with result.restore_context():
+        assert active_locale() == ("de", "Asia/Tokyo")
+
+    signals.task_finished.connect(receiver)
+    try:
+        steps.work()
+    finally:
+        signals.task_finished.disconnect(receiver)
+
+    assert seen == [active_locale(), ("de", "Asia/Tokyo")]
+    with pytest.raises(TaskResultDoesNotExist), result.restore_context():
+        pass
 
 
 def delivered(properties):

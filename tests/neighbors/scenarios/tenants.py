@@ -7,7 +7,7 @@ from django_tenants.utils import schema_context
 from django_mqlite.models import Message, Queue, Schedule
 from tests.neighbors.customers.models import Customer, Domain
 from tests.neighbors.shop.models import Order
-from tests.neighbors.shop.tasks import current_schema, session, ship
+from tests.neighbors.shop.tasks import current_schema, refuse, session, ship
 from tests.support.waiting import wait_until
 
 from .common import admin_pages, logged_in, wait_for_worker
@@ -30,6 +30,7 @@ def run():
     client = logged_in("north.localhost")
     for url in admin_pages():
         assert client.get(url, follow=True).status_code == 200, url
+    check_receiver()
     delete_tenant()
 
 
@@ -82,6 +83,19 @@ def check_schedule_of_tenant():
         "a tick of the tenant's schedule",
     )
     assert current_schema.get_result(tick.message_id).return_value == "north"
+
+
+def check_receiver():
+    """The follow-up of a failure changes the order of the call's own tenant."""
+    for name in ORDERS:
+        with schema_context(name):
+            Order.objects.create(pk=1_000, name=name)
+    shipped = Order.objects.filter(pk=1_000, shipped_by="ship")
+    with schema_context("south"):
+        refuse.enqueue(1_000)
+        wait_until(shipped.exists, "the task that the receiver enqueues")
+    with schema_context("north"):
+        assert not shipped.exists()
 
 
 def delete_tenant():

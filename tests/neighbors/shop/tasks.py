@@ -1,7 +1,9 @@
 from django.db import connection
+from django.dispatch import receiver
 
+from django_mqlite import Reject
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
+from django_mqlite.task_backend.compat import signals, task
 
 from .models import Order
 
@@ -48,3 +50,15 @@ def current_schema():
 @task_options(atomic=True)
 def order_atomically(name):
     Order.objects.create(name=name)
+
+
+@task
+def refuse(pk):
+    raise Reject("SoldOut")
+
+
+@receiver(signals.task_finished)
+def on_finished(task_result, **kwargs):
+    if task_result.task.func is refuse.func:
+        with task_result.restore_context():
+            ship.enqueue(*task_result.args)
