@@ -26,8 +26,8 @@ from ..transactions.pools import release_pooled_connections
 from ..types import Completion
 from ..utils.foreign_code import get_logger
 from .callers import as_broker
-from .results import chords
-from .results.storage import forget, put, put_row, stored_group, stored_results
+from .results import chords, key_values
+from .results.storage import forget, put, put_row, stored, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
 from .serializers.outlines import CANVASES
@@ -148,11 +148,18 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
         return result
 
     def _restore_group(self, group_id: str) -> Meta | None:
-        value = stored_group(str(group_id))
+        value = stored("group", str(group_id))
         return {"result": result_from_tuple(from_text(self, value), self.app)} if value else None
 
     def _delete_group(self, group_id: str) -> None:
         forget("group", str(group_id))
+
+    def set(self, key: str | bytes, value: object, **_: Any) -> None:
+        """Store a value for `result_expires`, apart from the results."""
+        key_values.set_value(key, value, self._keep_ms)
+
+    get = staticmethod(key_values.get_value)
+    delete = staticmethod(key_values.delete_value)
 
     apply_chord = chords.apply_chord
     set_chord_size = chords.set_chord_size
@@ -222,9 +229,9 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def _take_finished(
         self, unfinished: dict[str, str | None], on_message: Callable[[Meta], object] | None
     ) -> Iterator[tuple[str, Meta]]:
-        stored = stored_results(unfinished)
+        values = stored_results(unfinished)
         for task_id, before in list(unfinished.items()):
-            value = unfinished[task_id] = stored.get(str(task_id))
+            value = unfinished[task_id] = values.get(str(task_id))
             if value is None or value == before:
                 continue
             meta = self._meta_from_text(value)

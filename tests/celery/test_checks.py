@@ -342,6 +342,18 @@ def test_receiver_that_is_never_called_is_reported(app, signal, scheduler, is_re
     assert (f"the receiver configure of {signal}" in text) == is_reported
 
 
+def test_receivers_of_django_structlog_are_not_reported(app):
+    def receiver_task_unknown(**_):
+        pass
+
+    receiver_task_unknown.__module__ = "django_structlog.celery.receivers"
+    signals.task_unknown.connect(receiver_task_unknown)
+    try:
+        assert "W042" not in messages()
+    finally:
+        signals.task_unknown.disconnect(receiver_task_unknown)
+
+
 def test_result_backend_that_the_environment_overrides_is_listed(app, monkeypatch):
     app.conf.result_backend = "mqlite://"
     assert messages() == {}

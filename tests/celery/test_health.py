@@ -2,6 +2,7 @@
 
 import pytest
 from celery.exceptions import Reject
+from django.contrib.auth.models import Group
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import find_problems
@@ -9,6 +10,7 @@ from django_mqlite.queue.workers import register
 from django_mqlite.testing import drain
 from tests.support import task_runs
 from tests.support.operations import claim_as_worker, record
+from tests.support.pages import python_block
 
 pytestmark = pytest.mark.rule("29.4")
 
@@ -62,6 +64,27 @@ def test_rejections_and_expected_errors_are_no_problem(clock, task, error, expec
     clock.advance(61)
 
     assert [problem.code for problem in find_problems("default")] == expected
+
+
+@pytest.mark.parametrize(("error", "is_fault"), [(Group.DoesNotExist(), False), (OSError(), True)])
+def test_retries_for_an_annotated_error_are_no_problem(clock, app, task, caplog, error, is_fault):
+    def index(self):
+        raise self.retry(exc=error, countdown=600)
+
+    names = {}
+    exec(python_block("celery.md", "CELERY_TASK_ANNOTATIONS"), names)
+    app.conf.task_annotations = names["CELERY_TASK_ANNOTATIONS"]
+    del app.annotations
+    indexing = task(index, bind=True, name="search.tasks.index_document")
+    for _ in range(3):
+        indexing.delay()
+    clock.advance(1)
+    causes = {m.subject: m.delivery.ending.retry_cause for m in drain(retries=False)}
+    clock.advance(61)
+    register("default", record(queues=("celery",), retry_errors=causes))
+
+    assert [problem.code for problem in find_problems("default")] == ["task_fails"] * is_fault
+    assert ("will be retried" in caplog.text) == is_fault
 
 
 def test_retry_that_cannot_be_sent_is_a_problem(clock, task):

@@ -23,6 +23,23 @@ class Early(AppConfig):
         double.apply_async([1], queue="early")
 """
 
+PROBING_APP = """
+from django.apps import AppConfig
+from django.db import connection
+
+from mysite import celery_app
+
+
+class Early(AppConfig):
+    name = "mysite"
+
+    def ready(self):
+        celery_app.backend.set(key="probe", value="test")
+        value = celery_app.backend.get("probe")
+        celery_app.backend.delete(key="probe")
+        print("probe:", value, celery_app.backend.get("probe"), connection.connection)
+"""
+
 FIRST = "INSTALLED_APPS.insert(0, 'mysite.early.Early')\n"
 
 SCRIPT = """
@@ -116,6 +133,18 @@ def test_task_that_is_sent_before_the_first_migration_is_stored(project):  # noq
     project.append("mysite/settings.py", "del INSTALLED_APPS[0]\n")
 
     assert project.run("-c", SCRIPT) == "1\n"
+
+
+def test_result_backend_can_be_tested_at_each_start(project):  # noqa: F811
+    files = {"mysite/early.py": PROBING_APP, "mysite/settings.py": FIRST}
+    project.install_celery(files=files, CELERY_RESULT_BACKEND="mqlite://")
+    assert "probe: test None None" in project.run("manage.py", "check")
+
+    project.run("manage.py", "migrate", "mqlite_celery", "zero")
+
+    output = project.run("manage.py", "check")
+    assert "probe: None None None" in output
+    assert "set() does nothing until you run `migrate`" in output
 
 
 def test_probe_loads_the_project_only_if_its_router_needs_that(project):  # noqa: F811

@@ -4,6 +4,7 @@ import json
 from contextlib import closing
 from datetime import UTC, datetime
 from decimal import Decimal
+from uuid import UUID
 
 import pytest
 from celery import chord
@@ -243,6 +244,21 @@ def test_task_that_was_lost_with_its_worker_shows_one_attempt(clock, add, admin_
     assert row[header.index("attempts") :].split()[0] == "1"
     assert "  attempts: 1\n" in mqlite("show", message.pk)
     assert 'field-attempts">1<' in admin_client.get(LIST.format("deadletter")).text
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ([UUID(int=10)], "['00000000-0000-0000-0000-00000000000a']"),
+        (datetime(2026, 1, 31, tzinfo=UTC), "'2026-01-31T00:00:00+00:00'"),
+        (Decimal("1.50"), "'1.50'"),
+        ({"__type__": "uuid", "__value__": {"hex": "no"}}, "{'__type__': 'uuid'"),
+    ],
+)
+def test_list_shows_the_value_of_a_tagged_argument(echo, value, shown):
+    echo.delay(value)
+
+    assert f"echo(value={shown}" in mqlite("list", "celery")
 
 
 def test_exported_dead_letter_runs_after_its_import(task, tmp_path):

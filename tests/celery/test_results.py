@@ -10,7 +10,7 @@ from django.contrib.auth.models import Group
 from django.db import transaction
 
 from django_mqlite.celery.models import Record
-from django_mqlite.exceptions import TransactionRefused
+from django_mqlite.exceptions import MessageTooLarge, TransactionRefused
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.support.engines import Running
@@ -152,6 +152,36 @@ def test_results_expire_and_are_deleted(app, add, fail, clock):
     assert [app.AsyncResult(result.id).state for result in results] == ["PENDING"] * 2
     drain()
     assert not Record.objects.exists()
+
+
+@pytest.mark.parametrize("value", ["test", "nul \0", b"\xff", 7, {"a": [1]}])
+def test_value_is_read_back_until_it_is_deleted(app, value):
+    app.backend.set(key="a", value="earlier")
+    app.backend.set(key="a", value=value)
+    app.backend.set(b"b", "other")
+    assert (app.backend.get(key=b"a"), app.AsyncResult("a").state) == (value, "PENDING")
+
+    app.backend.delete(key="a")
+
+    assert (app.backend.get("a"), app.backend.get("b")) == (None, "other")
+
+
+def test_value_expires_like_a_result(app, clock):
+    app.backend.set("a", "test")
+
+    clock.advance(86_401)
+    drain()
+
+    assert (app.backend.get("a"), Record.objects.exists()) == (None, False)
+
+
+def test_value_over_the_limit_is_refused(app, monkeypatch):
+    monkeypatch.setattr("django_mqlite.celery.results.key_values.result_limit", lambda: 1_000)
+
+    with pytest.raises(MessageTooLarge):
+        app.backend.set("a", "ü" * 500)
+
+    assert app.backend.get("a") is None
 
 
 def test_results_without_expiry_are_kept(app, add, fail, clock):

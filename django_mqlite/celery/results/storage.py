@@ -20,7 +20,7 @@ _in_memory: Any = LRUCache(limit=10_000)
 
 
 @from_anywhere
-def _is_database_forbidden() -> bool:
+def is_database_forbidden() -> bool:
     """Return whether this is a SimpleTestCase, or a test that pytest-django keeps from querying."""
     if not is_test_run():
         return False
@@ -41,21 +41,21 @@ def is_storable(id: str) -> bool:
 def stored_results(task_ids: Iterable[object]) -> dict[str, str]:
     """Return the latest result of each task that has one, as JSON."""
     ids = list(filter(is_storable, map(str, task_ids)))
-    if _is_database_forbidden():
+    if is_database_forbidden():
         return {id: _in_memory["result", id] for id in ids if ("result", id) in _in_memory}
     return read(lambda: records().results(ids))
 
 
-def stored_group(id: str) -> str | None:
-    """Return a saved GroupResult as JSON, or None."""
-    if _is_database_forbidden():
-        return cast("str | None", _in_memory.get(("group", id)))
-    return read(lambda: records().get("group", id)) if is_storable(id) else None
+def stored(kind: str, id: str) -> str | None:
+    """Return a "group" or a "value" as JSON, or None."""
+    if is_database_forbidden():
+        return cast("str | None", _in_memory.get((kind, id)))
+    return read(lambda: records().get(kind, id)) if is_storable(id) else None
 
 
 def put(kind: str, id: str, value: str, keep_ms: int, state: str | None = None) -> None:
-    """Store a "result" or a "group"."""
-    if _is_database_forbidden():
+    """Store a "result", a "group" or a "value"."""
+    if is_database_forbidden():
         _in_memory[kind, id] = value
     else:
         write_records(partial(put_row, kind, id, value, keep_ms, state))
@@ -68,8 +68,8 @@ def put_row(kind: str, id: str, value: str, keep_ms: int, state: str | None, row
 
 
 def forget(kind: str, id: str) -> None:
-    """Delete a "result" or a "group"."""
-    if _is_database_forbidden():
+    """Delete a "result", a "group" or a "value"."""
+    if is_database_forbidden():
         _in_memory.pop((kind, id), None)
     else:
         write_records(lambda rows: rows.forget(id) if kind == "result" else rows.delete(kind, id))

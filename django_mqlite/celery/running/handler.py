@@ -28,7 +28,7 @@ from ..runs import CommitFailed, TaskRun, read, records, running
 from ..serializers.values import rejecting_undecodable
 from .rate_limits import is_postponed
 from .time_limits import hard_limit_ms, prepare_limits
-from .tracer import is_repeatable, trace_run
+from .tracer import is_fault, is_repeatable, trace_run
 
 RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
 """The worker raises these two after a task has run. Other errors precede its start."""
@@ -182,4 +182,5 @@ def _trace(run: TaskRun) -> None:
         return
     if info is not None and info.state == states.RETRY:
         cause = getattr(info.retval, "exc", None)
-        run.message.delivery.ending.mark_retried("" if cause is None else type(cause).__name__)
+        name = type(cause).__name__ if is_fault(run.task, cause) else ""
+        run.message.delivery.ending.mark_retried(name)

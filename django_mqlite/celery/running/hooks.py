@@ -15,6 +15,9 @@ ONLY_IN_CELERY_WORKER = (
     "worker_before_create_process",
 )  # fmt: skip
 
+HARMLESS_PACKAGES = ("celery.", "django_mqlite.", "django_structlog.")
+"""django-structlog's receivers only log rejected and unknown tasks, as workers do themselves."""
+
 
 def uncalled_hooks(app: Any) -> list[str]:
     """Describe the code that no worker calls."""
@@ -44,5 +47,5 @@ def _describe(steps: list[Any], signal_names: tuple[str, ...]) -> list[str]:
         f"the receiver {getattr(receiver, '__name__', type(receiver).__name__)} of {name}"
         for name in signal_names
         for receiver in getattr(signals, name)._live_receivers(None)  # noqa: SLF001
-        if not str(getattr(receiver, "__module__", "")).startswith(("celery.", "django_mqlite."))
+        if not str(getattr(receiver, "__module__", "")).startswith(HARMLESS_PACKAGES)
     ]

@@ -172,7 +172,7 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
             run.commit()
         error = self.retval.exc
         info = super().handle_retry(task, req, store_errors, **options)
-        if run and is_error(error):  # Celery logs a retry as INFO, and never with its traceback
+        if run and is_fault(task, error):  # Celery logs a retry as INFO, without its traceback
             logger.warning(
                 "%s will be retried: %s",
                 log_name(run.message),
@@ -207,6 +207,15 @@ class Ending(trace.TraceInfo):  # type: ignore[misc]
         # Celery would store a second outcome, and call the errbacks and on_failure again.
         logger.error("a hook of task %r has failed", task.name, exc_info=self.retval)
         return None
+
+
+def is_fault(task: Any, cause: object) -> bool:
+    """Return whether the cause of a retry is an exception that the task does not expect."""
+    return is_error(cause) and not _is_in_throws(task, cause)
+
+
+def _is_in_throws(task: Any, error: BaseException) -> bool:
+    return isinstance(error, tuple(maybe_list(getattr(task, "throws", None)) or ()))
 
 
 def _reason_of(reject: Exception) -> str:
@@ -270,7 +279,7 @@ def mark_as_failure(
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
     request.chain = run.links or request.chain
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
-    if isinstance(exc, tuple(maybe_list(getattr(run.task, "throws", None)) or ())):
+    if _is_in_throws(run.task, exc):
         run.outcome = Completion()  # an expected error needs no operator
     else:
         description = f"{type(exc).__name__}: {text_of(exc)}"

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.models.functions import Length
@@ -52,7 +53,8 @@ def format_call(message: "Message", shown_body: str | bytes | None) -> str:
     """Return the call with the arguments of `shown_body`; "…" replaces them if it is no call."""
     task = message.subject or ""
     try:
-        call = plain_value(json.loads(shown_body or ""))
+        hook = _untagged if message.content_type == CELERY else None
+        call = plain_value(json.loads(shown_body or "", object_hook=hook))
         if message.content_type == CELERY and is_opaque(call):
             arguments = opaque_arguments(call)
         else:
@@ -60,6 +62,17 @@ def format_call(message: "Message", shown_body: str | bytes | None) -> str:
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
         arguments = "…"
     return f"{task.rpartition('.')[2]}({arguments})"
+
+
+def _untagged(value: dict[str, Any]) -> Any:
+    """Return the text of a UUID, a date or a decimal, which Kombu stores with a tag."""
+    match value:
+        case {"__type__": "uuid", "__value__": {"hex": str(digits)}} if len(value) == 2:
+            with suppress(ValueError):
+                return str(UUID(digits))
+        case {"__type__": str(kind), "__value__": str(text)} if len(value) == 2:
+            return text if kind in ("date", "datetime", "decimal", "time") else value
+    return value
 
 
 def opaque_arguments(envelope: dict[str, Any]) -> str:
