@@ -53,7 +53,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "ReturnValueRefused": "",
     },
     "django_mqlite.task_backend.results": {
-        "MqliteTaskResult": "wait await_finished cancel discard",
+        "MqliteTaskResult": "wait await_finished cancel discard restore_context",
         "MqliteTaskContext": (
             "set_progress scheduled_for is_last_attempt should_stop lease_lost batch"
         ),
