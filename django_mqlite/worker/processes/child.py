@@ -56,6 +56,8 @@ class Child:
         self.stacks: dict[str, list[str]] = {}
         self.messages_left = 1 if self.is_extra else options.max_messages or math.inf
         self.is_ready = self.is_retiring = self.is_stuck = self.is_leaving = False
+        self.has_interrupted = False
+        """True once it has interrupted code after the grace period, and so may hold a lock."""
         self.ready_at = math.inf
         self.heard_at = time.monotonic()
         self.kill_at = math.inf

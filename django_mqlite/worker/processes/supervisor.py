@@ -209,11 +209,10 @@ class Supervisor:
                 self._count_start()
                 self._deliveries.on_change()
             case protocol.Retiring(is_stuck):
-                child.is_stuck |= is_stuck
-                self.retire(child)
-                self._deliveries.on_change()
+                self._on_retiring(child, is_stuck=is_stuck)
             case protocol.PastGrace():
-                self._replace(child)
+                child.has_interrupted = True
+                self._replace_if_interrupted(child)
             case protocol.Leaving():
                 child.is_leaving = True
                 child.kill_at = min(child.kill_at, time.monotonic() + EXIT_TIMEOUT + KILL_AFTER)
@@ -222,14 +221,23 @@ class Supervisor:
             case _:
                 self._deliveries.on_report(child, report)
 
-    def _replace(self, child: Child) -> None:
-        """Retire a child that can probably still work, unless no replacement could start."""
-        if not child.is_retiring and len(self.children) < self._options.children * MAX_GROWTH:
-            text = "replacing worker process %s, because it has to interrupt a task"
+    def _replace_if_interrupted(self, child: Child) -> None:
+        """Retire the child once a replacement can start. Until then, it can probably still work."""
+        has_room = len(self.children) < self._options.children * MAX_GROWTH
+        if child.has_interrupted and has_room and not child.is_retiring:
+            text = "replacing worker process %s, because it had to interrupt a task"
             logger.info(text, child.process.pid)
             child.retire()
             self.wake()
             self._deliveries.on_change()
+
+    def _on_retiring(self, child: Child, *, is_stuck: bool) -> None:
+        child.is_stuck |= is_stuck
+        if is_stuck:  # a replacement that has already started gets all slots too
+            for other in self.children:
+                other.predecessors = [m for m in other.predecessors if m is not child.messages]
+        self.retire(child)
+        self._deliveries.on_change()
 
     def _record_start(self, child: Child, token: protocol.Token) -> None:
         del child.unstarted[token]
@@ -271,6 +279,7 @@ class Supervisor:
         now = time.monotonic()
         gap, self._checked_at = now - self._checked_at, now
         for child in self.children:
+            self._replace_if_interrupted(child)
             if gap > STALL:  # the children may have been frozen too, or have waited for an order
                 child.heard_at, child.kill_at = min(now, child.heard_at + gap), child.kill_at + gap
             if self._reason_to_kill(child, now) or child.late_messages(now):

@@ -227,7 +227,7 @@ def test_stuck_children_are_replaced_up_to_a_limit(make_worker):
     assert [child.index for child in worker.pool.supervisor.children] == [0, 1] * 4
 
 
-def test_child_goes_on_after_an_interruption_if_no_replacement_could_start(make_worker):
+def test_child_goes_on_after_an_interruption_until_a_replacement_can_start(make_worker):
     worker = make_worker(threads=2)
 
     for index in range(4):
@@ -236,6 +236,21 @@ def test_child_goes_on_after_an_interruption_if_no_replacement_could_start(make_
         worker.wait(1)
 
     assert [child.is_retiring for child in worker.pool.supervisor.children] == [True] * 3 + [False]
+    after("leave", worker).process.exitcode = 0
+    worker.wait(1)
+    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True] * 3 + [False]
+
+
+def test_replacement_gets_all_slots_once_the_interrupted_child_is_stuck(make_worker):
+    worker = make_worker(threads=3)
+    after("start start interruption", worker)
+    worker.wait(1)
+    worker.report(1, protocol.Ready())
+    assert worker.pool.free == 1
+
+    after("stuck", worker)
+
+    assert worker.pool.free == 3
 
 
 @pytest.mark.parametrize(("burst", "attempts"), [(False, 10), (True, 1)])
