@@ -170,7 +170,8 @@ AT_RUN_TIME = """
 from django_mqlite.models import Queue, Schedule
 from shop.tasks import confirm
 
-Schedule.objects.create_schedule("created", every=3600, task=confirm, args=[1])
+Schedule.objects.create_schedule("created", every=3600, task=confirm, args=[1], overlap="skip")
+Schedule.objects.run_now("created")
 Schedule.objects.pause("declared")
 Queue.objects.create_queue("exports").pause()
 print("done")
@@ -178,6 +179,11 @@ print("done")
 TICKING = (
     "MQLITE['SCHEDULES'] = {'declared': {'every': 1, 'task': 'shop.tasks.confirm', 'args': [1]}}\n"
 )
+UNRELATED = """
+from django_mqlite import enqueue
+
+print([enqueue("exports", None) for _ in range(50)])  # none may get the id of the last tick
+"""
 PAUSES = """
 from django_mqlite.models import Queue, Schedule
 
@@ -189,7 +195,7 @@ print(schedules, Queue.objects.get(name="exports").paused)
 def test_second_database_keeps_the_schedules_and_pauses(shop):
     shop.append("shop/settings.py", TICKING)
     shop.evaluate(AT_RUN_TIME)
-    assert work(shop) == ["Ada"]
+    assert work(shop) == ["Ada", "Ada"]
 
     follow(shop, "sqlite.md", "dumpdata")
     shop.append("shop/settings.py", python_block("sqlite.md", "MqliteOnlyRouter"))
@@ -199,6 +205,7 @@ def test_second_database_keeps_the_schedules_and_pauses(shop):
 
     assert work(shop) == []
     assert shop.evaluate(PAUSES) == "[('created', False), ('declared', True)] True"
+    shop.evaluate(UNRELATED)
     shop.manage("mqlite", "schedules", "created", "run")
     assert work(shop) == ["Ada"]
 
