@@ -138,13 +138,16 @@ def test_task_that_is_sent_before_the_first_migration_is_stored(project):  # noq
 def test_result_backend_can_be_tested_at_each_start(project):  # noqa: F811
     files = {"mysite/early.py": PROBING_APP, "mysite/settings.py": FIRST}
     project.install_celery(files=files, CELERY_RESULT_BACKEND="mqlite://")
-    assert "probe: test None None" in project.run("manage.py", "check")
+    assert "probe: test None None" in project.run("-Werror::RuntimeWarning", "manage.py", "check")
 
     project.run("manage.py", "migrate", "mqlite_celery", "zero")
 
     output = project.run("manage.py", "check")
     assert "probe: None None None" in output
     assert "set() does nothing until you run `migrate`" in output
+    database = {"ENGINE": "django_mqlite.sqlite3", "NAME": "not/created/yet.sqlite3"}
+    project.append("mysite/settings.py", f"DATABASES['default'] = {database}\n")
+    assert "probe: None None None" in project.run("manage.py", "check")
 
 
 def test_probe_loads_the_project_only_if_its_router_needs_that(project):  # noqa: F811

@@ -3,7 +3,9 @@
 Projects call them in AppConfig.ready() to test the backend, and so also when `migrate` starts.
 """
 
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from django.apps import apps
@@ -13,6 +15,7 @@ from kombu.utils.encoding import bytes_to_str
 
 from ...exceptions import MessageTooLarge
 from ...models import Message
+from ...transactions.notifier import database_path
 from ...transactions.schema_check import has_current_tables
 from ...utils.foreign_code import get_logger
 from ...utils.validation import checked_text
@@ -53,18 +56,29 @@ def _name_of(key: str | bytes) -> str:
 @as_broker
 def _if_migrated(method: str, query: Callable[[], str | None]) -> str | None:
     connection = connections[Message.objects.database]
-    is_early = connection.connection is None and not apps.ready
-    try:
+    with nullcontext() if apps.ready else _during_setup(connection):
         if storage.is_database_forbidden() or reconnecting(lambda: _has_tables(connection)):
             return query()
-        logger.warning("the result backend's %s() does nothing until you run `migrate`", method)
-        return None
+    logger.warning("the result backend's %s() does nothing until you run `migrate`", method)
+    return None
+
+
+@contextmanager
+def _during_setup(connection: Any) -> Iterator[None]:
+    """Query without Django's warning, and leave no connection for a server's forks to share."""
+    is_new = connection.connection is None
+    try:
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "Accessing the database during", RuntimeWarning)
+            yield
     finally:
-        if is_early:  # a server that forks after loading the project would share the connection
+        if is_new:
             connection.close()
             getattr(connection, "close_pool", lambda: None)()
 
 
 def _has_tables(connection: Any) -> bool:
+    if (path := database_path(connection.alias)) and not path.exists():  # connecting may fail
+        return False
     has_records = "mqlite_celery" in connection.introspection.table_names()
     return has_records and has_current_tables(connection)
