@@ -1,6 +1,7 @@
-"""Detect the mail backend in the settings, so that other projects never import it."""
+"""The facts about mail that alerts and checks need without importing the mail backend."""
 
 from collections.abc import Mapping
+from inspect import getattr_static
 from typing import Any
 
 import django
@@ -27,6 +28,20 @@ def uses_mail() -> bool:
     # Django 6.1 warns about reading the setting, even if it has its default value.
     is_set: bool = settings.is_overridden("EMAIL_BACKEND")  # type: ignore[misc]
     return is_set and settings.EMAIL_BACKEND == MAIL_BACKEND
+
+
+def has_failed_silently(backend: object, count: int | None) -> bool:
+    """Return whether this result of an email backend's send_messages() means a failure.
+
+    Unless it is set to fail silently, a backend raises. django-post-office returns 0 for a mail
+    that it has stored for later; with the priority "now", it sends at once and hides any error.
+    """
+    if count != 0:
+        return False
+    if any(kind.__module__ == "post_office.backends" for kind in type(backend).__mro__):
+        return bool(getattr(settings, "POST_OFFICE", {}).get("DEFAULT_PRIORITY") == "now")
+    # Django 6.1 warns if the option is read, and keeps it under another name.
+    return any(getattr_static(backend, name, False) for name in ("fail_silently", "_fail_silently"))
 
 
 def register_mail() -> None:

@@ -7,7 +7,7 @@ from email.utils import parseaddr
 from smtplib import SMTP, SMTPRecipientsRefused
 from typing import Any
 
-from ..utils.foreign_code import has_failed_silently
+from ..extensions.mail import has_failed_silently
 from . import smtp
 from .failures import (
     Failure,

@@ -119,13 +119,3 @@ def is_own_wrapper(wrapper: object) -> bool:
 def without_proxies(driver: Any) -> Any:
     """Return the driver's own connection, which a monitoring agent may have wrapped."""
     return inspect.unwrap(driver)
-
-
-def has_failed_silently(backend: object, count: int | None) -> bool:
-    """Return whether this result of an email backend's send_messages() means a failure.
-
-    Unless it is set to fail silently, a backend raises. django-post-office returns 0 for a mail
-    that it has stored. Django 6.1 warns if the option is read, and keeps it under another name.
-    """
-    names = ("fail_silently", "_fail_silently")
-    return count == 0 and any(inspect.getattr_static(backend, name, False) for name in names)

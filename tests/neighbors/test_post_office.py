@@ -15,6 +15,7 @@ SERVER_EMAIL = DEFAULT_FROM_EMAIL = "shop@example.com"
 MQLITE = {{"QUEUES": {{"jobs": {{}}}}}}
 """
 HAS_MAILERS = django.VERSION >= (6, 1)
+DELIVERY = {"DEFAULT_MAILER": "real"} if HAS_MAILERS else {"BACKENDS": {"default": LOCMEM}}
 
 
 def install(project, backend, more=""):
@@ -29,13 +30,18 @@ def test_lasting_problem_is_mailed_once(project):
     project.play("post_office:alert")
 
 
+def test_alert_that_fails_with_the_priority_now_is_repeated(project):
+    install(project, POST_OFFICE, f"POST_OFFICE = {DELIVERY | {'DEFAULT_PRIORITY': 'now'}}")
+
+    project.play("post_office:refused_alert")
+
+
 def test_queued_mail_arrives_once_and_a_loop_is_reported(project, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(project.directory))  # for its lock file
     install(project, MAIL_BACKEND, f"MQLITE['MAIL_BACKEND'] = {POST_OFFICE!r}")
     assert "mqlite.W045" in project.run("manage.py", "check")
-    options = {"DEFAULT_MAILER": "real"} if HAS_MAILERS else {"BACKENDS": {"default": LOCMEM}}
 
-    project.append("mysite/settings.py", f"POST_OFFICE = {options}\n")
+    project.append("mysite/settings.py", f"POST_OFFICE = {DELIVERY}\n")
 
     assert "mqlite.W045" not in project.run("manage.py", "check")
     project.play("post_office:queued_mail")

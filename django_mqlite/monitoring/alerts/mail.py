@@ -11,7 +11,7 @@ from django.core import mail
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
-from ...utils.foreign_code import has_failed_silently
+from ...extensions.mail import has_failed_silently
 from ..health.project import mail_handlers
 
 HANDOVER_TIMEOUT = 2.0
