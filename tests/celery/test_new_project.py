@@ -147,7 +147,7 @@ def test_result_backend_can_be_tested_at_each_start(project):  # noqa: F811
     assert "set() does nothing until you run `migrate`" in output
     database = {"ENGINE": "django_mqlite.sqlite3", "NAME": "not/created/yet.sqlite3"}
     project.append("mysite/settings.py", f"DATABASES['default'] = {database}\n")
-    assert "probe: None None None" in project.run("manage.py", "check")
+    assert "probe: None None None" in project.run("manage.py", "help")
 
 
 def test_probe_loads_the_project_only_if_its_router_needs_that(project):  # noqa: F811
