@@ -1,6 +1,7 @@
 """Django's `loaddata` restores the messages that `dumpdata` wrote."""
 
 import json
+from dataclasses import asdict
 
 import pytest
 from django.core import serializers
@@ -9,6 +10,8 @@ from django.db import transaction
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Dedup, Message
+from django_mqlite.monitoring.statistics.task_counts import EndedAttempt, TaskCounts, to_json
+from django_mqlite.schedules.records import ScheduleRecord
 from tests.support.operations import claim_ids, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -52,6 +55,23 @@ def test_ids_continue_after_a_loaded_id_that_was_never_used(queue, tmp_path):
     call_command("loaddata", str(path), verbosity=0)
 
     assert enqueue("jobs", None).pk == message.pk + 11
+
+
+@pytest.mark.parametrize("kind", ["schedule", "schedule-copy", "runtime-schedule", "task"])
+def test_ids_continue_after_one_that_a_loaded_entry_names(queue, tmp_path, kind):
+    named = enqueue("jobs", None).pk + 10
+    record = asdict(ScheduleRecord(definition="every 60 s", position=0, last_id=named))
+    values = {
+        "runtime-schedule": json.dumps({"options": {}, "record": record, "due": 0}),
+        "task": to_json(TaskCounts(last_runs=[EndedAttempt(0, named, "completed", 0, 0)])),
+    }
+    fields = {"value": values.get(kind, json.dumps(record)), "updated_at": "2026-01-01T00:00:00Z"}
+    entry = {"model": "django_mqlite.metaentry", "pk": f"{kind}:a", "fields": fields}
+    (path := tmp_path / "entries.json").write_text(json.dumps([entry]))
+
+    call_command("loaddata", str(path), verbosity=0)
+
+    assert enqueue("jobs", None).pk == named + 1
 
 
 def test_loaded_messages_of_a_key_are_delivered_within_its_limit(make_queue, tmp_path):
