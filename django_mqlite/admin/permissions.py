@@ -54,6 +54,9 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         """Return whether the project may hide rows, so that totals would reveal them."""
         return self.checks_each_row or self.is_restricted(request)
 
+    def may_view_every_row(self, request: HttpRequest) -> bool:
+        return self.has_view_permission(request) and not self.hides_rows(request)
+
     def admin_of(self, model: type[Model]) -> Any:
         """Return the site's admin of a model, or None if the project has not registered it."""
         is_registered = self.admin_site.is_registered(model)

@@ -1,5 +1,6 @@
 """The registry of extensions. The core calls their hooks, and never imports them."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..message.task_properties import WORKFLOW_ROLE
@@ -23,6 +24,11 @@ def register_extension(extension: Extension) -> None:
 def optional_apps() -> dict[str, Extension]:
     """Return the extensions that have tables, by the label of their app."""
     return {label: extension for label, extension in extensions.items() if extension.tables}
+
+
+def retry_advice(using: str, ids: Sequence[int]) -> list[str]:
+    """Return how to finish the work of dead letters for which a bulk retry is not enough."""
+    return [text for app in extensions.values() for text in app.retry_advice(using, ids)]
 
 
 def workflow_extensions(message: "Message") -> list[Extension]:

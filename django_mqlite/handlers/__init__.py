@@ -135,6 +135,8 @@ def handler(
     of `give_up_on` never are. After any other exception the message becomes a dead letter with the
     reason "NotRetried". `backoff` replaces the queue's: the delay after the first failure, which
     doubles up to an hour, or a function that takes the number of the attempt and returns the delay.
+    A function that requires two arguments gets the exception and the message, and can return None
+    to give up.
 
     An `async def` handler runs in the event loop of the process and cannot be atomic.
 

@@ -10,10 +10,11 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 from ..extensions import workflow_extensions
 from ..extensions.tasks import extension_for
 from ..message import CELERY, TASK
+from ..message.task_properties import WORKFLOW_ROLE
 from ..message.typed_json import plain_value
 from ..models import Message
 from ..timing import epoch_ms
-from ..types import State
+from ..types import RunProgress, State
 from ..utils.error_text import stored_failures
 from ..utils.formatting import escape_bidi
 from ..utils.local_time import aware_time
@@ -31,6 +32,10 @@ LABELS = {
     "expired": gettext_lazy("Reload the page to see the progress."),
 }
 
+COLUMNS = (
+    "state", "delivery_count", "uncounted_retries", "properties", "progress", "dead_letter_reason",
+)  # fmt: skip
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
@@ -46,6 +51,7 @@ class Report:
     error: str | None = None
     outcome: str = ""
     """The error, or the result if it is a string."""
+    cancelled: bool = False
 
 
 def new_report(status: str, percent: int | None = None, **facts: Any) -> Report:
@@ -57,6 +63,11 @@ def new_report(status: str, percent: int | None = None, **facts: Any) -> Report:
         percent=percent if status == "running" else percent or 0,
         **facts,
     )
+
+
+def as_cancelled(report: Report) -> Report:
+    """Return the report of a call that was stopped on purpose, which is not shown as a failure."""
+    return replace(report, label=gettext("Cancelled."), outcome="", cancelled=True)
 
 
 def follow(result: Any, token: ProgressToken) -> ProgressToken | Report:
@@ -108,28 +119,34 @@ def _tasks() -> QuerySet[Message]:
 
 
 def read_report(token: ProgressToken) -> Report:
-    """Return the report of the token's call, with one query, or two for a batch or Celery."""
+    """Return the report of the token's call. A run, a batch or Celery takes a second query."""
     if token.celery_id and (celery := extension_for(CELERY)):
         return cast("Report", celery.progress_report(token))
-    columns = ["state", "delivery_count", "uncounted_retries", "properties", "progress"]
+    columns = [*COLUMNS]
     if token.show_result:
         columns += ["result"]
     if token.show_error:
-        columns += ["errors", "dead_letter_reason", "dead_letter_description"]
+        columns += ["errors", "dead_letter_description"]
     message = _tasks().filter(pk=token.number, enqueued_at=token.enqueued_at).only(*columns).first()
     if message is None:  # a deleted message may have succeeded, failed or never run
         return new_report("unknown")
-    batches = (extension.batch_of(message) for extension in workflow_extensions(message))
-    batch = next(filter(None, batches), None)
-    report = _task_report(message) if batch is None else _batch_report(message, batch)
+    runs = (extension.progress_of(message) for extension in workflow_extensions(message))
+    run = next(filter(None, runs), None)
+    report = _task_report(message) if run is None else _run_report(message, run)
     if token.show_result and message.state == State.COMPLETED:
         result = plain_value(message.result)
         outcome = escape_bidi(result) if isinstance(result, str) else ""
         return replace(report, result=result, outcome=outcome)
     if token.show_error and message.state == State.DEAD_LETTERED:
         error = _error_text(message)
-        return replace(report, error=error, outcome=escape_bidi(error))
-    return report
+        report = replace(report, error=error, outcome=escape_bidi(error))
+    return as_cancelled(report) if _is_cancelled(message) else report
+
+
+def _is_cancelled(message: Message) -> bool:
+    """An ordinary task may reject its call with any reason, and a text for the user."""
+    reason = message.dead_letter_reason
+    return reason == "Discarded" or (reason == "Cancelled" and bool(workflow_extensions(message)))
 
 
 def _task_report(message: Message) -> Report:
@@ -143,16 +160,45 @@ def _task_report(message: Message) -> Report:
             return new_report(status)
 
 
-def _batch_report(message: Message, batch: Any) -> Report:
-    counts = {name: getattr(batch, name) for name in ("total", "succeeded", "failed", "pending")}
-    ended = batch.total - batch.pending
-    status = _status(message, has_begun=ended > 0)
+def _run_report(message: Message, run: RunProgress) -> Report:
+    if message.properties[WORKFLOW_ROLE] == "batch":
+        report = replace(_counted(message, run, start=0), batch=_counts(run))
+        if report.status == "successful" and run.failed:
+            report = replace(report, status="failed", label=str(LABELS["failed"]))
+    else:
+        report = _task_report(message)
+        if report.status != "successful" and _counts(run)["total"] and not _is_newer(message, run):
+            counted = _counted(message, run, start=report.percent or 0)
+            report = replace(counted, text=report.text or counted.text)
+    is_cancelling = run.is_cancelling and not report.finished
+    return replace(report, label=gettext("Cancelling…")) if is_cancelling else report
+
+
+def _is_newer(message: Message, run: RunProgress) -> bool:
+    """Return whether the workflow has set its progress since its gather has ended."""
+    match message.progress:
+        case {"updated_at": int(at)}:
+            return 0 < run.finished_at <= at
+        case _:
+            return False
+
+
+def _counts(run: RunProgress) -> dict[str, int]:
+    counts = {"succeeded": run.succeeded, "failed": run.failed, "pending": run.pending}
+    return {"total": sum(counts.values()), **counts}
+
+
+def _counted(message: Message, run: RunProgress, *, start: int) -> Report:
+    """Return a report in which the children fill the bar from the percentage `start`."""
+    counts = _counts(run)
+    is_stopped = run.is_cancelling or run.was_cancelled or _is_cancelled(message)
+    failed = 0 if is_stopped else run.failed  # they include the children that were discarded
     text = gettext("%(succeeded)d of %(total)d succeeded.") % counts
-    if batch.failed:
-        text += " " + ngettext("%(failed)d failed.", "%(failed)d failed.", batch.failed) % counts
-        status = "failed" if status == "successful" else status
-    percent = 100 * ended // batch.total if batch.total else 100
-    return new_report(status, percent, text=text, batch=counts)
+    if failed:
+        text += " " + ngettext("%(failed)d failed.", "%(failed)d failed.", failed) % counts
+    ended, total = run.succeeded + failed, counts["total"]
+    status = _status(message, has_begun=bool(message.progress) or run.pending < total)
+    return new_report(status, start + (100 - start) * ended // total if total else 100, text=text)
 
 
 def _status(message: Message, *, has_begun: bool) -> str:

@@ -90,7 +90,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     `max_attempts`: the task is FAILED after this many failed attempts, including crashes.
     `backoff`: the approximate delay after the first failure, a timedelta or seconds. It doubles
     with each further failure, up to an hour, or up to `backoff` if that is longer. Or a function
-    that takes the number of the attempt and returns the delay.
+    that returns the delay, given the number of the attempt. If it requires two arguments, it gets
+    the exception and the TaskResult instead, and can return None to give up.
     `retry_on`, `give_up_on`: exception classes. Only the first are retried, if they are given, and
     the others never; otherwise the task is FAILED at once.
     `group_id`: tasks of a group run one after the other, in the order in which they were enqueued.

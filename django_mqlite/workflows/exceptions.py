@@ -80,7 +80,8 @@ class InDoubt(_RunError):
         super().__init__(
             "InDoubt",
             f"step {step!r} was interrupted{where}, and may have had its effect: resume the run "
-            "as done, as failed, or to retry",
+            "as done, as failed, or to retry. A workflow with nothing to undo can have "
+            "compensates=False",
         )
 
 

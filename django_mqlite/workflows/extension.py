@@ -3,6 +3,7 @@
 from . import batches, runs
 from .display import waiting_runs
 from .display.explain import explain
+from .display.retry_advice import retry_advice
 from .recovery import redrives
 from .steps.shutdown import serving
 from .sweep import StepsExtension
@@ -15,9 +16,11 @@ class WorkflowsExtension(StepsExtension):
     serving = staticmethod(serving)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
+    progress_of = staticmethod(runs.progress_of)
     explain = staticmethod(explain)
     check_new_ids = staticmethod(runs.check_new_ids)
     before_redrive = staticmethod(redrives.prepare_redrive)
+    retry_advice = staticmethod(retry_advice)
     before_purge = staticmethod(runs.discard_open_children)
     runs_condition = staticmethod(waiting_runs.runs_condition)
     waits_of = staticmethod(waiting_runs.waits_of)

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial, wraps
+from functools import cached_property, partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from django.db import Error, connections
@@ -20,6 +20,7 @@ from ..store import for_connection
 from ..store.base.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
+from ..task_backend.runner import policy_of
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..transactions.notifier import notify_after_commit
@@ -61,8 +62,9 @@ def repeatable(
 class Journal:
     """The stored steps of the run that a claimed message is."""
 
-    def __init__(self, message: Message) -> None:
+    def __init__(self, message: Message, *, compensates: bool = True) -> None:
         self.message = message
+        self._compensates = compensates
         self.state = RunState()
         self._knows_cancel = False
         self._lease = Lease(message.queue, message.pk, message.claimed_token or "")
@@ -72,6 +74,12 @@ class Journal:
     @property
     def steps(self) -> Steps:
         return steps_of(connections[self.using])
+
+    @cached_property
+    def had_progress(self) -> bool:
+        """True if an earlier delivery has stored a progress, and no redrive has cleared it."""
+        run = Message.objects.using(self.using).filter(pk=self.run, progress__isnull=False)
+        return self.retrying(run.exists)
 
     def retrying(self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
         """Run the query as `queue.delivery.under_lease.retrying()` does. Raises JournalError."""
@@ -108,9 +116,12 @@ class Journal:
         rows = self.retrying(lambda: self.steps.load(self.run))
         if stored := next((row for row in rows if row.name == STATE), None):
             self.state = RunState.from_json(stored.value)
-            self.update(owes_compensation=False, warning="")
+            self.update(owes_compensation=False, warning="", compensates=self._compensates)
         else:
-            self._save_state(self._first_state([row for row in rows if row.ordinal > 1]))
+            first = self._first_state([row for row in rows if row.ordinal > 1])
+            self._save_state(first._replace(compensates=self._compensates))
+        if self.state.own_limit is not None:
+            self.message.max_delivery_count = self.state.own_limit
         return rows
 
     @repeatable
@@ -157,18 +168,46 @@ class Journal:
         self._knows_cancel = is_cancelled
         return is_cancelled
 
+    def retry_after(self, error: BaseException) -> Abandonment | None:
+        """Return the retry that the run's options grant for this error, or None."""
+        policy = policy_of(options_of(named_task(self.message)))
+        if not retries.takes_exception(policy.backoff):  # only such a function can give up
+            policy = policy._replace(backoff=None)
+        outcome = retries.outcome_of(error, policy, message=self.message)
+        return outcome if isinstance(outcome, Abandonment) else None
+
     @repeatable
+    def attempts_left(self) -> int:
+        """Return the number of attempts that may follow this one."""
+        message, queues = self.message, Queue.objects.using(self.using)
+        limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
+        return limit - message.delivery_count
+
     def is_last_attempt(self, error: BaseException) -> bool:
         """Return whether this error would make the run a dead letter."""
-        message, options = self.message, options_of(named_task(self.message))
-        policy = retries.retry_policy(options.retry_on, options.give_up_on)
-        outcome = retries.outcome_of(error, policy)
-        if not isinstance(outcome, Abandonment):
+        if (retry := self.retry_after(error)) is None:
             return True
-        queues, run = Queue.objects.using(self.using), Message.objects.using(self.using)
-        limit = message.max_delivery_count or queues.get(pk=message.queue).max_delivery_count
-        used_up = run.filter(pk=self.run, uncounted_retries__gte=MAX_UNCOUNTED_RETRIES)
-        return message.delivery_count >= limit and (outcome.counts or used_up.exists())
+        run = Message.objects.using(self.using).filter(pk=self.run)
+        used_up = run.filter(uncounted_retries__gte=MAX_UNCOUNTED_RETRIES)
+        return self.attempts_left() <= 0 and (retry.counts or self.retrying(used_up.exists))
+
+    def allow_extra_delivery(self) -> None:
+        """Raise the run's limit, so that an interruption of this attempt does not end the run."""
+        message = self.message
+        self._store_limit(message.delivery_count + 1, own=message.max_delivery_count or 0)
+
+    def restore_limit(self) -> None:
+        """Undo allow_extra_delivery(), if this or an earlier delivery has called it."""
+        if self.state.own_limit is not None:
+            self._store_limit(self.state.own_limit, own=None)
+
+    @repeatable
+    def _store_limit(self, limit: int, *, own: int | None) -> None:
+        state = self.state._replace(own_limit=own)
+        with write_transaction(self.using):
+            self.save(state.as_row())
+            QuerySet(Message, using=self.using).filter(pk=self.run).update(max_delivery_count=limit)
+        self.state = state
 
     def record(self, step: Row) -> Row:
         """Store a new step. In a transaction, call this last, because it locks the run."""

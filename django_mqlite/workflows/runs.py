@@ -17,18 +17,20 @@ from ..task_backend.compat import InvalidTask, Task
 from ..task_backend.decorator import DeclaredOptions, task
 from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
+from ..task_backend.runner import HANDLES_TIMEOUTS
 from ..task_facts import is_task
+from ..types import RunProgress
+from ..utils.foreign_code import safe_repr
 from ..utils.signatures import without_transparent_wrappers
 from .batches import as_callback
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
 from .models import Step
-from .recovery.doubts import record_interruption
 from .replaying.replay import Replay
 from .replaying.timeouts import accept_late_return
 from .replaying.try_blocks import source_of
-from .steps.child_delivery import as_member
+from .steps.child_delivery import as_member, may_retry
 from .store import steps_of
 from .validation import require_app
 
@@ -38,16 +40,26 @@ R = TypeVar("R")
 
 @overload
 def workflow(
-    function: Callable[Concatenate[Flow, P], R], /, **options: Unpack[DeclaredOptions]
+    function: Callable[Concatenate[Flow, P], R],
+    /,
+    *,
+    compensates: bool = True,
+    **options: Unpack[DeclaredOptions],
 ) -> MqliteTask[P, R]: ...
 @overload
 def workflow(
-    **options: Unpack[DeclaredOptions],
+    *, compensates: bool = True, **options: Unpack[DeclaredOptions]
 ) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask[P, R]]: ...
-def workflow(function: Any = None, /, **options: Any) -> Any:
-    """Define a workflow, a task whose first parameter is a Flow. Use it in place of @task."""
+def workflow(function: Any = None, /, *, compensates: bool = True, **options: Any) -> Any:
+    """Define a workflow, a task whose first parameter is a Flow. Use it in place of @task.
+
+    `compensates=False` declares that it has nothing to undo: interrupted work then counts as
+    failed, and a cancellation drops the retries of its children.
+    """
+    if not isinstance(compensates, bool):
+        raise TypeError(f"compensates must be True or False, not {safe_repr(compensates)}")
     if function is None:
-        return partial(workflow, **options)
+        return partial(workflow, compensates=compensates, **options)
     _check_function(function, options)
     require_app("@workflow")
     source_of(getattr(inspect.unwrap(function), "__code__", function.__code__).co_filename)
@@ -59,7 +71,7 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
                 f"The workflow {function.__name__}() runs only with MqliteBackend: call its "
                 "enqueue(), and in tests then drain()."
             )
-        journal = Journal(context.message)
+        journal = Journal(context.message, compensates=compensates)
         if not is_run(context.message):
             journal.mark_as_run()
         replay = Replay(journal)
@@ -75,6 +87,8 @@ def workflow(function: Any = None, /, **options: Any) -> Any:
         __signature__=signature.replace(parameters=parameters),
         mqlite_role="run",
     )
+    if not compensates:
+        setattr(run, HANDLES_TIMEOUTS, True)
     defined = _defined(run, options)
     if options_of(defined).atomic:
         raise InvalidTask(
@@ -121,14 +135,21 @@ def is_run(message: Message) -> bool:
     return is_task(message) and properties.get(WORKFLOW_ROLE) in ("run", "batch")
 
 
+def progress_of(message: Message) -> RunProgress | None:
+    """Return the progress of a run or a batch, or None for a child task."""
+    if message.properties[WORKFLOW_ROLE] == "child":
+        return None
+    return steps_of(connections[str(message._state.db)]).progress(message.pk)
+
+
 def extended(message: Message, handler: Handler) -> Handler:
     """Return the handler of a task's message that has the property WORKFLOW_ROLE."""
     if is_run(message) and "imported_from" in message.properties:
         return Handler(queue=message.queue, function=_refuse_imported)
     if message.properties[WORKFLOW_ROLE] == "batch":
         return as_callback(handler, message) if is_run(message) else handler
-    if message.properties[WORKFLOW_ROLE] == "child" and message.errors:
-        handler = replace(handler, precondition=partial(record_interruption, message))
+    if message.properties[WORKFLOW_ROLE] == "child" and message.errors is not None:
+        handler = replace(handler, precondition=partial(may_retry, message))
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
 
 

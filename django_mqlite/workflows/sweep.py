@@ -65,8 +65,10 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
     steps = steps_of(connections[using])
     count, handled = 0, set(unseen)
     for request in steps.requests(unseen):
-        count += discard_unstarted(using, unseen[request], limit=max(limit - count, 0))
-        if steps.unstarted(unseen[request], limit=1):
+        run = unseen[request]
+        count += discard_unstarted(using, run, limit=max(limit - count, 0))
+        # The request stays unseen for as long as it may have further children to discard.
+        if steps.last_attempts(run) or steps.unstarted(run, limit=1):
             handled.remove(request)
     if steps.wake(handled, now=now):
         notify_after_commit(connections[using])

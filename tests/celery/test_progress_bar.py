@@ -140,7 +140,7 @@ def test_revoked_task_has_failed(add):
 
     result.revoke()
 
-    assert poll(url, "finished") == ("failed", True)
+    assert poll(url, "finished", "label") == ("failed", True, "Cancelled.")
 
 
 def test_eager_task_and_unknown_id_need_no_polling(add):

@@ -96,6 +96,11 @@ def any_workflow(flow: Any, number: int) -> Any:
     return _code[number](flow)
 
 
+@workflow(compensates=False)
+def any_plain_workflow(flow: Any, number: int) -> Any:
+    return _code[number](flow)
+
+
 @task(takes_context=True)
 def any_task(context: Any, number: int) -> Any:
     return _code[number](context)
@@ -128,9 +133,9 @@ def noted(name: Any, **options: Any) -> Call:
     return child(lambda context: note(name), **options)
 
 
-def nested(function: Callable[..., Any], **options: Any) -> Call:
+def nested(function: Callable[..., Any], *, compensates: bool = True, **options: Any) -> Call:
     """Return the call of a workflow that passes its flow to the function."""
-    return _call(any_workflow, function, options)
+    return _call(any_workflow if compensates else any_plain_workflow, function, options)
 
 
 def counting(**options: Any) -> Call:

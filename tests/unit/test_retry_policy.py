@@ -1,6 +1,7 @@
 """Which exceptions are retried, and after which delay."""
 
 from datetime import timedelta
+from functools import partial, wraps
 
 import pytest
 
@@ -67,6 +68,49 @@ def test_backoff_function_gets_the_number_of_the_attempt(backoff, delays_ms):
     outcomes = [outcome_of(ValueError(), policy, attempt=attempt) for attempt in (1, 2, 3)]
 
     assert outcomes == [Abandonment(delay_ms=delay_ms) for delay_ms in delays_ms]
+
+
+def supplying(function):
+    return wraps(function)(lambda *args: function(*args, 7))
+
+
+def forwarding(function):
+    return wraps(function)(lambda *args, **options: function(*args))
+
+
+@pytest.mark.rule("3.9")
+@pytest.mark.parametrize(
+    "backoff",
+    [
+        lambda attempt, base=7: attempt * base,
+        lambda *args: args[0] * 7,
+        partial(lambda base, attempt: attempt * base, 7),
+        supplying(lambda attempt, base: attempt * base),
+        {3: 21}.__getitem__,
+    ],
+    ids=["optional", "variadic", "partial", "decorated", "built-in"],
+)
+def test_backoff_function_that_accepts_one_argument_gets_the_attempt(backoff):
+    outcome = outcome_of(ValueError(), RetryPolicy(backoff=backoff), attempt=3)
+
+    assert outcome == Abandonment(delay_ms=21_000)
+
+
+@pytest.mark.rule("3.9")
+@pytest.mark.parametrize("decorate", [lambda function: function, forwarding])
+@pytest.mark.parametrize(
+    ("delay", "outcome"),
+    [
+        (30, Abandonment(delay_ms=30_000)),
+        (0, Abandonment(delay_ms=0)),
+        (None, Rejection(reason="NotRetried", description="KeyError: 'after'")),
+        ("soon", Abandonment()),
+    ],
+)
+def test_backoff_function_of_a_handler_gets_the_error_and_the_message(decorate, delay, outcome):
+    policy = RetryPolicy(backoff=decorate(lambda error, message: message[error.args[0]]))
+
+    assert outcome_of(KeyError("after"), policy, message={"after": delay}) == outcome
 
 
 def raise_error(attempt):

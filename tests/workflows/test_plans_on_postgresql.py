@@ -11,7 +11,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, Cancelled, batch, cancel, send, workflow
-from django_mqlite.workflows.store import BATCH
+from django_mqlite.workflows.store import BATCH, steps_of
 from django_mqlite.workflows.store.postgresql import PostgreSQLSteps
 from django_mqlite.workflows.sweep import sweep, sweep_promptly
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
@@ -87,6 +87,7 @@ def use_statements():
     assert not send(runs[0], "event")
     assert send(runs[0], "event", append=True)
     waiting[1].discard()
+    assert steps_of(connection).progress(Message.objects.of_task(waiting[0].id).pk).failed == 3
     drain()
     assert DeadLetter.objects.redrive([runs[0].id]) == 1
     drain()

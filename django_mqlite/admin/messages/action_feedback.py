@@ -9,6 +9,7 @@ from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext, ngettext
 
+from ...extensions import retry_advice
 from ...models import Message
 from ...monitoring.inspection.unserved import unserved_warnings
 from ...operations.causes import DISCARDED
@@ -52,6 +53,13 @@ def note_of_discarded(matching: QuerySet[Message], action: Action) -> list[str]:
     return [text] if action.name == REDRIVE.name and discarded.exists() else []
 
 
+def notes_of_advice(model_admin: BaseAdmin, request: HttpRequest, ids: Sequence[int]) -> list[str]:
+    """Return what finishes the work of these dead letters, if a bulk retry is not enough."""
+    if not (ids and model_admin.may_view_every_row(request)):
+        return []  # the advice names other messages
+    return [with_code(text) for text in retry_advice(Message.objects.database, ids)]
+
+
 def is_confirmed(request: HttpRequest) -> bool:
     return request.POST.get("confirmed") == "yes"
 
@@ -79,6 +87,8 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         if ids:
             words = {"count": len(ids), "ids": format_ids(ids)}
             model_admin.message_user(request, text % words, messages.WARNING)
+    for note in notes_of_advice(model_admin, request, count.moved_on):
+        model_admin.message_user(request, note, messages.WARNING)
 
 
 def warn_of_unserved(model_admin: BaseAdmin, request: HttpRequest, queues: Iterable[str]) -> None:

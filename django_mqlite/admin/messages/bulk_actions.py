@@ -40,6 +40,7 @@ from .action_feedback import (
     confirmation,
     is_confirmed,
     note_of_discarded,
+    notes_of_advice,
     report,
     warn_of_kept,
     warn_of_unserved,
@@ -193,6 +194,7 @@ def act_on_many(
             model_admin.message_user(request, action.refused, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
+    advice = notes_of_advice(model_admin, request, ids if action.name == REDRIVE.name else ())
     return confirmation(
         model_admin,
         request,
@@ -201,7 +203,7 @@ def act_on_many(
         button=action.confirm,
         looked_for=[] if {*request.GET} == {CAUSE} else looked_for(model_admin, request),
         tasks=task_table(model_admin, request, progress.ids),
-        notes=[*_skipped(action, progress), *note_of_discarded(by_state, action)],
+        notes=[*_skipped(action, progress), *note_of_discarded(by_state, action), *advice],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,

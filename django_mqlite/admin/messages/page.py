@@ -139,9 +139,6 @@ class MessagePage(MessageRows):
             status=404,
         )
 
-    def may_view_every_row(self, request: HttpRequest) -> bool:
-        return self.has_view_permission(request) and not self.hides_rows(request)
-
     def absence_of(self, request: HttpRequest, number: int) -> str:
         """Return what became of a message that is not in the list, as a clause.
 

@@ -14,7 +14,7 @@ from celery.result import AsyncResult, EagerResult
 from ...message import CELERY, CELERY_RETRY
 from ...message.task_properties import CELERY_OWN
 from ...models import Message
-from ...progress.reports import Report, new_report
+from ...progress.reports import Report, as_cancelled, new_report
 from ...progress.tokens import ProgressToken
 from ...queue.delivery.progress import as_number
 from ...types import UNFINISHED, State
@@ -60,7 +60,8 @@ def read_report(token: ProgressToken) -> Report:
     if message is not None and message.state in UNFINISHED:
         return _unfinished(message, info if isinstance(info, Mapping) else {})
     if message is not None and message.state == State.DEAD_LETTERED:  # with ignore_result
-        return _ended(states.FAILURE, message.dead_letter_reason, token)
+        reason = message.dead_letter_reason
+        return _ended(states.REVOKED if reason == "Discarded" else states.FAILURE, reason, token)
     was_sent = message is not None or token.number or state != states.PENDING
     may_follow = has_predecessor or (has_predecessor is None and not was_sent)
     return new_report("waiting" if may_follow else "unknown")
@@ -111,8 +112,10 @@ def _ended(state: str, value: Any, token: ProgressToken) -> Report:
             report = replace(report, result=_as_json(value), outcome=outcome)
         return report
     if state in states.PROPAGATE_STATES:
+        is_cancelled = state == states.REVOKED and text_of(value) != "expired"
         error = text_of(value) if token.show_error else None
-        return new_report("failed", error=error, outcome=escape_bidi(error or ""))
+        report = new_report("failed", error=error, outcome=escape_bidi(error or ""))
+        return as_cancelled(report) if is_cancelled else report
     return new_report("unknown")
 
 

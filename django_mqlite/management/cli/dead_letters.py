@@ -9,6 +9,7 @@ from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
+from django_mqlite.extensions import retry_advice
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.unserved import unserved_warnings
@@ -73,6 +74,8 @@ def _redrive(options: Options, output: Output) -> None:
         ids = pending.ids
         redriven = _retry_confirmed(pending, matching, options, output)
     _answer_bulk(options, "redriven", redriven, output)
+    for advice in retry_advice(letters.database, redriven.moved_on):
+        output.note(advice)
     if redriven:
         queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
         for warning in unserved_warnings(letters.database, queues):

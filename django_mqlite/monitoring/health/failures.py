@@ -9,6 +9,7 @@ from typing import Any
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from ...extensions import retry_advice
 from ...extensions.tasks import extension_for
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message import CELERY
@@ -89,7 +90,10 @@ def in_doubt(survey: Survey) -> Iterator[Symptom]:
         "Run #%(id)d of %(task)s has stopped at step “%(step)s”, which was interrupted and may "
         "have had its effect."
     )
-    advice = _("Check that, and use `manage.py mqlite resume-run %(id)d`.")
+    advice = _(
+        "Check that, and use `manage.py mqlite resume-run %(id)d`. If the workflow has nothing to "
+        "undo, give it `compensates=False`."
+    )
     for failed in _by_task(survey):
         runs = [run for run in failed if run.has_workflow_role and run.state == State.DEAD_LETTERED]
         runs = [run for run in runs if {run.reason, run.error_class} & INTERRUPTIONS]
@@ -286,6 +290,9 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
             "error. Waiting mail then leaves by itself; `manage.py mqlite retry %(queue)s` "
             "resends failed mail."
         )
+    elif call.has_workflow_role and (instead := retry_advice(survey.using, [call.id])):
+        advice = _("`manage.py mqlite show %(id)d` has the error. Correct the cause.")
+        advice += " " + instead[0].replace("%", "%%")
     words = _words(call) | {"calls": f"--task {quote(call.task)}" if call.task else call.queue}
     return survey.symptom(text, advice, since, count=count, error=error or "abandon()", **words)
 

@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.db import Error, connections, transaction
@@ -31,12 +31,18 @@ class Progress:
     throttled_at = 0
     """The time of the last write by set_progress(), in epoch milliseconds."""
 
+    is_repeated: Callable[[], bool] | None = None
+    """The check that a workflow is replaying a call of set_progress(), which is then ignored."""
+
     _written: tuple[float, str] | None = None
 
     @property
     def unwritten(self) -> tuple[float, str] | None:
         newest = self.newest
         return None if newest == self._written else newest
+
+    def ignore_while(self, is_repeated: Callable[[], bool] | None) -> None:
+        self.is_repeated = is_repeated
 
     def record(self, number: float, text: object) -> tuple[float, str]:
         """Keep and return the values in their stored form. NaN keeps the previous fraction."""

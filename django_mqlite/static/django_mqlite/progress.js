@@ -77,6 +77,7 @@
 
     #show(report) {
       this.dataset.status = report.status;
+      this.toggleAttribute("data-cancelled", Boolean(report.cancelled));
       for (const bar of this.querySelectorAll("progress")) {
         if (report.percent === null) bar.removeAttribute("value");
         else bar.value = report.percent;

@@ -40,8 +40,9 @@ class DeliveryResult:
             kind = Abandonment if workflow_extensions(self.message) else NotStarted
             self.outcome = kind(delay_ms=delay_ms, counts=False)
         else:
-            attempt = self.message.delivery_count
-            self.outcome = self.returned or outcome_of(self.error, self.retries, attempt=attempt)
+            self.outcome = self.returned or outcome_of(
+                self.error, self.retries, attempt=self.message.delivery_count, message=self.message
+            )
         self.details = describe_error(self.error)
 
     @property

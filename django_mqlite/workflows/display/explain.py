@@ -78,7 +78,8 @@ def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Expl
     code = "in_doubt"
     text = _(
         "has stopped at step “%(step)s”, which was interrupted and may have had its effect; check "
-        "that, and use `mqlite resume-run`. Now: %(usual)s"
+        "that, and use `mqlite resume-run`. If the workflow has nothing to undo, give it "
+        "`compensates=False`. Now: %(usual)s"
     )
     return Explanation(code=code, text=text % (facts | {"usual": usual.text}), facts=facts)
 

@@ -2,6 +2,7 @@
 
 Work is in doubt if an attempt was interrupted and none has succeeded. A later failure proves
 nothing: the carrier may be down, or may refuse the parcel because it is already shipped.
+A run that does not compensate has no work in doubt, but its child workflows may have some.
 """
 
 import json
@@ -56,6 +57,8 @@ def doubts_of(run: Message) -> list[Doubt]:
     if run.state != State.DEAD_LETTERED or has_parent_moved_on(using, run.pk):
         return []
     rows, state = Step.objects.using(using).filter(run=run.pk), RunState.load(using, run.pk)
+    if not state.compensates:
+        return []
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):
         return [Doubt(steps[-1])]
@@ -76,7 +79,8 @@ def has_parent_moved_on(using: str, run: int) -> bool:
     if (step := own.values_list("run", "name").first()) is None:
         return False
     has_ended = steps.filter(pk=(*step, 0)).exclude(state="open").exists()
-    return has_ended or own.filter(IS_DECIDED).exists()
+    may_have_compensated = has_ended and RunState.load(using, step[0]).compensates
+    return may_have_compensated or own.filter(IS_DECIDED).exists()
 
 
 def halfway_runs(using: str, children: Sequence[int]) -> QuerySet[Message]:
@@ -95,15 +99,15 @@ def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> 
     return tuple(name for name in names if name in begun and not name.startswith(":"))
 
 
-def record_interruption(child: Message) -> bool:
-    """Record that an earlier attempt was interrupted, if one was. This precondition always holds.
+def record_interruption(child: Message) -> None:
+    """Record that an earlier attempt was interrupted, if one was.
 
     The task's own `errors` do not suffice: only the last ones are kept, and it may be purged.
     """
     errors = filter(_is_interruption, stored_failures(child.errors))
     at = max((error.get("failed_at", 0) for error in errors), default=0)
     if not at:
-        return True
+        return
     using = str(child._state.db)
     steps = Step.objects.using(using)
 
@@ -115,7 +119,6 @@ def record_interruption(child: Message) -> bool:
                 store_interruptions(using, run, [child.pk], "pending", at=at)
 
     Journal(child).retrying(mark)
-    return True
 
 
 def store_interruptions(
@@ -174,7 +177,8 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
     for id, value in errors.items():
         error = _error_of(value)
         if id in runs:
-            if error.get("reason") == "Discarded" and has_begun_work(using, id, runs[id]):
+            is_discarded = error.get("reason") == "Discarded"
+            if is_discarded and runs[id].compensates and has_begun_work(using, id, runs[id]):
                 yield id
         elif error.get(HALFWAY):  # an operator has purged it, to give up on it
             continue

@@ -64,7 +64,7 @@ def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
             has_worked = error_class in ACCIDENTS and has_begun_work(using, run, state)
             recorded = steps.filter(run=run, name__in=state.interrupted or ())
             is_in_doubt = recorded.count() < len(state.interrupted or ())
-            if state.owes_compensation or has_worked or is_in_doubt:
+            if state.compensates and (state.owes_compensation or has_worked or is_in_doubt):
                 runs.add(run)
     return sorted(runs)
 

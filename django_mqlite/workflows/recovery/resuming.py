@@ -198,8 +198,7 @@ def _reopen(using: str, run: int, name: str) -> bool:
     """Make a failed step the last one, and redrive the run, which then tries that step again."""
     with write_transaction(using) as (connection, _):
         steps, letter = steps_of(connection), _locked(using, run)
-        step, cause = steps.find(run, name), letter and letter.dead_letter_description
-        if not (step and step.state == "failed" and f"{cause}".startswith(f"step {name!r} failed")):
+        if letter is None or (step := fatal_step(letter)) is None or step.name != name:
             return False
         last = 1 + max(row.ordinal for row in steps.load(run))
         steps.reach(run, step._replace(ordinal=last))
@@ -209,6 +208,16 @@ def _reopen(using: str, run: int, name: str) -> bool:
         versions.filter(started_at__gte=step.finished_at).update(state="done")
         _go_on(using, run, retries_children=True)
     return True
+
+
+def fatal_step(run: Message) -> Row | None:
+    """Return the step whose StepFailed has made the run a dead letter, or None."""
+    using, cause = str(run._state.db), run.dead_letter_description or ""
+    failed = Step.objects.using(using).filter(run=run.pk, position=0, state="failed")
+    for name in failed.values_list("name", flat=True):
+        if cause.startswith(f"step {name!r} failed"):
+            return steps_of(connections[using]).find(run.pk, name)
+    return None
 
 
 def _store_state(using: str, run: int, state: RunState) -> None:

@@ -63,12 +63,16 @@ class Replay:
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
+        progress = self.journal.message.delivery.progress
+        progress.ignore_while(lambda: bool(self.history.steps_ahead) and self.journal.had_progress)
         try:
             value = self._call_or_cancel(function)
         except Exception as error:
             self._check_versions(f"raises {type(error).__name__} before that call")
             self.failures.prepare_redrive(error, last=self.history.ordinal)
             raise
+        finally:
+            progress.ignore_while(None)
         if self.look_ahead.is_active:
             self._conclude_look_ahead()
         if self._error is not None:

@@ -35,6 +35,8 @@ class RunState(NamedTuple):
     `warning`: a text for operators if the last delivery's code did not match the recorded steps.
     `restarts`: the number of times that flow.restart() has deleted the steps.
     `carried_cancel_at`: when the cancellation pending at the last restart was requested, or 0.
+    `compensates`: the option of @workflow in the code of the last delivery.
+    `own_limit`: the run's `max_delivery_count` while that is raised for a last attempt, or None.
     """
 
     begun: tuple[str, ...] = ()
@@ -49,6 +51,8 @@ class RunState(NamedTuple):
     warning: str = ""
     restarts: int = 0
     carried_cancel_at: int = 0
+    compensates: bool = True
+    own_limit: int | None = None
 
     @classmethod
     def from_json(cls, value: str | None) -> Self:

@@ -1,18 +1,21 @@
 """Call the function of a step, and record its value or its final failure."""
 
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 from django.db import transaction
 
 from ...exceptions import NothingHasRun
 from ...handlers import check_has_run
 from ...logs import queue_and_task
+from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
+from ...utils.error_text import stored_failures
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
@@ -42,10 +45,33 @@ class Attempts:
         restart_timeout(delivery)
         # An atomic step that is interrupted is rolled back.
         self._replay.begin(step, interrupted=others if atomic else (*others, step.name))
-        step = self._attempt(step, function, atomic=atomic)
+        step = self._end_interrupted(step) or self._attempt(step, function, atomic=atomic)
+        self._journal.restore_limit()
         if delivery.claim.is_lost:  # the step has ended after its timeout
             self._replay.suspend_if_open(AT_ONCE)
         return step
+
+    def _end_interrupted(self, step: Row) -> Row | None:
+        """Record and return a step whose last attempt was interrupted, unless the run compensates.
+
+        Such an interruption would make the run a dead letter, so the last attempt gets an extra
+        delivery, which arrives here.
+        """
+        journal = self._journal
+        if journal.state.compensates:
+            return None
+        left = journal.attempts_left()
+        if step.name in self._replay.history.begun:
+            last: Mapping[str, Any] = next(reversed(stored_failures(self._message.errors)), {})
+            name = (last.get("class") or "Interrupted").rpartition(".")[2]
+            text = last.get("message") or ""
+            is_extra = left < 0 and journal.state.own_limit is not None
+            is_timeout = name == "TimeoutError" and TIMED_OUT in text
+            if is_extra or (is_timeout and not journal.retry_after(TimeoutError(text))):
+                return self._record_failure(step, json.dumps({"class": name, "message": text}))
+        if left <= 0:
+            journal.allow_extra_delivery()
+        return None
 
     def _attempt(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
         attempt = self._message.delivery_count
@@ -76,9 +102,12 @@ class Attempts:
         self._journal.update(interrupted=self._earlier)
         if not self._journal.is_last_attempt(error):
             raise error
-        if step.name in self._earlier:
+        if step.name in self._earlier and self._journal.state.compensates:
             raise InDoubt(step.name) from error
-        failed = self._journal.record_end(step, "failed", error_as_json(error))
+        return self._record_failure(step, error_as_json(error), error)
+
+    def _record_failure(self, step: Row, value: str, error: BaseException | None = None) -> Row:
+        failed = self._journal.record_end(step, "failed", value)
         # The workflow may catch StepFailed, whose traceback lacks the frames of the step anyway.
         text, run = "run #%s of %s: step %r has failed and is not retried", self._journal.run
         logger.warning(text, run, queue_and_task(self._message), step.name, exc_info=error)

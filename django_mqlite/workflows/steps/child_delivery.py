@@ -9,6 +9,7 @@ from typing import Any, Self, cast
 from asgiref.sync import sync_to_async
 from django.db import connections
 
+from ...exceptions import Reject
 from ...handlers import Handler
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
@@ -19,7 +20,8 @@ from ...task_backend.runner import Role
 from ...types import Completion, HandlerResult, State
 from ..batches import Batch
 from ..exceptions import WorkflowError
-from ..journal import retrying_database_errors
+from ..journal import Journal, retrying_database_errors
+from ..recovery.doubts import record_interruption
 from ..replaying.timeouts import accept_late_return
 from ..store import steps_of
 from ..sweep import discard_unstarted, wake_parents
@@ -51,6 +53,19 @@ class Member(Batch):
         if not self._can_add:
             super().add(calls)
         self.siblings.append(Children(calls, "batch.add()", beside=sum(map(len, self.siblings))))
+
+
+def may_retry(child: Message) -> bool:
+    """Prepare a later attempt of a child. Raises Reject if a cancellation has dropped its retries.
+
+    The sweep discards a child that waits for its retry, but after a crash there is no wait.
+    """
+    record_interruption(child)
+    journal = Journal(child)
+    parent = journal.retrying(lambda: journal.steps.parent(child.pk))
+    if parent and child.pk in journal.retrying(lambda: journal.steps.last_attempts(parent[0])):
+        raise Reject("Cancelled", f"not retried, because #{parent[0]} was cancelled")
+    return True
 
 
 def as_member(handler: Handler) -> Handler:

@@ -71,7 +71,8 @@ def _join(journal: Journal, step: Row) -> Row:
         if counts.open:  # a child was redriven
             return step
         failed = _failed_children(journal, step.name) if counts.failed and not is_batch else {}
-        halfway, in_doubt = mark_children(journal.using, journal.run, list(failed.values()))
+        doubtful = list(failed.values()) if journal.state.compensates else []
+        halfway, in_doubt = mark_children(journal.using, journal.run, doubtful)
         if not (halfway or in_doubt):
             state = "failed" if failed else "done"
             is_due = (

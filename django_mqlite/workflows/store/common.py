@@ -7,7 +7,7 @@ from typing import Any, Protocol
 from ...store import for_connection
 from ...store.base.fence import FENCE, HAS_LEASE
 from ...store.base.statement import Connection, Statement
-from ...types import Lease
+from ...types import Lease, RunProgress
 from .rows import BATCH, CANCEL, EVENT, Counts, Row
 from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
 
@@ -17,6 +17,7 @@ class Steps(Protocol):
 
     connection: Connection
 
+    PROGRESS: Statement
     OPEN_CHILDREN: Statement
     ADD_CHILDREN: Statement
     SYNC_REDRIVEN: Statement
@@ -24,6 +25,7 @@ class Steps(Protocol):
     SEND: Statement
     ADD_EVENT: Statement
     UNSTARTED: Statement
+    LAST_ATTEMPTS: Statement
     STARTED_RUNS: Statement
     REQUESTS: Statement
     REQUEST_CANCEL: Statement
@@ -78,6 +80,20 @@ class Steps(Protocol):
     def counts(self, run: int, name: str) -> Counts:
         """Count the children of a step."""
         return Counts(**dict(self.COUNTS.all(self.connection, run=run, name=name)))
+
+    def progress(self, run: int) -> RunProgress:
+        """Count the members of a batch, or the children of a run's last gather of several calls."""
+        rows = self.PROGRESS.all(self.connection, run=run)
+        counts = Counts(**{state: count for kind, state, count, _ in rows if kind == "child"})
+        ends = {(kind, state): at for kind, state, _, at in rows}
+        return RunProgress(
+            succeeded=counts.done,
+            failed=counts.failed,
+            pending=counts.open,
+            finished_at=max((at for (kind, _), at in ends.items() if kind == "gather"), default=0),
+            is_cancelling=("cancel", "open") in ends,
+            was_cancelled=("gather", "cancelled") in ends,
+        )
 
     def open_children(self, run: int) -> list[int]:
         """Return the ids of the run's children that have not ended."""
@@ -253,6 +269,10 @@ class Steps(Protocol):
     @abstractmethod
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         """Lock and return those children, except the ones in use."""
+
+    def last_attempts(self, run: int) -> list[int]:
+        """Return the running tasks that a request to cancel the run discards if they fail."""
+        return self._column(self.LAST_ATTEMPTS, run=run)
 
     def started_runs(self, run: int, *, again: bool) -> list[int]:
         """Return the child workflows to pass the request on to; with `again`, also a second one."""

@@ -43,6 +43,8 @@ class PostgreSQLSteps(common.Steps):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
 
+    PROGRESS = Statement(sql.PROGRESS)
+
     OPEN_CHILDREN = Statement(f"""
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
     """)
@@ -118,6 +120,8 @@ class PostgreSQLSteps(common.Steps):
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self._column(self.LOCK_UNSTARTED, run=run, limit=limit)
+
+    LAST_ATTEMPTS = Statement(sql.LAST_ATTEMPTS)
 
     STARTED_RUNS = Statement(sql.STARTED_RUNS)
 

@@ -32,6 +32,18 @@ OPEN_CHILD = f"""(SELECT c.position {FROM_OPEN}
                   ORDER BY c.position DESC LIMIT 1)"""
 """An open child of the step to which the row `s` belongs, or NULL."""
 
+FAN_OUTS = f"""FROM mqlite_steps AS s
+                 WHERE run = %(run)s AND s.position + 0 = 0 AND s.kind = 'gather'
+                   AND (s.name = '{BATCH}' OR (
+                        SELECT min(c.position) FROM mqlite_steps AS c
+                         WHERE c.run = s.run AND c.name = s.name AND c.position > 1) > 1)"""
+"""The step of a batch, or the gathers of a run that have several children."""
+
+PROGRESS = f"""SELECT kind, state, count(*), max(finished_at) FROM mqlite_steps
+         WHERE run = %(run)s AND name IN ('{CANCEL}', (
+               SELECT max(s.name) {FAN_OUTS} AND s.ordinal = (SELECT max(s.ordinal) {FAN_OUTS})))
+         GROUP BY kind, state"""
+
 IS_CANCELLED = f"""(SELECT c.state FROM mqlite_steps AS c
                   WHERE c.run = s.run AND c.name = '{CANCEL}' AND c.position = 0) = 'open'"""
 
@@ -50,12 +62,17 @@ suspended has no state, so only its next delivery can decide that."""
 # As text, because the JSON operators of both databases raise errors for some stored values.
 IS_RUN = f"""replace(CAST(e.properties AS TEXT), ' ', '') LIKE '%%"{WORKFLOW_ROLE}":"run"%%'"""
 
+LOSES_RETRIES = f"""(c.name = '{BATCH}' OR (
+               SELECT b.value LIKE '%%"compensates": false%%' FROM mqlite_steps AS b
+                WHERE b.run = %(run)s AND b.name = '{STATE}' AND b.position = 0))"""
+"""The condition that a cancellation drops the retries of the child `c`, because no compensation
+depends on its outcome."""
+
 IS_UNSTARTED = f"""(e.state || '' IN ('active', 'deferred', 'scheduled')
            AND CASE WHEN {IS_RUN} THEN e.delivery_count = 0 AND e.errors IS NULL
-                    ELSE c.name = '{BATCH}' OR e.delivery_count + e.uncounted_retries = 0
-                                               AND e.error_class IS NULL END)"""
-"""The condition that a cancellation discards the message `e` of the child `c`. That includes the
-members of a batch that await a retry, because no compensation depends on their outcomes."""
+                    ELSE {LOSES_RETRIES} OR e.delivery_count + e.uncounted_retries = 0
+                                            AND e.error_class IS NULL END)"""
+"""The condition that a cancellation discards the message `e` of the child `c`."""
 
 TO_STOP = f"c.run + 0 = %(run)s AND {STOPS_CHILDREN}"
 IN_ORDER = "ORDER BY c.name || '', c.position"
@@ -63,6 +80,11 @@ IN_ORDER = "ORDER BY c.name || '', c.position"
 UNSTARTED = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
            AND (SELECT {IS_UNSTARTED} FROM mqlite_messages AS e WHERE e.id = c.child)
          {IN_ORDER} LIMIT %(limit)s"""
+
+LAST_ATTEMPTS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP} AND {LOSES_RETRIES}
+           AND (SELECT e.state || '' = 'locked' AND NOT {IS_RUN}
+                  FROM mqlite_messages AS e WHERE e.id = c.child)
+         {IN_ORDER}"""
 
 STARTED_RUNS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
            AND (SELECT {IS_RUN} AND NOT {IS_UNSTARTED}

@@ -33,6 +33,8 @@ class SQLiteSteps(common.Steps):
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
 
+    PROGRESS = Statement(sql.PROGRESS.replace("run = %(run)s", "unlikely(run = %(run)s)"))
+
     OPEN_CHILDREN = Statement(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
     CHECK_STEP = Statement(CHECK_STEP)
@@ -96,6 +98,8 @@ class SQLiteSteps(common.Steps):
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
+
+    LAST_ATTEMPTS = Statement(_indexed(sql.LAST_ATTEMPTS))
 
     STARTED_RUNS = Statement(STARTED_RUNS)
 

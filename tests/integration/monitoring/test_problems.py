@@ -298,6 +298,7 @@ def test_run_in_doubt_is_a_problem_until_an_operator_decides(clock, make_queue):
 
     (problem,) = problems()
     assert (problem.code, problem.message) == ("in_doubt", run.pk)
+    assert "`compensates=False`" in problem.advice
 
     mqlite("resume-run", run.pk, "retry", "--yes")
     assert codes() == []

@@ -9,6 +9,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus, task
 from django_mqlite.testing import drain
+from django_mqlite.timing import epoch_ms
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
 from django_mqlite.worker.running.executor import Executor
@@ -144,6 +145,37 @@ def test_invalid_option_of_a_function_is_refused_by_name(options):
     (name,) = options
     with pytest.raises(InvalidTask, match=name):
         task_options(**options)
+
+
+def as_requested(error, result):
+    calls.failures.append((result.id, result.args, result.attempts, result.errors[-1].traceback))
+    return error.args[0]
+
+
+@task()
+@task_options(backoff=as_requested)
+def throttled(delay):
+    raise OSError(delay)
+
+
+@task()
+@task_options(backoff=as_requested)
+async def throttled_async(delay):
+    raise OSError(delay)
+
+
+@pytest.mark.rule("3.9")
+@each_runner
+@pytest.mark.parametrize("flavour", [throttled, throttled_async], ids=["sync", "async"])
+def test_backoff_function_gets_the_exception_and_the_result(tasks_queue, clock, flavour, run):
+    later, never = flavour.enqueue(90), flavour.enqueue(None)
+
+    run()
+
+    *facts, traceback = calls.failures[0]
+    assert (facts, traceback.strip().endswith("OSError: 90")) == ([later.id, [90], 1], True)
+    assert epoch_ms(Message.objects.of_task(later.id).visible_at) == clock.ms + 90_000
+    assert Message.objects.of_task(never.id).dead_letter_reason == "NotRetried"
 
 
 def test_call_cannot_set_a_backoff_function():
