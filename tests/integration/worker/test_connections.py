@@ -1,11 +1,13 @@
 """The connections of a worker to PostgreSQL: the pool, their age, standbys and notifications."""
 
+import asyncio
 from contextlib import closing, contextmanager
 from threading import Barrier
 from types import SimpleNamespace
 
 import pytest
-from django.db import OperationalError, connection, connections, transaction
+from asgiref.sync import sync_to_async
+from django.db import OperationalError, close_old_connections, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.handlers import Handler
@@ -62,6 +64,21 @@ def test_handlers_that_use_up_the_pool_keep_their_leases(pool, queue, clock):
     assert run_handler(work, threads=2) == ProcessResult()
 
     assert renewed == [0.5, 0.5]
+    assert not Message.objects.exists()
+
+
+def test_async_handlers_that_return_their_connections_outnumber_the_pool(pool, queue):
+    Message.objects.enqueue_many("jobs", range(6))
+    all_streaming = asyncio.Barrier(6)
+
+    async def stream(message):
+        await Message.objects.acount()
+        await sync_to_async(close_old_connections)()
+        await asyncio.wait_for(all_streaming.wait(), PATIENCE / 4)
+        await Message.objects.acount()
+
+    assert run_handler(stream, threads=6) == ProcessResult()
+
     assert not Message.objects.exists()
 
 
