@@ -144,8 +144,8 @@ def read_report(token: ProgressToken) -> Report:
 
 
 def _is_cancelled(message: Message) -> bool:
-    """An ordinary task may reject its call with any reason, and a text for the user."""
-    reason = message.dead_letter_reason
+    """Return whether the call was stopped on purpose."""
+    reason = message.dead_letter_reason  # an ordinary task can pass any reason to Reject
     return reason == "Discarded" or (reason == "Cancelled" and bool(workflow_extensions(message)))
 
 
@@ -167,7 +167,9 @@ def _run_report(message: Message, run: RunProgress) -> Report:
             report = replace(report, status="failed", label=str(LABELS["failed"]))
     else:
         report = _task_report(message)
-        if report.status != "successful" and _counts(run)["total"] and not _is_newer(message, run):
+        has_ended_later = report.finished and not (run.failed or run.pending)
+        is_past = has_ended_later or report.status == "successful"
+        if _counts(run)["total"] and not (is_past or _is_newer(message, run)):
             counted = _counted(message, run, start=report.percent or 0)
             report = replace(counted, text=report.text or counted.text)
     is_cancelling = run.is_cancelling and not report.finished

@@ -143,7 +143,8 @@ def _problem_of(task: MqliteTask) -> str | None:
     if (group := options.group_id) and "{" in group and not is_pattern(task, group):
         return f"puts all calls in one group: the braces in {group!r} do not name its arguments."
     ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)
-    if options.limit_key and ignores_keys:
+    is_workflow = hasattr(task.func, "mqlite_role")  # its children in other queues inherit the key
+    if options.limit_key and ignores_keys and not is_workflow:
         return (
             f"has a limit_key without effect: queue {task.queue_name!r} has none of the options "
             "max_in_flight_per_key, rate_per_key and fair."

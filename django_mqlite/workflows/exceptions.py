@@ -80,7 +80,7 @@ class InDoubt(_RunError):
         super().__init__(
             "InDoubt",
             f"step {step!r} was interrupted{where}, and may have had its effect: resume the run "
-            "as done, as failed, or to retry. A workflow with nothing to undo can have "
+            "as done, as failed, or to retry. If the workflow has nothing to undo, give it "
             "compensates=False",
         )
 

@@ -77,7 +77,7 @@ class Journal:
 
     @cached_property
     def had_progress(self) -> bool:
-        """True if an earlier delivery has stored a progress, and no redrive has cleared it."""
+        """True if an earlier delivery has set the progress, and no redrive has cleared it."""
         run = Message.objects.using(self.using).filter(pk=self.run, progress__isnull=False)
         return self.retrying(run.exists)
 

@@ -8,7 +8,7 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.support.pages import blocks_of
+from tests.support.pages import blocks_of, python_block
 from tests.support.quick_start import new_project
 from tests.support.shop import answers
 from tests.support.source import ROOT
@@ -21,6 +21,7 @@ SETTINGS = """
 INSTALLED_APPS += ["django_mqlite.workflows"]
 OCR_URL = "http://127.0.0.1:{port}/"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
+MQLITE["QUEUES"]["default"] = {{}}
 LOGIN_URL = "/admin/login/"
 CONSOLE = "django.core.mail.backends.console.EmailBackend"
 if "MAILERS" in globals():
@@ -62,7 +63,7 @@ class Reply(BaseHTTPRequestHandler):
         api, kind = self.server, url.partition(" ")[0]
         api.calls[url] += 1
         is_first = api.calls[url] == 1
-        if kind == "dead" or (kind == "hanging" and is_first):
+        if (kind == "dead" and not api.release.is_set()) or (kind == "hanging" and is_first):
             api.is_closing.wait(PATIENCE)
             return
         if kind == "held":
@@ -92,9 +93,9 @@ def api():
 def walk(tmp_path, api, subprocesses):
     with new_project(tmp_path, on_postgresql=DATABASE == "postgresql") as walk:
         for block in blocks_of(ROOT / "docs/slow-api.md"):
-            if block.language == "python":
+            if block.text.startswith("# shop/"):
                 walk.write(block)
-            else:
+            elif block.language == "django":
                 (template := tmp_path / block.text.split()[1]).parent.mkdir(parents=True)
                 template.write_text(block.text)
         walk.append("shop/settings.py", SETTINGS.format(port=api.server_port))
@@ -164,7 +165,8 @@ def test_recipe_survives_a_killed_worker_and_stops_when_cancelled(walk, api, pag
 
 
 def test_recipe_reports_a_page_that_keeps_timing_out(walk, api):
-    assert "OK" in walk.manage("test")
+    assert "OK" in (output := walk.manage("test"))
+    assert "mqlite.W" not in output
     tasks = walk.directory / "shop/tasks.py"
     source = tasks.read_text().replace("timeout=60", "timeout=0.5, backoff=0")
     tasks.write_text(source.replace("timeout=30", "timeout=1"))
@@ -176,3 +178,9 @@ def test_recipe_reports_a_page_that_keeps_timing_out(walk, api):
     assert mails(walk) == ["1 is ready", "2 is incomplete"]
     assert api.calls["dead"] == 3
     assert "ran longer than its timeout" in walk.log("worker")
+
+    api.release.set()
+    walk.manage("shell", "-c", python_block("slow-api.md", "resume("))
+
+    wait_until(lambda: len(mails(walk)) == 3, "the mail of the reopened run")
+    assert mails(walk) == ["1 is ready", "2 is incomplete", "2 is ready"]

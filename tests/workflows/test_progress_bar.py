@@ -13,6 +13,7 @@ from tests.support.runs import (
     claim,
     default_queue,  # noqa: F401
     deliver,
+    deploy,
     fail,
     message_of,
     note,
@@ -91,6 +92,25 @@ def test_replay_does_not_set_an_earlier_value_again():
     drain()
 
     assert seen == [0.1, 0.5]
+
+
+def test_new_step_sets_the_progress_although_the_last_one_was_removed(clock):
+    run = start(lambda flow: [flow.context.set_progress(0.1), flow.sleep("old", 5)])
+    deliver()
+    clock.advance(5)
+
+    deploy(run, lambda flow: [flow.step("new", flow.context.set_progress, 0.7), flow.wait("event")])
+    drain()
+
+    assert poll(url_of(run), "percent") == ("running", 70)
+
+
+def test_failure_after_a_gather_does_not_show_its_successes():
+    run = start(lambda flow: [pages(flow), flow.step("merge", fail)])
+
+    drain()
+
+    assert poll(url_of(run), "percent", "text") == ("failed", 0, "")
 
 
 def test_retried_run_sets_its_progress_again():

@@ -7,11 +7,13 @@ from io import StringIO
 import pytest
 from django.core.management import call_command
 
+from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.health import find_problems
 from django_mqlite.queue.workers import register
 from django_mqlite.testing import drain
-from django_mqlite.workflows import StepFailed, batch
+from django_mqlite.workflows import StepFailed, batch, cancel
+from django_mqlite.workflows.display import retry_advice
 from tests.integration.admin.conftest import VIEW, make_staff  # noqa: F401 - a fixture
 from tests.integration.admin.pages import hidden_in, text_of
 from tests.support.operations import record
@@ -21,6 +23,7 @@ from tests.support.runs import (
     counting,
     default_queue,  # noqa: F401
     done,
+    fail,
     message_of,
     mqlite,
     nested,
@@ -71,16 +74,22 @@ def advice_of_health(clock):
 @pytest.mark.sample
 @pytest.mark.parametrize(
     "code",
-    [plain, apologizing, lambda flow: flow.call("inner", nested(plain))],
-    ids=["last step", "later step", "nested"],
+    [
+        plain,
+        apologizing,
+        lambda flow: flow.call("inner", nested(plain)),
+        lambda flow: flow.call("inner", nested(apologizing)),
+    ],
+    ids=["last step", "later step", "nested", "nested with a later step"],
 )
 def test_command_that_health_advises_finishes_the_run(code, clock):
     run = start(code)
-    *_, command = re.findall("`manage.py mqlite (.*?)`", advice_of_health(clock))
+    _show, *commands, _others = re.findall("`manage.py mqlite (.*?)`", advice_of_health(clock))
     note("fixed")
 
-    mqlite(*shlex.split(command), "--yes")
-    drain()
+    for command in commands:
+        mqlite(*shlex.split(command), "--yes")
+        drain()
 
     assert (value_of(run), done.count("page")) == (3, 3)
 
@@ -97,7 +106,7 @@ def test_command_that_health_advises_finishes_the_run(code, clock):
 def test_health_advises_a_retry_only_if_it_is_not_skipped(enqueue, advice, clock):
     enqueue()
 
-    assert advice_of_health(clock).endswith(advice)
+    assert advice in advice_of_health(clock)
 
 
 def test_run_that_still_waits_needs_only_the_retry(clock):
@@ -106,22 +115,56 @@ def test_run_that_still_waits_needs_only_the_retry(clock):
     assert advice_of_health(clock).endswith("retries what has failed.")
 
 
+def advice_of_retry(*arguments):
+    register("default", record(queues=("default",)))
+    notes = StringIO()
+    call_command("mqlite", "retry", *arguments, "--yes", stdout=StringIO(), stderr=notes)
+    return notes.getvalue().splitlines()
+
+
+def test_retry_of_the_children_names_the_run_that_stays_failed():
+    run = start(plain)
+    drain()
+    id = message_of(run).pk
+
+    assert advice_of_retry("--task", any_task.module_path) == [
+        f"#{id} has stopped: `manage.py mqlite retry --id {id}` resumes it."
+    ]
+
+
+def test_retry_has_no_advice_for_work_that_it_retries_or_that_was_cancelled():
+    start(lambda flow: fail(Reject("NoQuota")))
+    runs = [start(lambda flow: flow.wait("event")), batch([child(int, run_after=60)])]
+    drain()
+    assert all(map(cancel, runs))
+    drain()
+
+    assert advice_of_retry("default", "--without-discarded") == []
+    assert len(drain()) == 1
+
+
+def test_retry_says_that_its_advice_is_incomplete(monkeypatch):
+    monkeypatch.setattr(retry_advice, "MAX_ADVISED", 2)
+    for _ in range(3):
+        start(apologizing)
+    drain()
+
+    assert [line[:10] for line in advice_of_retry("default")[2:]] == ["There are "]
+
+
 def test_retry_advises_once_for_each_run_that_has_moved_on():
     runs = [start(apologizing), batch(pages(), then=counting()), start(ignoring)]
     drain()
     first, second, gone = (message_of(run).pk for run in runs)
     Message.objects.filter(pk=gone).delete()
-    notes = StringIO()
 
-    call_command("mqlite", "retry", "default", "--yes", stdout=StringIO(), stderr=notes)
-
-    assert notes.getvalue().splitlines() == [
+    assert advice_of_retry("default") == [
         (
             f"Run #{first} has moved on, so a retry skips its work. Enqueue a new run, or, if "
             f"nothing was undone, use `manage.py mqlite resume-run {first} reopen --step='{STEP}'`."
         ),
         f"Batch #{second} has moved on, so a retry skips its calls. Enqueue the batch again.",
-        "Some calls belong to a run or a batch that is gone. Enqueue that again.",
+        "The run or the batch of some calls was deleted. Enqueue a new one.",
     ]
 
 

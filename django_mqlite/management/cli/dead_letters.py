@@ -67,19 +67,27 @@ def _redrive(options: Options, output: Output) -> None:
     if options["ids"]:
         ids: Sequence[int] = checked_ids(options, output)
         _check_destination(into, matching.filter(pk__in=ids))
+        advice = _advice(options, ids, is_forced=len(ids) == 1)
         redriven = letters.redrive(ids, **destination)
     else:
         _check_destination(into, matching)
         pending = prepare_redrive(letters, matching, limit=options["limit"], **destination)
         ids = pending.ids
+        advice = _advice(options, ids[: options["limit"]])
         redriven = _retry_confirmed(pending, matching, options, output)
     _answer_bulk(options, "redriven", redriven, output)
-    for advice in retry_advice(letters.database, redriven.moved_on):
+    if advice:
         output.note(advice)
     if redriven:
         queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
         for warning in unserved_warnings(letters.database, queues):
             output.note(warning)
+
+
+def _advice(options: Options, ids: Sequence[int], *, is_forced: bool = False) -> str:
+    """Return the lines that say what finishes the work, if the retry is not enough."""
+    using = DeadLetter.objects.db_manager(options["database"]).database
+    return "" if is_forced or options.get("force") else "\n".join(retry_advice(using, ids))
 
 
 def _check_destination(into: str | None, letters: QuerySet[DeadLetter]) -> None:

@@ -146,7 +146,7 @@ SUBCOMMANDS = (
         _send, _add_send_arguments, "mqlite send-event 21 packed 42"),
     Subcommand("cancel-run", "Cancel a workflow's run or a batch, and let it compensate.",
         _cancel, _add_cancel_arguments, "mqlite cancel-run 21"),
-    Subcommand("resume-run", "Resume a workflow's run whose step is in doubt.",
+    Subcommand("resume-run", "Resume a run in doubt, or reopen its failed step.",
         _resume, _add_resume_arguments, "mqlite resume-run 21 done"),
 )
 # fmt: on

@@ -279,6 +279,7 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
         "`manage.py mqlite show %(id)d` has the error. Correct the cause; then "
         "`manage.py mqlite retry %(calls)s` retries what has failed."
     )
+    words = _words(call) | {"calls": f"--task {quote(call.task)}" if call.task else call.queue}
     if call.reason == "TTLExpired":
         advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
         text += _(" Its queue is %(queue)s.")
@@ -291,9 +292,11 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
             "resends failed mail."
         )
     elif call.has_workflow_role and (instead := retry_advice(survey.using, [call.id])):
-        advice = _("`manage.py mqlite show %(id)d` has the error. Correct the cause.")
-        advice += " " + instead[0].replace("%", "%%")
-    words = _words(call) | {"calls": f"--task {quote(call.task)}" if call.task else call.queue}
+        advice = _(
+            "`manage.py mqlite show %(id)d` has the error. Correct the cause. %(instead)s "
+            "`manage.py mqlite retry %(calls)s` retries other calls, or says how to finish them."
+        )
+        words["instead"] = instead[0]
     return survey.symptom(text, advice, since, count=count, error=error or "abandon()", **words)
 
 

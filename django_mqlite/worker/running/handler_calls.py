@@ -1,12 +1,12 @@
 """Call a handler: a function or a coroutine, inside the middleware and any transaction."""
 
 import inspect
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import cast
 
 from asgiref.sync import async_to_sync, sync_to_async
-from django.db import transaction
+from django.db import close_old_connections, transaction
 
 from ...conf import get_settings
 from ...handlers import Handler, check_has_run
@@ -45,7 +45,7 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     try:
         if may_be_released(message):
             await sync_to_async(confirm_lease)(message)
-        if handler.precondition and not await sync_to_async(handler.precondition)():
+        if handler.precondition and not await sync_to_async(_check)(handler.precondition):
             returned = None
         elif get_settings().middleware:
             returned = await await_in_middleware(message, partial(_run_async, handler, message))
@@ -55,6 +55,14 @@ async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
     except BaseException as error:  # noqa: BLE001 - see handle()
         await ainterrupt_if_stopped(error)
         return failed(handler, message, error)
+
+
+def _check(precondition: Callable[[], bool]) -> bool:
+    """Return the connection afterwards, or a coroutine that never queries would hold it."""
+    try:
+        return precondition()
+    finally:
+        close_old_connections()
 
 
 async def _run_async(handler: Handler, message: Message) -> object:

@@ -1,73 +1,95 @@
 """Advise how to finish failed work for which a bulk retry is not enough."""
 
-from collections.abc import Sequence
-from functools import cache
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from shlex import quote
 
 from django.db import connections
+from django.db.models import Q
 from django.utils.translation import gettext as _
 
-from ...message.task_properties import WORKFLOW_ROLE
+from ...extensions import workflow_extensions
+from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
+from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...types import UNFINISHED, State
+from ..models import Step
 from ..recovery.doubts import doubts_of
-from ..recovery.redrives import Family, has_ended, interrupted_runs, reopened_steps
+from ..recovery.redrives import OUTCOMES, Family, has_ended, interrupted_runs, reopened_steps
 from ..recovery.resuming import fatal_step
 from ..runs import is_run
 from ..store import steps_of
 
 MAX_EXAMINED = 100
-"""Maximum dead letters that are examined, because each takes a query or more."""
+"""Maximum steps and runs that are examined, because each takes several queries."""
 
-MAX_ADVISED = 5
+MAX_ADVISED = 20
+
+Owner = tuple[int, str | None]
+"""A run and the name of a step with failed children, or None for the run itself."""
 
 
 def retry_advice(using: str, ids: Sequence[int]) -> list[str]:
     """Return the advice for the first runs and batches of these dead letters."""
-    letters = Message.objects.using(using).filter(pk__in=ids[:MAX_EXAMINED]).order_by("pk")
-    letters = letters.only("state", "content_type", "properties")
-    advice = map(Adviser(using, ids).for_letter, letters)
-    return list(dict.fromkeys(filter(None, advice)))[:MAX_ADVISED]
+    adviser = Adviser(using, ids)
+    owners = list(islice(adviser.owners(), MAX_EXAMINED + 1))
+    advice = list(dict.fromkeys(filter(None, (adviser.advice(*owner) for owner in owners))))
+    if len(advice) > MAX_ADVISED or (advice and len(owners) > MAX_EXAMINED):
+        more = _("There are more. Delete the calls that you have dealt with, and retry the others.")
+        return [*advice[:MAX_ADVISED], more]
+    return advice
 
 
 class Adviser:
     """The advice for dead letters that are retried together. It is "" if the retry is enough."""
 
     def __init__(self, using: str, ids: Sequence[int]) -> None:
-        self._using, self._ids = using, set(ids)
+        self._using, self._ids = using, ids
         self._family = Family(using, ids)
-        self._for_run = cache(self._for_step)
 
-    def for_letter(self, letter: Message) -> str:
-        has_role = isinstance(letter.properties, dict) and WORKFLOW_ROLE in letter.properties
-        if not has_role or letter.state != State.DEAD_LETTERED:
-            return ""
-        if is_run(letter):
-            return self._for_run(letter.pk, None)
-        if self._family.step_of(letter.pk) is None:
-            return _("Some calls belong to a run or a batch that is gone. Enqueue that again.")
-        return self._for_child(letter.pk)
+    def owners(self) -> Iterator[Owner]:
+        """Yield each owner once, without work that was stopped on purpose. Run 0 is deleted."""
+        seen = set[Owner]()
+        for start in range(0, len(self._ids), QUERY_SIZE):
+            ids = self._ids[start : start + QUERY_SIZE]
+            letters = Message.objects.using(self._using).filter(
+                Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
+            )
+            children = Step.objects.using(self._using).filter(child__in=ids)
+            steps = {row[0]: row[1:] for row in children.values_list("child", "run", "name")}
+            letters = letters.only("content_type", "properties", "dead_letter_reason")
+            for letter in letters.order_by("pk"):
+                is_failure = letter.dead_letter_reason not in (None, "Cancelled", "Discarded")
+                if is_failure and workflow_extensions(letter):
+                    owner = (letter.pk, None) if is_run(letter) else steps.get(letter.pk, (0, None))
+                    if owner not in seen:
+                        seen.add(owner)
+                        yield owner
 
-    def _for_child(self, child: int) -> str:
-        step = self._family.step_of(child)
-        return self._for_run(*step) if step and not self._family.is_independent(child) else ""
-
-    def _for_step(self, id: int, name: str | None) -> str:
-        """Return the advice for the failed children of the step, or with None for the run."""
+    def advice(self, id: int, name: str | None) -> str:
+        """Return the advice for an owner, followed by that for the runs above it."""
         using = self._using
         if (run := Message.objects.using(using).defer("body").filter(pk=id).first()) is None:
+            return _("The run or the batch of some calls was deleted. Enqueue a new one.")
+        if run.dead_letter_reason == "Cancelled" or self._family.has_independent_members(run):
             return ""
         if run.state in UNFINISHED:
             step = steps_of(connections[using]).find(id, name or "")
             return _moved_on(run, name) if step and step.state != "open" else ""
-        is_reopened = name is None or name in reopened_steps(using, id)
-        if run.state == State.COMPLETED or has_ended(using, id) or not is_reopened:
-            return _moved_on(run, name)
+        is_over = run.state == State.COMPLETED or (
+            run.dead_letter_reason in OUTCOMES and has_ended(using, id)
+        )
+        if is_over or (name and name not in reopened_steps(using, id)):
+            return f"{_moved_on(run, name)} {self._above(id) if fatal_step(run) else ''}".rstrip()
         if doubts_of(run):  # it has its own advice
             return ""
-        outer = "" if interrupted_runs(using, [id]) else self._for_child(id)
-        text = _("#%(id)d has failed too. `manage.py mqlite retry --id %(id)d` retries its calls.")
-        return outer or ("" if id in self._ids else text % {"id": id})
+        above = "" if interrupted_runs(using, [id]) else self._above(id)
+        text = _("#%(id)d has stopped: `manage.py mqlite retry --id %(id)d` resumes it.")
+        return above or ("" if id in self._ids else text % {"id": id})
+
+    def _above(self, run: int) -> str:
+        step = self._family.step_of(run)
+        return self.advice(*step) if step else ""
 
 
 def _moved_on(run: Message, name: str | None) -> str:

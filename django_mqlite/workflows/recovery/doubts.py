@@ -57,7 +57,7 @@ def doubts_of(run: Message) -> list[Doubt]:
     if run.state != State.DEAD_LETTERED or has_parent_moved_on(using, run.pk):
         return []
     rows, state = Step.objects.using(using).filter(run=run.pk), RunState.load(using, run.pk)
-    if not state.compensates:
+    if not state.compensates and run.dead_letter_reason != "InDoubt":  # from a worker of 0.7.0
         return []
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):
@@ -79,8 +79,9 @@ def has_parent_moved_on(using: str, run: int) -> bool:
     if (step := own.values_list("run", "name").first()) is None:
         return False
     has_ended = steps.filter(pk=(*step, 0)).exclude(state="open").exists()
-    may_have_compensated = has_ended and RunState.load(using, step[0]).compensates
-    return may_have_compensated or own.filter(IS_DECIDED).exists()
+    if has_ended and not RunState.load(using, step[0]).compensates:
+        has_ended = has_parent_moved_on(using, step[0])  # a run above it may have compensated
+    return has_ended or own.filter(IS_DECIDED).exists()
 
 
 def halfway_runs(using: str, children: Sequence[int]) -> QuerySet[Message]:

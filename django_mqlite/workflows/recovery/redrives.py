@@ -178,8 +178,11 @@ class Family:
     def is_independent(self, child: int) -> bool:
         """Return whether the child belongs to a batch that has no callback and was not stopped."""
         step = self.step_of(child)
-        if step is None or (run := self._run(step[0])) is None:
-            return False
+        run = self._run(step[0]) if step else None
+        return run is not None and self.has_independent_members(run)
+
+    def has_independent_members(self, run: Message) -> bool:
+        """Return whether the run is such a batch."""
         is_stopped = run.state == State.DEAD_LETTERED or self._is_cancelling(run.pk)
         return run.subject == NO_CALLBACK and not is_stopped
 

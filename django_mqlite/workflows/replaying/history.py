@@ -76,6 +76,11 @@ class History:
         return self._last - self.reached
 
     @property
+    def is_repeating(self) -> bool:
+        """True until the replay reaches a new step, or the one at which the last delivery ended."""
+        return self.count == len(self.recorded) and bool(self.steps_ahead)
+
+    @property
     def has_work_ahead(self) -> bool:
         """True if the replay has yet to reach the last step with an effect, or a later one."""
         return bool(self.since_work) and self.since_work.isdisjoint(self.reached)

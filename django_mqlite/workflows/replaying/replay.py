@@ -64,7 +64,7 @@ class Replay:
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
         progress = self.journal.message.delivery.progress
-        progress.ignore_while(lambda: bool(self.history.steps_ahead) and self.journal.had_progress)
+        progress.ignore_while(lambda: self.history.is_repeating and self.journal.had_progress)
         try:
             value = self._call_or_cancel(function)
         except Exception as error:

@@ -1,12 +1,16 @@
 """26 A workflow with `compensates=False` has no work in doubt, and its children can be stopped."""
 
 import pytest
+from asgiref.sync import sync_to_async
+from django.core.management import call_command
+from django.db import connection
 
 from django_mqlite import Retry
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, batch, cancel, resume, workflow
+from django_mqlite.workflows.models import Step
 from tests.support.operations import overwrite
 from tests.support.runs import (
     ATTEMPTS,
@@ -22,6 +26,7 @@ from tests.support.runs import (
     done,
     fail,
     failure_of,
+    flaky,
     lose_leases,
     message_of,
     mqlite,
@@ -165,6 +170,19 @@ def test_step_that_backoff_gives_up_fails_and_can_be_retried(error, hang):
     assert (value_of(run), len(done)) == ("fixed", 1)
 
 
+@workflow(backoff=lambda error, result: 1 if result.attempts < 2 else None)
+def two_attempts_each(flow):
+    return [flow.step(name, flaky, name) for name in "ab"]
+
+
+def test_backoff_function_counts_the_attempts_of_each_step():
+    run = two_attempts_each.enqueue()
+
+    drain()
+
+    assert (value_of(run), done) == ([None, None], ["a", "b"])
+
+
 def test_run_that_is_discarded_at_work_is_not_in_doubt():
     def work(context):
         return "again" if done else [note("work"), Message.objects.discard(context.message.pk)]
@@ -212,6 +230,30 @@ def test_child_workflow_keeps_its_own_doubt_and_can_still_compensate():
     drain()
 
     assert done == ["charge", "mail", "refund"]
+
+
+def test_child_workflow_cannot_be_resumed_after_an_ancestor_has_compensated():
+    broken.add("ship")
+    shipping = nested(lambda flow: flow.step("ship", crash, "ship"))
+    middle = nested(lambda flow: flow.call("shipping", shipping), compensates=False)
+    start(saga(lambda flow: flow.call("middle", middle)))
+    drain()
+    broken.clear()
+
+    assert not resume(Message.objects.latest("pk"), "retry")
+
+    assert (drain(), done) == ([], ["charge", "refund"])
+
+
+def test_doubt_that_an_older_worker_has_raised_can_be_resumed():
+    run = start(working("child", die))
+    drain()
+    Step.objects.filter(kind="state").update(value='{"compensates": false}')
+
+    assert resume(run, "done", 7)
+    drain()
+
+    assert value_of(run) == 7
 
 
 @pytest.mark.parametrize("end", ["crashes", "is discarded"])
@@ -311,3 +353,19 @@ def test_delivery_of_code_without_the_option_makes_the_run_cautious_again():
     drain()
 
     assert message_of(run).result == ["read"]
+
+
+@pytest.mark.postgresql_only("a pool has few connections")
+@pytest.mark.django_db(transaction=True)
+def test_check_of_a_retry_leaves_an_async_child_no_connection():
+    has_connection = []
+
+    async def stream(context):
+        has_connection.append(await sync_to_async(lambda: connection.connection is not None)())
+        raise Retry
+
+    batch([child(stream, max_attempts=2)])
+
+    call_command("runworker", "--burst", "--threads=2", verbosity=0)
+
+    assert has_connection == [False, False]
