@@ -148,7 +148,7 @@ def extended(message: Message, handler: Handler) -> Handler:
         return Handler(queue=message.queue, function=_refuse_imported)
     if message.properties[WORKFLOW_ROLE] == "batch":
         return as_callback(handler, message) if is_run(message) else handler
-    if message.properties[WORKFLOW_ROLE] == "child" and message.errors is not None:
+    if message.properties[WORKFLOW_ROLE] == "child" and message.errors:
         handler = replace(handler, precondition=partial(may_retry, message))
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
 

@@ -67,8 +67,10 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
     for request in steps.requests(unseen):
         run = unseen[request]
         count += discard_unstarted(using, run, limit=max(limit - count, 0))
-        # The request stays unseen for as long as it may have further children to discard.
-        if steps.last_attempts(run) or steps.unstarted(run, limit=1):
+        # The request stays unseen while it may have further children to discard. That delays the
+        # run's delivery, which only child workflows need: it passes the request on to them.
+        awaits_tasks = steps.last_attempts(run) and not steps.started_runs(run, again=False)
+        if awaits_tasks or steps.unstarted(run, limit=1):
             handled.remove(request)
     if steps.wake(handled, now=now):
         notify_after_commit(connections[using])

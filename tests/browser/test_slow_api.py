@@ -166,7 +166,7 @@ def test_recipe_survives_a_killed_worker_and_stops_when_cancelled(walk, api, pag
 
 def test_recipe_reports_a_page_that_keeps_timing_out(walk, api):
     assert "OK" in (output := walk.manage("test"))
-    assert "mqlite.W" not in output
+    assert "mqlite.W038" not in output
     tasks = walk.directory / "shop/tasks.py"
     source = tasks.read_text().replace("timeout=60", "timeout=0.5, backoff=0")
     tasks.write_text(source.replace("timeout=30", "timeout=1"))

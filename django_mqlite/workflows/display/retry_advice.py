@@ -51,20 +51,26 @@ class Adviser:
         """Yield each owner once, without work that was stopped on purpose. Run 0 is deleted."""
         seen = set[Owner]()
         for start in range(0, len(self._ids), QUERY_SIZE):
-            ids = self._ids[start : start + QUERY_SIZE]
-            letters = Message.objects.using(self._using).filter(
-                Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
-            )
-            children = Step.objects.using(self._using).filter(child__in=ids)
+            letters = self._failures(self._ids[start : start + QUERY_SIZE])
+            children = Step.objects.using(self._using).filter(child__in=[m.pk for m in letters])
             steps = {row[0]: row[1:] for row in children.values_list("child", "run", "name")}
-            letters = letters.only("content_type", "properties", "dead_letter_reason")
-            for letter in letters.order_by("pk"):
-                is_failure = letter.dead_letter_reason not in (None, "Cancelled", "Discarded")
-                if is_failure and workflow_extensions(letter):
-                    owner = (letter.pk, None) if is_run(letter) else steps.get(letter.pk, (0, None))
-                    if owner not in seen:
-                        seen.add(owner)
-                        yield owner
+            for letter in letters:
+                owner = (letter.pk, None) if is_run(letter) else steps.get(letter.pk, (0, None))
+                if owner not in seen:
+                    seen.add(owner)
+                    yield owner
+
+    def _failures(self, ids: Sequence[int]) -> list[Message]:
+        letters = Message.objects.using(self._using).filter(
+            Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
+        )
+        letters = letters.only("content_type", "properties", "dead_letter_reason").order_by("pk")
+        return [
+            letter
+            for letter in letters
+            if letter.dead_letter_reason not in (None, "Cancelled", "Discarded")
+            and workflow_extensions(letter)
+        ]
 
     def advice(self, id: int, name: str | None) -> str:
         """Return the advice for an owner, followed by that for the runs above it."""

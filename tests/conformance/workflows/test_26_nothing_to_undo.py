@@ -11,6 +11,7 @@ from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, batch, cancel, resume, workflow
 from django_mqlite.workflows.models import Step
+from django_mqlite.workflows.recovery import cancellation
 from tests.support.operations import overwrite
 from tests.support.runs import (
     ATTEMPTS,
@@ -326,6 +327,18 @@ def test_child_of_a_dead_worker_does_not_start_again_before_the_sweep(kind):
     drain()
 
     assert (failure_of(run).partition(":")[0], done) == ("Cancelled", [])
+
+
+def test_running_task_does_not_delay_the_cancellation_of_a_distant_workflow(monkeypatch):
+    monkeypatch.setattr(cancellation, "PROMPT_BATCH", 1)  # cancel() reaches no child
+    run = fan_out("gather", [nested(saga(lambda flow: flow.wait("event"))), noted("read")])
+    deliver()
+    claim()
+
+    cancel(run)
+    drain(retries=False)
+
+    assert done == ["charge", "refund"]
 
 
 def test_shielded_children_keep_their_retries():

@@ -82,9 +82,18 @@ class Node:
         return isinstance(Stage.specs[self.label], Program)
 
     @property
+    def is_member(self) -> bool:
+        return isinstance(Stage.specs[self.parent.label], Batch) and not self.is_workflow
+
+    @property
     def is_unstarted(self) -> bool:
-        is_member = isinstance(Stage.specs[self.parent.label], Batch) and not self.is_workflow
-        return self.state == "active" and (is_member or not self.was_started)
+        return self.state == "active" and (self.is_member or not self.was_started)
+
+    @property
+    def is_in_last_attempt(self) -> bool:
+        """True for a running task of a batch that is being cancelled."""
+        is_running = self.state == "locked" and self.is_awaited
+        return is_running and self.is_member and self.parent.is_cancelling
 
     @property
     def reopened(self) -> str | None:

@@ -185,9 +185,13 @@ class Reference:
         if node.state != "waiting":
             return False
         step = node.waits_at
-        if node.must_notice or step.state != "open":
+        if (node.must_notice and not self.awaits_last_attempts(node)) or step.state != "open":
             return True
         return not step.open_children if step.kind == "gather" else self.is_due(step)
+
+    def awaits_last_attempts(self, node: Node) -> bool:
+        is_passed_on = all(child.cancel for child in self.started_runs(node))
+        return is_passed_on and any(child.is_in_last_attempt for child in node.open_children)
 
     def is_due(self, step: Record) -> bool:
         return step.due is not None and step.due <= self.now
@@ -196,6 +200,9 @@ class Reference:
 
     def deliver(self, node: Node) -> None:
         node.was_retried |= node.was_interrupted and not node.is_workflow
+        if node.last_error and node.is_in_last_attempt:
+            self.reject(node, "Cancelled")
+            return
         flow = ModelFlow(self, node)
         try:
             value = flow.play()
