@@ -64,9 +64,9 @@ def _check_django_pools(threads: int) -> list[CheckMessage]:
             f"{threads} tasks at once: a task keeps its connection until it ends, so others "
             "wait and may fail with PoolTimeout.",
             hint=f"Set OPTIONS['pool'] to {{'max_size': {threads}}}, or start workers with "
-            f"--threads {size}, which includes the numbers in --queues. An async task can return "
-            "its connection before a long wait, with `await sync_to_async(close_old_connections)()`"
-            ". If your tasks do that, or this process runs no worker, you can silence this check.",
+            f"--threads {size}, which includes the numbers in --queues. Before a long wait, an "
+            "async task can call `await sync_to_async(close_old_connections)()`. If your tasks do "
+            "that, or this process runs no worker, you can silence this check.",
             id="mqlite.W023",
         )
         for alias in connections

@@ -168,7 +168,7 @@ class Journal:
         self._knows_cancel = is_cancelled
         return is_cancelled
 
-    def retry_after(self, error: BaseException) -> Abandonment | None:
+    def retry_for(self, error: BaseException) -> Abandonment | None:
         """Return the retry that the run's options grant for this error, or None."""
         policy = policy_of(options_of(named_task(self.message)))
         if not retries.takes_exception(policy.backoff):  # only such a function can give up
@@ -185,7 +185,7 @@ class Journal:
 
     def is_last_attempt(self, error: BaseException) -> bool:
         """Return whether this error would make the run a dead letter."""
-        if (retry := self.retry_after(error)) is None:
+        if (retry := self.retry_for(error)) is None:
             return True
         run = Message.objects.using(self.using).filter(pk=self.run)
         used_up = run.filter(uncounted_retries__gte=MAX_UNCOUNTED_RETRIES)

@@ -470,3 +470,11 @@ def test_failed_run_takes_events_and_a_cancellation(boss):
 
     assert timeline(boss, run).count("scan event Received, not read yet") == 2
     assert "Cancellation Requested" in timeline(boss, run)
+
+
+def test_page_of_a_run_in_doubt_names_the_option_that_avoids_doubt(boss):
+    run, _doubts = in_doubt(1)
+
+    page = text_of(boss.get(page_of(run)))
+
+    assert "resume the run. If the workflow has nothing to undo, give it <code>compensates=" in page

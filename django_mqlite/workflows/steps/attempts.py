@@ -67,7 +67,7 @@ class Attempts:
             text = last.get("message") or ""
             is_extra = left < 0 and journal.state.own_limit is not None
             is_timeout = name == "TimeoutError" and TIMED_OUT in text
-            if is_extra or (is_timeout and not journal.retry_after(TimeoutError(text))):
+            if is_extra or (is_timeout and not journal.retry_for(TimeoutError(text))):
                 return self._record_failure(step, json.dumps({"class": name, "message": text}))
         if left <= 0:
             journal.allow_extra_delivery()

@@ -129,6 +129,7 @@ def test_pool_needs_a_connection_for_each_thread(monkeypatch, pool, threads, war
 
     with checking_threads(threads) if threads else nullcontext():
         assert ids() == ["mqlite.W023"] * warns
+        assert ["close_old_connections" in m.hint for m in check_pools()] == [True] * warns
 
 
 @pytest.mark.parametrize(("threads", "warns"), [(5, False), (6, True)])
