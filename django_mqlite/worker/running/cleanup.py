@@ -17,17 +17,14 @@ from django.db.backends.signals import connection_created
 from django.db.models import Q
 from django.dispatch import receiver
 
-from ...exceptions import TransactionLeftOpen
-from ...handlers import Handler
 from ...models import Message
 from ...queue.delivery.state import Delivery
 from ...store.base.connection_state import state_of
-from ...transactions import is_in_transaction, leave_standby
+from ...transactions import is_in_transaction
 from ...transactions.django_internals import check_before_next_query
 from ...transactions.stale_connections import install_pool_checks
 from ...types import State
 from ...utils.foreign_code import get_logger
-from .result import DeliveryResult, failed
 from .sqlite_cursors import close_unread_cursors
 
 logger = get_logger("django_mqlite.worker")
@@ -36,26 +33,7 @@ IDLE_AFTER = 0.1
 """Seconds between two deliveries of a thread after which its connections may have been dropped."""
 
 
-def clean_up_delivery(handler: Handler, result: DeliveryResult) -> DeliveryResult:
-    """Clean up the connections of this thread and return the result of the delivery."""
-    clear_frame_locals(result.error)
-    if result.error is not None or result.message.delivery.claim.is_lost:
-        _end_sessions_if_stopped(result.message.delivery)
-    rolled_back = clean_up_connections()
-    is_certain = handler.atomic or result.message.delivery.is_settled
-    if result.settled and (rolled_back or not is_certain):
-        sync_state_from_database(result.message)
-        close_old_connections()  # the query may have taken one from the pool
-    if result.error is not None:
-        for connection in connections.all(initialized_only=True):
-            leave_standby(connection)
-    if rolled_back and result.error is None:
-        # Everything that the handler wrote was rolled back, so the delivery has failed.
-        return failed(handler, result.message, TransactionLeftOpen(rolled_back))
-    return result
-
-
-def _end_sessions_if_stopped(delivery: Delivery) -> None:
+def end_sessions_if_stopped(delivery: Delivery) -> None:
     """Do not pass the PostgreSQL sessions of a stopped handler on to the next one.
 
     The handler may have been stopped at any point, so the state of its sessions is unknown.

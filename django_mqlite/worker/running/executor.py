@@ -13,11 +13,13 @@ from typing import Any
 
 from django.db import connections
 
+from ...exceptions import TransactionLeftOpen
 from ...extensions.tasks import extension_for, handler_of
 from ...handlers import Handler
 from ...message import TASK, timeout_ms_of
 from ...models import Message
 from ...queue.delivery.state import Delivery
+from ...transactions import leave_standby
 from ...utils.foreign_code import run_guarded
 from ...utils.tracing import delivery_span
 from ..shutdown import Shutdown
@@ -25,9 +27,10 @@ from ..stop_signals import watch_delivery
 from .cancellation import Activity
 from .cleanup import (
     clean_up_connections,
-    clean_up_delivery,
     clear_frame_locals,
     close_old_connections,
+    end_sessions_if_stopped,
+    sync_state_from_database,
 )
 from .context import DeliveryContexts, DeliveryThread
 from .handler_calls import handle, handle_async, is_overdue
@@ -91,9 +94,9 @@ class Executor:
                 result = self._handle_interruptibly(handler, message)
             else:
                 result = handle(handler, message, self.using)
-            result = clean_up_delivery(handler, result)
+            result = _clean_up(handler, result)
             if own_thread.is_used:  # by an event loop that the handler ran itself
-                result = own_thread.end(partial(clean_up_delivery, handler, result)).result()
+                result = own_thread.end(partial(_clean_up, handler, result)).result()
             finish(result.error)
         self._leave(result)
         try:
@@ -143,9 +146,7 @@ class Executor:
         message.delivery.start(handler.timeout_among(self.handlers))
         result = await self._handle_async_within(handler, message)
         if own_thread.is_used or result.settled:
-            return await _wait_for_thread(
-                own_thread.end(partial(clean_up_delivery, handler, result))
-            )
+            return await _wait_for_thread(own_thread.end(partial(_clean_up, handler, result)))
         clear_frame_locals(result.error)
         return result
 
@@ -159,6 +160,25 @@ class Executor:
             elif message.delivery.claim.is_lost:  # a call in to_thread() outlives its cancellation
                 await activity.end()
         return result
+
+
+def _clean_up(handler: Handler, result: DeliveryResult) -> DeliveryResult:
+    """Clean up the connections of this thread and return the result of the delivery."""
+    clear_frame_locals(result.error)
+    if result.error is not None or result.message.delivery.claim.is_lost:
+        end_sessions_if_stopped(result.message.delivery)
+    rolled_back = clean_up_connections()
+    is_certain = handler.atomic or result.message.delivery.is_settled
+    if result.settled and (rolled_back or not is_certain):
+        sync_state_from_database(result.message)
+        close_old_connections()  # the query may have taken one from the pool
+    if result.error is not None:
+        for connection in connections.all(initialized_only=True):
+            leave_standby(connection)
+    if rolled_back and result.error is None:
+        # Everything that the handler wrote was rolled back, so the delivery has failed.
+        return failed(handler, result.message, TransactionLeftOpen(rolled_back))
+    return result
 
 
 def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResult:

@@ -5,7 +5,7 @@ import threading
 
 from django_mqlite import handler
 from django_mqlite.models import Message
-from django_mqlite.worker.running import cleanup
+from django_mqlite.worker.running import executor
 
 from .models import Effect, effect_of
 from .waiting import LONGEST_WAIT
@@ -29,7 +29,7 @@ def die_after_the_handler(message: Message) -> None:
     """Let the thread die in the worker's own code, where no delivery catches errors."""
     Effect.objects.create(**effect_of(message))
     if message.delivery_count == 1:
-        cleanup.clean_up_connections = die
+        executor.clean_up_connections = die
 
 
 @handler("kills-idle-thread")
