@@ -80,7 +80,7 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_wakeup",
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",
     "integration/worker/running/test_awaited_commits",
-    "integration/worker/running/test_handler_connections",
+    "integration/worker/surroundings/test_handler_connections",
     "integration/worker/processes/test_children", "integration/worker/processes/test_supervisor",
 )  # fmt: skip
 """The beginnings of the paths whose tests also run on PostgreSQL."""

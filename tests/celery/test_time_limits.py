@@ -14,8 +14,8 @@ from django.db import connection, transaction
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.worker.running.cancellation import track_subprocesses
 from django_mqlite.worker.running.watcher import Watcher
+from django_mqlite.worker.surroundings.activity import track_subprocesses
 from tests.support.waiting import PATIENCE, wait_until
 
 SHORT = 0.02

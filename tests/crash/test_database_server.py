@@ -224,7 +224,7 @@ def test_worker_behind_a_transaction_pooler_polls(database, pooler):
 @pytest.mark.parametrize("pooler", ["transaction", "session"], indirect=True)
 def test_handlers_keep_no_spare_session_behind_a_pooler(database, pooler, monkeypatch):
     """A reset would reach another client's session, or undo the settings of the pooler."""
-    monkeypatch.setattr("django_mqlite.worker.running.spare_sessions.MAX_IDLE", HOUR)
+    monkeypatch.setattr("django_mqlite.worker.surroundings.spare_sessions.MAX_IDLE", HOUR)
     settings = {"HOST": "127.0.0.1", "PORT": pooler, "OPTIONS": {"application_name": "shop"}}
     monkeypatch.setitem(connections.settings, "pooled", connections.settings[ALIAS] | settings)
     for app in ("mqlite_workflows", "mqlite_celery"):  # this process has them

@@ -32,7 +32,7 @@ def wrapper(tmp_path, django_db_blocker):
         yield wrapper
 
 
-# worker/running/context.py
+# worker/surroundings/sync_threads.py
 
 
 def test_asgiref_context_to_thread_executor_chooses_the_thread():
@@ -49,7 +49,7 @@ def test_asgiref_context_to_thread_executor_chooses_the_thread():
         assert Context().run(run, executor).startswith("chosen")
 
 
-# worker/running/cache_clients.py
+# worker/surroundings/cache_clients.py
 
 
 def test_caches_keeps_its_clients_as_attributes_of_connections():
@@ -60,7 +60,7 @@ def test_caches_keeps_its_clients_as_attributes_of_connections():
     assert caches["default"] is storage.default is caches["default"]
 
 
-# worker/running/cleanup.py
+# worker/surroundings/cleanup.py
 
 
 def test_only_a_frame_that_has_ended_refers_to_its_code():
@@ -177,7 +177,7 @@ def test_child_arguments_end_with_the_arguments_of_the_command(monkeypatch):
     assert not inspect.signature(autoreload.ensure_echo_on).parameters
 
 
-# worker/running/cancellation.py and worker/subprocesses.py
+# worker/surroundings/activity.py and worker/subprocesses.py
 
 
 @pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
@@ -205,7 +205,7 @@ def test_opentelemetry_keeps_its_provider_in_tracer_provider(monkeypatch):
     assert trace.get_tracer_provider() is provider
 
 
-# worker/running/spare_sessions.py
+# worker/surroundings/spare_sessions.py
 
 
 def test_psycopg_connection_can_be_built_around_a_connection_of_libpq():

@@ -14,8 +14,8 @@ from ...message import timeout_ms_of
 from ...models import Message
 from ...queue.delivery.state.timer import SoftLimit
 from ...utils.foreign_code import is_interrupt
-from ...worker.running.cancellation import Activity, current_activity
 from ...worker.running.interrupts import own_error
+from ...worker.surroundings.activity import Activity, current_activity
 from ..envelope import TASK_LIMITS, TIME_LIMITS, limit_ms
 from ..monitoring.nodes import celery_worker
 from ..runs import TaskRun

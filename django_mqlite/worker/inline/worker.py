@@ -16,10 +16,10 @@ from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
-from ..running.cleanup import sync_state_from_database
 from ..running.handler_calls import run_handler
 from ..running.result import DeliveryResult, delivery_result, failed
-from ..running.surroundings import isolated_context
+from ..surroundings.cleanup import sync_state_from_database
+from ..surroundings.context import isolated_context
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
 from .timeouts import within_timeout

@@ -33,14 +33,14 @@ from ...utils.error_text import is_requested
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.formatting import queue_labels
 from .. import database_errors
-from ..running.cleanup import clean_up_connections, close_old_connections
-from ..running.context import SyncThread
-from ..running.handler_connections import has_open_transaction
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
+from ..surroundings.cleanup import clean_up_connections, close_old_connections
+from ..surroundings.handler_connections import has_open_transaction
+from ..surroundings.sync_threads import SyncThread
 from ..upkeep.memory_limit import Memory
 from ..upkeep.watchdogs import make_names_absolute
 from . import protocol

@@ -17,7 +17,7 @@ from typing import Any
 
 from ...models import Message
 from ...utils.foreign_code import get_logger
-from .forks import new_event_loop
+from ..surroundings.forks import new_event_loop
 from .result import DeliveryResult
 
 logger = get_logger("django_mqlite.worker")

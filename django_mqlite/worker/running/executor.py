@@ -24,18 +24,18 @@ from ...utils.foreign_code import run_guarded
 from ...utils.tracing import delivery_span
 from ..shutdown import Shutdown
 from ..stop_signals import watch_delivery
-from .cancellation import Activity
-from .cleanup import (
+from ..surroundings.activity import Activity
+from ..surroundings.cleanup import (
     clean_up_connections,
     clear_frame_locals,
     close_old_connections,
     end_sessions_if_stopped,
     sync_state_from_database,
 )
-from .context import DeliveryContexts, DeliveryThread
+from ..surroundings.context import mutable_values
+from ..surroundings.sync_threads import DeliveryContexts, DeliveryThread
 from .handler_calls import handle, handle_async, is_overdue
 from .result import DeliveryResult, failed
-from .surroundings import mutable_values
 
 POLICY_TIMEOUT = 2.0
 """Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""

@@ -22,7 +22,7 @@ from ...queue.delivery.under_lease import (
 from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
 from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
-from .forks import ForkGuard, end_forked_children
+from ..surroundings.forks import ForkGuard, end_forked_children
 from .interrupts import Interruption, own_error
 from .middleware import await_in_middleware, call_in_middleware
 from .result import COMPLETION, DeliveryResult, delivery_result, failed

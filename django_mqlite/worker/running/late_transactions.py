@@ -15,7 +15,11 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...store.base.connection_state import state_of
 from ...transactions.django_internals import on_commit_first
 from ..shutdown import Shutdown
-from .handler_connections import abort_transaction, context_connections, open_transactions
+from ..surroundings.handler_connections import (
+    abort_transaction,
+    context_connections,
+    open_transactions,
+)
 from .interrupts import Interruption
 from .pool import Pool
 

@@ -11,15 +11,15 @@ from ...utils.foreign_code import get_logger
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
 from ..subprocesses import watch_subprocesses
-from .cancellation import track_subprocesses
-from .context import DeliveryContexts
+from ..surroundings.activity import track_subprocesses
+from ..surroundings.handler_connections import has_sqlite_alias
+from ..surroundings.log_handlers import postponing_log_records
+from ..surroundings.sqlite_calls import calls_row_by_row
+from ..surroundings.sqlite_cursors import tracked_cursors
+from ..surroundings.sync_threads import DeliveryContexts
 from .event_loop import EventLoop
 from .executor import Executor
-from .handler_connections import has_sqlite_alias
 from .late_transactions import ending_late_transactions
-from .log_handlers import postponing_log_records
-from .sqlite_calls import calls_row_by_row
-from .sqlite_cursors import tracked_cursors
 from .thread_pool import Parent, ThreadPool
 
 logger = get_logger("django_mqlite.worker")

@@ -16,7 +16,7 @@ from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult, send_dead_lettered
 from ...types import State
 from ...utils.foreign_code import call_briefly
-from .handler_connections import handler_thread
+from ..surroundings.handler_connections import handler_thread
 from .result import is_settled
 
 Caller = Callable[[Callable[[], object]], None]

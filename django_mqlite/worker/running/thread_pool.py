@@ -17,8 +17,8 @@ from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
 from ...utils.platforms import system
 from ...utils.tracebacks import task_exc_info
+from ..surroundings.handler_connections import handler_thread, has_open_transaction
 from .event_loop import EventLoop
-from .handler_connections import handler_thread, has_open_transaction
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
 from .receivers import Caller, SignalQueue, may_have_receivers

@@ -26,9 +26,9 @@ from ...logs import CurrentMessage, log_name
 from ...models import Message
 from ...queue.delivery.state import Delivery
 from ..brief_logger import logger
-from .cancellation import REPEAT_AFTER
+from ..surroundings.activity import REPEAT_AFTER
+from ..surroundings.handler_connections import abort_transactions
 from .handler_calls import is_overdue
-from .handler_connections import abort_transactions
 from .interrupts import interrupt
 from .result import is_settled
 from .stacks import current_stack

@@ -17,7 +17,7 @@ def test_tasks_and_their_states_share_a_session(
 ):
     configure(imports=["tests.celery.workers.sessions"])
     set_constants(
-        {f"worker.running.spare_sessions.{name}": HOUR for name in ("MAX_IDLE", "MAX_AGE")}
+        {f"worker.surroundings.spare_sessions.{name}": HOUR for name in ("MAX_IDLE", "MAX_AGE")}
     )
     results = [app.send_task("query", [number % 2]) for number in range(TASKS)]
 

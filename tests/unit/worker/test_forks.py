@@ -8,7 +8,7 @@ import weakref
 
 import pytest
 
-from django_mqlite.worker.running.forks import ForkGuard, new_event_loop
+from django_mqlite.worker.surroundings.forks import ForkGuard, new_event_loop
 
 
 @pytest.fixture

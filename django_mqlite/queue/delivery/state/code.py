@@ -7,7 +7,7 @@ from typing import Protocol
 
 
 class Cancellable(Protocol):
-    """The queries and subprocesses of the code; see `worker/running/cancellation.py`."""
+    """The queries and subprocesses of the code; see `worker/surroundings/activity.py`."""
 
     @property
     def is_querying(self) -> bool: ...

@@ -1,7 +1,7 @@
 """One message, one handler: the result, what is committed, and what is left behind.
 
 Atomic handlers are in tests/conformance/delivery/test_3_atomic_handler.py, and transactions that a
-handler leaves open are in test_context.py.
+handler leaves open are in surroundings/test_context.py.
 """
 
 import asyncio
@@ -22,13 +22,13 @@ from django.db import OperationalError, connection, connections, transaction
 from django_mqlite import LockLost, Reject
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
-from django_mqlite.worker.running import cleanup
 from django_mqlite.worker.running import executor as executor_module
-from django_mqlite.worker.running.cancellation import Activity
-from django_mqlite.worker.running.context import DeliveryContexts
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.running.interrupts import Interruption
 from django_mqlite.worker.shutdown import Shutdown
+from django_mqlite.worker.surroundings import cleanup
+from django_mqlite.worker.surroundings.activity import Activity
+from django_mqlite.worker.surroundings.sync_threads import DeliveryContexts
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of, plain_task
 from tests.support.transactions import another_connection

@@ -11,8 +11,8 @@ from psycopg_pool import ConnectionPool
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.transactions import stale_connections
-from django_mqlite.worker.running import handler_connections
 from django_mqlite.worker.running.executor import Executor
+from django_mqlite.worker.surroundings import handler_connections
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim
 from tests.support.steps import HANDLER_FLAVOURS, function_of, run_handler

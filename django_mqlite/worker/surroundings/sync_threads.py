@@ -19,11 +19,11 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from ...logs import CurrentMessage, current_message
 from ...models import Message
 from ...queue.delivery.state import Delivery
-from .cancellation import interruptible
+from .activity import interruptible
 from .cleanup import close_old_connections
+from .context import Surroundings
 from .forks import end_forked_children
 from .handler_connections import handler_thread
-from .surroundings import Surroundings
 
 T = TypeVar("T")
 

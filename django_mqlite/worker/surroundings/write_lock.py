@@ -18,7 +18,7 @@ from ...sqlite3.connection import Connection, is_busy
 from ...sqlite3.statements import WRITE
 from ...utils.foreign_code import own_wrapper
 from ..brief_logger import logger
-from .cancellation import current_activity
+from .activity import current_activity
 
 WRITE_LOCK_TIMEOUT = 600.0
 """Seconds that a handler waits at most, because it can deadlock with itself on two connections."""

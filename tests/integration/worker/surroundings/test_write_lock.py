@@ -13,9 +13,9 @@ from django_mqlite.conf import sqlite_options
 from django_mqlite.models import Message
 from django_mqlite.transactions.own_connections import past_wrappers
 from django_mqlite.types import UNFINISHED
-from django_mqlite.worker.running import write_lock
-from django_mqlite.worker.running.handler_connections import handler_thread
-from django_mqlite.worker.running.log_handlers import postponing_log_records
+from django_mqlite.worker.surroundings import write_lock
+from django_mqlite.worker.surroundings.handler_connections import handler_thread
+from django_mqlite.worker.surroundings.log_handlers import postponing_log_records
 from tests.support import engines
 from tests.support.engines import Running, execute
 from tests.support.waiting import PATIENCE, wait_until
@@ -40,7 +40,7 @@ def test_tasks_that_lock_in_opposite_order_save_each_row_once(
     from tests.support.worker_app import deadlocks  # noqa: PLC0415 - Windows has no fcntl
 
     settings.DATABASE_ROUTERS = [WorkerRouter()]
-    set_constants({"worker.running.write_lock.WRITE_LOCK_TIMEOUT": 1 if retries else 3_600})
+    set_constants({"worker.surroundings.write_lock.WRITE_LOCK_TIMEOUT": 1 if retries else 3_600})
     for task in (deadlocks.inside, deadlocks.outside):
         task.enqueue(way, str(database.beside))
 

@@ -9,7 +9,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.core.cache import cache, caches
 from django.core.cache.backends.dummy import DummyCache
 
-from django_mqlite.worker.running.surroundings import Surroundings
+from django_mqlite.worker.surroundings.context import Surroundings
 from tests.support.waiting import PATIENCE
 
 
@@ -131,7 +131,7 @@ def test_asyncio_task_that_outlives_its_delivery_shares_no_client(surroundings, 
 def test_client_reconnects_after_a_failure_or_a_pause(
     surroundings, monkeypatch, has_failed, stale_after, is_closed
 ):
-    monkeypatch.setattr("django_mqlite.worker.running.cache_clients.STALE_AFTER", stale_after)
+    monkeypatch.setattr("django_mqlite.worker.surroundings.cache_clients.STALE_AFTER", stale_after)
     context = surroundings.new_context()
     first = context.run(client)
     context.run(surroundings.leave, has_failed=has_failed)

@@ -21,7 +21,7 @@ from ...store.base.connection_state import state_of
 from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
 from ...utils.engines import engine_of
-from .cancellation import cancel_query, current_activity
+from .activity import cancel_query, current_activity
 from .reuse_fallback import or_give_up
 from .sqlite_calls import calls_of, track_calls
 from .write_lock import wait_longer

@@ -11,13 +11,13 @@ from django.db import Error, connection, connections, transaction
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.state import Delivery
-from django_mqlite.worker.running.handler_connections import (
+from django_mqlite.worker.surroundings.handler_connections import (
     abort_transactions,
     handler_thread,
     has_open_transaction,
 )
-from django_mqlite.worker.running.sqlite_calls import calls_row_by_row
-from django_mqlite.worker.running.sqlite_cursors import tracked_cursors
+from django_mqlite.worker.surroundings.sqlite_calls import calls_row_by_row
+from django_mqlite.worker.surroundings.sqlite_cursors import tracked_cursors
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.operations import state_of
 from tests.support.steps import run_handler

@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 import pytest
 from django.db import connection
 
-from django_mqlite.worker.running import cancellation
+from django_mqlite.worker.surroundings import activity
 from tests.support.proxy import Proxy
 
 pytestmark = [pytest.mark.postgresql_only("SQLite has no proxy"), pytest.mark.django_db]
@@ -23,16 +23,16 @@ class ProxyWithoutKey(Proxy):
 
 
 def test_remedy_is_logged_once_and_only_without_a_key(caplog):
-    cancellation._warn_about_cancel_key.cache_clear()
+    activity._warn_about_cancel_key.cache_clear()
     params = connection.get_connection_params()
     with connection.Database.connect(**params) as direct:
-        cancellation.cancel_query(direct)
+        activity.cancel_query(direct)
     assert "statement_timeout" not in caplog.text
 
     with closing(ProxyWithoutKey()) as proxy:
         params |= {"host": "127.0.0.1", "port": proxy.port}
         with connection.Database.connect(**params) as driver:
-            cancellation.cancel_query(driver)
-            cancellation.cancel_query(driver)
+            activity.cancel_query(driver)
+            activity.cancel_query(driver)
 
     assert caplog.text.count("set statement_timeout") == 1

@@ -23,7 +23,7 @@ from django.db.backends.signals import connection_created
 
 from django_mqlite.models import Message
 from django_mqlite.transactions.stale_connections import is_readable
-from django_mqlite.worker.running import reuse_fallback
+from django_mqlite.worker.surroundings import reuse_fallback
 from tests.support import postgresql, runs
 from tests.support.engines import Running, execute
 from tests.support.steps import function_of, run_handler, run_worker
@@ -31,7 +31,7 @@ from tests.support.transactions import another_connection
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 
 psycopg = pytest.importorskip("psycopg")
-spare_sessions = pytest.importorskip("django_mqlite.worker.running.spare_sessions")
+spare_sessions = pytest.importorskip("django_mqlite.worker.surroundings.spare_sessions")
 
 SPARES = spare_sessions._spares
 

@@ -12,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from ...types import HandlerResult
-from .cancellation import interruptible, track
+from .activity import interruptible, track
 
 T = TypeVar("T")
 

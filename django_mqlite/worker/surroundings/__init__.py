@@ -1,0 +1,1 @@
+"""Prepare, guard and clean what surrounds a handler: its context, connections and processes."""
