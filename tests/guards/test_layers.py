@@ -93,6 +93,15 @@ def test_annotations_do_not_point_upwards(imports):
     assert upwards == []
 
 
+@pytest.mark.parametrize("name", ["running", "surroundings"])
+def test_docstring_of_a_worker_package_lists_its_files(name):
+    folder = PACKAGE / "worker" / name
+
+    listed = re.findall(r"`(\w+\.py)`", ast.get_docstring(tree_of(folder / "__init__.py")))
+
+    assert sorted(listed) == sorted(path.name for path in folder.glob("[!_]*.py"))
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("module", "imported", "contract"),
@@ -105,6 +114,11 @@ def test_annotations_do_not_point_upwards(imports):
         ("task_backend/backend.py", "django_mqlite.topics.routing", "Imports only go downwards"),
         ("admin/access_keys.py", "django_mqlite.topics.store", "The edges never import a store"),
         ("admin/access_keys.py", "django_mqlite.store", "The edges never import a store"),
+        (
+            "worker/surroundings/cleanup.py",
+            "django_mqlite.worker.running.result",
+            "The folders of the worker have no cycle",
+        ),
         ("timing.py", "django", "The stores, their foundation and the client do not import Django"),
         (
             "models/messages.py",
@@ -112,7 +126,7 @@ def test_annotations_do_not_point_upwards(imports):
             "Startup imports no code for workers and operators",
         ),
     ],
-    ids=["layers", "features", "store of a feature", "edges", "without Django", "start"],
+    ids=["layers", "features", "store of a feature", "edges", "worker", "without Django", "start"],
 )
 def test_forbidden_import_breaks_its_contract(subprocesses, tmp_path, module, imported, contract):
     """`make lint` checks the contracts on the package; this test proves that they can fail."""

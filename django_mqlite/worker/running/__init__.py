@@ -1,1 +1,15 @@
-"""Run a handler in a thread or on the event loop, renew its lease, and enforce its timeout."""
+"""The path of an attempt, in the order in which it meets the files.
+
+1. The pool. `local_pool.py` sets it up, and `pool.py` is what the main loop sees of it. A claimed
+   message may wait in `prefetch.py`, and `lease_renewal.py` renews its lease from the claim on.
+   `thread_pool.py` gives it a thread, which may be that of `main_thread.py` or `event_loop.py`.
+2. The executor. `executor.py` looks up the handler, starts its timer, and cleans up after it.
+3. The call. `handler_calls.py` calls the handler, inside `middleware.py` and any transaction.
+4. The limits. `watcher.py` notices a timeout or a lost lease, `stacks.py` records where the code
+   is, and `interrupts.py` stops it. Until it has stopped, `cancellation_leases.py` holds its place.
+   At a shutdown, `late_transactions.py` frees its locks.
+5. The result. `result.py` turns the return value or the error into an outcome. After the main loop
+   has written that, `receivers.py` sends the signals.
+
+Its context, connections and subprocesses are in `../surroundings/`.
+"""
