@@ -185,23 +185,35 @@ def run_atomically(
 ) -> T:
     """Call the project's function, then `record` with its value and the time, in one transaction.
 
-    The start of the transaction is retried. If the reply to its commit is lost, `find` determines
-    the result, as in retrying().
+    1. Begin the transaction, and retry that during an outage.
+    2. Call the function, under the project's timeouts. It is never repeated.
+    3. Record and commit, under the worker's timeouts. The handler's timer is stopped meanwhile, and
+       nothing interrupts the thread.
+    4. Django calls the commit hooks. The first ends step 3, because the others are the project's.
+    5. If an outage has hidden the reply to the commit, `find` determines whether it took effect.
+
+    One call of Django both commits and runs the hooks, so no `with` block can end between them.
     """
-    using, hooks_started = str(message._state.db), list[bool]()
-    with ExitStack() as block:
-        retrying(message, lambda: block.enter_context(write_transaction(using)), lock_timeout=None)
-        transaction.on_commit(partial(hooks_started.append, True), using=using)
-        committing = ExitStack()
-        transaction.on_commit(committing.close, using=using)  # later hooks are the project's code
+    using, has_committed = str(message._state.db), False
+    committing = ExitStack()
+
+    def end_commit() -> None:
+        nonlocal has_committed
+        has_committed = True
+        committing.close()
+
+    with ExitStack() as atomic:
+        retrying(message, lambda: atomic.enter_context(write_transaction(using)), lock_timeout=None)
+        transaction.on_commit(end_commit, using=using)
         value = function()
         with committing:
             committing.enter_context(message.delivery.querying())
-            result = record(value, committing.enter_context(limited_end(using)))
+            now = committing.enter_context(limited_end(using))
+            result = record(value, now)
             try:
-                block.close()
+                atomic.close()  # commits, and runs the hooks
             except Error as error:
-                if hooks_started or _is_in_transaction(using) or not is_outage(using, error):
+                if has_committed or _is_in_transaction(using) or not is_outage(using, error):
                     raise
                 if retrying(message, partial(_find_committed, message, find)) is None:
                     raise
