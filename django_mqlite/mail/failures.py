@@ -47,6 +47,8 @@ class Failure(NamedTuple):
     """The words of a refusal that does not show whether the mail or the account is at fault."""
     is_expected: bool = False
     """True if a recipient or the size is clearly at fault, so that `health` raises no alarm."""
+    kept: int | None = None
+    """The reason why a refused mail is retried; see `refusals.py`."""
 
 
 class NotAccepted(Exception):

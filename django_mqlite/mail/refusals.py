@@ -12,10 +12,16 @@ from ..models import Message
 from ..utils.error_text import stored_failures
 from .outages import MAX_FAILURES, Mail
 
-KEPT = "the account may be at fault"
-"""The part of an error's text by which later attempts recognize a kept mail."""
+KEPT = "kept"
+"""The key under which an error stores why its mail was kept: ALONE or WITH_OTHERS."""
 
-KEPT_WITH_OTHERS = f"{KEPT}, because other mail was refused too"
+ALONE, WITH_OTHERS = 1, 2
+
+REASONS = {
+    ALONE: "the account may be at fault",
+    WITH_OTHERS: "the account may be at fault, because other mail was refused too",
+}
+"""The end of the error's text. Releases up to 0.7.0 store and read only that."""
 
 MAX_ATTEMPTS_ALONE = 8
 """The refusals of one recipient after which its mail fails, if others are not refused too."""
@@ -58,11 +64,11 @@ class Refusals:
         if _kept_refusals(mail.message):
             self._recovered_at = timing.now_ms()
 
-    def reason_to_keep(self, mail: Mail, wording: str, *, has_other_mail: bool) -> str | None:
+    def reason_to_keep(self, mail: Mail, wording: str, *, has_other_mail: bool) -> int | None:
         """Note a refusal; return why the mail is retried, or None if it fails."""
         series, earlier = self._series.get(wording, Counter()), _kept_refusals(mail.message)
         if len(series) == MAX_FAILURES:
-            return KEPT_WITH_OTHERS
+            return WITH_OTHERS
         if earlier and self._has_worked(mail, since=earlier[0].at):
             return None
         series[mail.recipients_hash] += 1
@@ -70,21 +76,21 @@ class Refusals:
         if len(series) == MAX_FAILURES:
             for recipients in series:
                 _remember(self._in_series_at, recipients, timing.now_ms(), MAX_REMEMBERED)
-            return KEPT_WITH_OTHERS
+            return WITH_OTHERS
         if not earlier:
-            return KEPT if has_other_mail else None
+            return ALONE if has_other_mail else None
         if series[mail.recipients_hash] >= MAX_ATTEMPTS_ALONE:
             return None
         return self._reason_to_keep_again(mail, earlier)
 
-    def _reason_to_keep_again(self, mail: Mail, earlier: list[KeptRefusal]) -> str | None:
+    def _reason_to_keep_again(self, mail: Mail, earlier: list[KeptRefusal]) -> int | None:
         """Count the refusals that are stored with the mail, because each success ends a series."""
         enqueued_at = timing.epoch_ms(mail.message.enqueued_at)
         if earlier[0].with_others or self._in_series_at.get(mail.recipients_hash, 0) >= enqueued_at:
-            return KEPT_WITH_OTHERS
+            return WITH_OTHERS
         count = 1 + sum(refusal.at > self._recovered_at for refusal in earlier)
         accepts_others = self._succeeded_at >= earlier[-1].at
-        return None if accepts_others and count >= MAX_ATTEMPTS_ALONE else KEPT
+        return None if accepts_others and count >= MAX_ATTEMPTS_ALONE else ALONE
 
     def _has_worked(self, mail: Mail, *, since: int) -> bool:
         """If a kept mail has succeeded, the fault comes and goes, as an hourly quota does."""
@@ -107,10 +113,14 @@ def _kept_refusals(message: Message) -> list[KeptRefusal]:
     """Return the mail's earlier refusals, newest first. A redrive starts afresh."""
     errors = stored_failures(message.errors)[::-1][: message.delivery_count - 1]
     return [
-        KeptRefusal(error.get("failed_at", 0), KEPT_WITH_OTHERS in error["message"])
+        KeptRefusal(error.get("failed_at", 0), reason == WITH_OTHERS)
         for error in errors
-        if KEPT in error.get("message", "")
+        if (reason := error.get(KEPT) or _reason_in(error.get("message", "")))
     ]
+
+
+def _reason_in(text: str) -> int | None:
+    return max((reason for reason, words in REASONS.items() if words in text), default=None)
 
 
 def _remember(entries: dict[Any, Any], key: object, value: object, limit: int) -> None:

@@ -26,6 +26,7 @@ from .backend import new_mail
 from .failures import Failure, Verdict
 from .mailers import real_backend
 from .outages import Mail
+from .refusals import KEPT
 from .servers import Servers
 from .stored import StoredEmail, record_of, remainder_of
 
@@ -205,7 +206,7 @@ def _failed(failure: Failure, doubts: int) -> HandlerResult:
         is_final = failure.verdict == Verdict.UNREADABLE or doubts >= len(UNCONFIRMED_DELAYS_MS)
         return _unconfirmed(description, failure.error, doubts + 1, is_final=is_final)
     error = RedactedError(failure.summary)
-    error.facts = {DOUBTS: doubts} if doubts else None
+    error.facts = {key: n for key, n in [(DOUBTS, doubts), (KEPT, failure.kept)] if n}
     error.__cause__, error.is_expected = failure.error, failure.is_expected and not doubts
     if failure.verdict == Verdict.REFUSED:
         reason = UNCONFIRMED if doubts else REFUSED  # the server may be refusing a second copy

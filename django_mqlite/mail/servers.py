@@ -19,7 +19,7 @@ from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
 from .outages import MAX_FAILURES, MAX_PAUSE_MS, Mail, Outage
-from .refusals import Refusals
+from .refusals import REASONS, Refusals
 
 CONNECT_TIMEOUT = 30.0
 """Seconds to wait for an SMTP connection if the project sets no timeout."""
@@ -124,7 +124,8 @@ class Server:
                 self._outage.record(mail, failure, affects_all=False, count=MAX_FAILURES)
         if reason is None:
             return failure
-        return failure._replace(verdict=Verdict.DEFERRED, summary=f"{failure.summary}; {reason}")
+        summary = f"{failure.summary}; {REASONS[reason]}"
+        return failure._replace(verdict=Verdict.DEFERRED, summary=summary, kept=reason)
 
     def _acquire(self, mail: Mail, new: Session) -> Session | Attempt | NotStarted:
         """Return an idle session or the new one; without a session, return the mail's result."""

@@ -11,6 +11,7 @@ from django_mqlite.mail.sending import servers
 from django_mqlite.mail.servers import Server
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
+from tests.support.operations import overwrite
 
 from .conftest import ANN, BOB, send, unsent
 from .test_bulk import received, send_many
@@ -75,6 +76,30 @@ def test_kept_mail_survives_a_restart_and_another_error(server, clock):
         run_for_hours(clock, 2)
 
     assert unsent() == {"waiting": news}
+
+
+@pytest.mark.parametrize("form", ["key", "text of 0.7.0"])
+@pytest.mark.parametrize(
+    ("count", "words"),
+    [(2, ""), (5, ", because other mail was refused too")],
+    ids=["alone", "with others"],
+)
+def test_reason_to_keep_is_read_from_either_form(server, clock, form, count, words):
+    refuse(server, news := send_many(count))
+    run_for_hours(clock, 3)
+    mail = Message.objects.order_by("pk").last()
+    text = f"SMTP 550; the account may be at fault{words}"
+    assert mail.errors[-1]["message"] == text  # workers of 0.7.0 read it
+    for error in mail.errors:
+        del error["message" if form == "key" else "kept"]
+    overwrite(Message.objects.filter(pk=mail.pk), errors=mail.errors)
+    Message.objects.exclude(pk=mail.pk).delete()
+
+    with servers.remembered():  # a new process, which has only the stored errors
+        run_for_hours(clock)
+
+    assert unsent() == {"waiting": news[-1:]}
+    assert [error.get("message") for error in Message.objects.get().errors[3:]] == [text]
 
 
 @pytest.mark.parametrize("processes", [4, 999])
