@@ -352,6 +352,7 @@ def random_field(chance, low, high, names=()):
     return chance.choice(["*", "*", *texts, f"{value()},{texts[0]}", value(), some, set(some)])
 
 
+@pytest.mark.sample
 @pytest.mark.sqlite_only("the database plays no part")
 @pytest.mark.parametrize("cases", [100, pytest.param(3_000, marks=pytest.mark.exhaustive)])
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Kolkata", "America/Lima"])
@@ -373,6 +374,7 @@ def test_crontab_ticks_when_celery_would(app, declare, zone, cases):
             at = expected
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("settings", "zone"),
     [

@@ -52,6 +52,7 @@ def outcome(canvas):
     return result.get()
 
 
+@pytest.mark.sample
 def test_chord_keeps_the_order_of_its_header(echo):
     header = [echo.s(n).set(priority=n) for n in range(5)]  # the last one runs first
 

@@ -126,6 +126,7 @@ def test_task_with_an_invalid_limit_waits_as_a_dead_letter(task, option):
     assert runs == ["ran"]
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     "step",
     [
@@ -224,6 +225,7 @@ def test_limit_waits_until_a_context_manager_has_been_entered(task):
     assert steps != ["begun"]
 
 
+@pytest.mark.sample
 def test_hard_limit_ends_a_task_that_catches_every_error(task, patient_watcher):
     caught = []
 
@@ -338,6 +340,7 @@ def test_hard_limit_of_the_settings_applies_to_a_task_that_lacks_it(app, task):
     assert type(result.result) is TimeLimitExceeded
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize(
     ("own", "seen"), [({}, [[900, 800]] * 2), ({"time_limit": 70}, [[70, 800]])]
 )

@@ -334,6 +334,20 @@ def test_tenants_do_not_share_a_login(server, login, settings, as_worker, name):
     assert (server.accounts, server.logins) == ([b"a", b"a", b"b"], 2)
 
 
+@pytest.mark.sample
+def test_mail_for_deferred_recipients_keeps_its_tenant(server, login, settings):
+    login(f"{__name__}.AccountInInit")
+    declare(settings, {}, MIDDLEWARE=[f"{__name__}.TenantMiddleware"])
+    server.replies[BOB] = ["451 Later"]
+    tenant.set("a")
+    send(ANN, BOB)
+    tenant.set("b")
+
+    drain(raise_errors=True)
+
+    assert (server.recipients, server.accounts) == ([[ANN], [BOB]], [b"a", b"a"])
+
+
 def test_changed_account_gets_its_own_connection(server, login, as_worker):
     for name in ("shop", "news"):
         login(username=name)

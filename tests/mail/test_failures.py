@@ -87,6 +87,7 @@ def test_shutdown_between_recipients_retries_all(server):
     assert server.recipients == [[ANN, BOB, EVE]]
 
 
+@pytest.mark.sample
 def test_repeated_recipient_is_retried(server):
     server.replies[ANN] = ["450 Later"] * 2
     send(ANN, ANN)

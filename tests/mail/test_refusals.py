@@ -99,7 +99,8 @@ def test_reason_to_keep_is_read_from_either_form(server, clock, form, count, wor
         run_for_hours(clock)
 
     assert unsent() == {"waiting": news[-1:]}
-    assert [error.get("message") for error in Message.objects.get().errors[3:]] == [text]
+    new_errors = Message.objects.get().errors[len(mail.errors) :]
+    assert [error["message"] for error in new_errors] == [text]
 
 
 @pytest.mark.parametrize("processes", [4, 999])

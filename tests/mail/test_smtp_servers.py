@@ -114,6 +114,7 @@ def test_slow_confirmation_outlasts_the_timeout_of_the_project(server, login):
     assert (server.recipients, unsent()) == ([[ANN]], {})
 
 
+@pytest.mark.sample
 def test_lost_confirmations_end_after_three_copies(server):
     server.replies["DATA"] = [LOST, "451 Later"] * 9
     send()
@@ -158,6 +159,7 @@ def test_count_that_an_earlier_release_has_stored_still_applies(server):
     assert (server.recipients, unsent()) == ([[ANN]], {"MailUnconfirmed": [ANN]})
 
 
+@pytest.mark.sample
 def test_lost_confirmations_are_counted_for_the_remaining_recipients(server):
     server.replies = {"DATA": [LOST, LOST, "250 OK", LOST], BOB: ["250 OK"] * 2 + ["450 Later"]}
     send(ANN, BOB)
@@ -188,6 +190,7 @@ def test_round_that_is_greylisted_is_retried_although_the_next_is_refused(server
     assert unsent() == {"MailRefused": addresses[200:]}
 
 
+@pytest.mark.sample
 def test_refusal_after_a_lost_confirmation_is_not_reported_as_unsent(server):
     server.replies["DATA"] = [LOST, "550 Duplicate"]
     send()
@@ -239,6 +242,7 @@ def test_password_that_cannot_be_encoded_is_no_fault_of_the_mail(login):
     assert unsent() == {"waiting": [ANN]}
 
 
+@pytest.mark.sample
 @pytest.mark.parametrize("field", ["to", "bcc"])
 @pytest.mark.parametrize("bad", ["bob@", "bob@@example.com", "Doe, Bob <bob@example.com>", "<"])
 def test_malformed_address_is_a_refused_recipient(server, field, bad):

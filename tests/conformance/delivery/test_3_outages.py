@@ -180,6 +180,18 @@ def test_outage_in_a_commit_hook_is_not_taken_for_a_lost_reply(message):
         run_atomically(message, function, Mock(), find=lambda: True)
 
 
+def test_timer_stops_for_the_commit_but_not_for_the_projects_hooks(message, clock):
+    message.delivery.start(60_000)
+
+    def function():
+        clock.advance(1)
+        transaction.on_commit(lambda: clock.advance(4))
+
+    run_atomically(message, function, lambda value, now: clock.advance(2), find=Mock())
+
+    assert message.delivery.timer.elapsed_ms == 5_000
+
+
 def test_lease_needs_confirming_from_the_moment_of_expiry(message, clock):
     clock.advance(0.5)
     confirm_lease(message)

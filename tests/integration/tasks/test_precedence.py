@@ -4,6 +4,7 @@ import asyncio
 from datetime import timedelta
 from itertools import permutations
 
+import django
 import pytest
 
 from django_mqlite.handlers import Handler
@@ -31,6 +32,9 @@ ORDERS = [
     (None, None, 2, 2),
 ]
 
+without_options = pytest.mark.skipif(django.VERSION[:2] == (6, 0), reason="@task takes no options")
+DECORATORS = ["task_options", pytest.param("task", marks=without_options)]
+
 pytestmark = pytest.mark.parametrize(("of_call", "of_task", "of_queue", "expected"), ORDERS)
 
 
@@ -38,7 +42,7 @@ pytestmark = pytest.mark.parametrize(("of_call", "of_task", "of_queue", "expecte
 def declare(monkeypatch, clock, make_queue, of_call, of_task, of_queue):
     """Create the queue and a failing task, and return the call, each with its own value."""
 
-    def declare(option, queue_option=None, *, is_async=False):
+    def declare(option, queue_option=None, *, is_async=False, decorator="task_options"):
         def fail(context):
             seen.append((context.is_last_attempt, context.message.delivery.timer.timeout_ms))
             raise ValueError
@@ -48,7 +52,10 @@ def declare(monkeypatch, clock, make_queue, of_call, of_task, of_queue):
 
         function = fail_async if is_async else fail
         function.__qualname__ = "declared"
-        declared = task(takes_context=True)(task_options(**{option: of_task})(function))
+        if decorator == "task_options":
+            declared = task(takes_context=True)(task_options(**{option: of_task})(function))
+        else:
+            declared = task(takes_context=True, **{option: of_task})(function)
         monkeypatch.setitem(globals(), "declared", declared)
         make_queue("another", max_attempts=7, backoff_base=7, default_ttl=7)
         make_queue("default", **({queue_option: of_queue} if queue_option else {}))
@@ -130,8 +137,9 @@ def test_debounced_successor_grants_no_further_attempt(declare, clock, expected)
 
 
 @pytest.mark.sample
-def test_explanation_names_the_limit(declare, expected):
-    declare("max_attempts", "max_attempts").enqueue()
+@pytest.mark.parametrize("decorator", DECORATORS)
+def test_explanation_names_the_limit(declare, decorator, expected):
+    declare("max_attempts", "max_attempts", decorator=decorator).enqueue()
     (message,) = claim_as_worker("default")
 
     assert Message.objects.explain(message.pk).facts["max_delivery_count"] == expected
@@ -162,11 +170,13 @@ def test_ttl_applies_up_to_that_of_the_queue(declare, way, of_queue, expected):
 @pytest.mark.rule("14.1")
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("source", ["handler", "backend"])
+@pytest.mark.parametrize("decorator", DECORATORS)
+@pytest.mark.django_db(transaction=True)
 def test_timeout_applies_in_a_worker(
-    transactional_db, declare, set_tasks, source, is_async, of_queue, expected
+    declare, set_tasks, decorator, source, is_async, of_queue, expected
 ):
     set_tasks(OPTIONS={"TIMEOUT": of_queue if source == "backend" else 1.5})
-    declare("timeout", is_async=is_async).enqueue()
+    declare("timeout", is_async=is_async, decorator=decorator).enqueue()
     timeout_ms = of_queue * 1_000 if source == "handler" else None
     handlers = {"default": Handler(queue="default", function=print, timeout_ms=timeout_ms)}
     executor, (message,) = Executor(handlers=handlers, using="default"), claim_as_worker("default")

@@ -1,7 +1,8 @@
 """The connections of handlers beside other writers, and after the handler is stuck."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from threading import Event, get_ident
 
@@ -11,6 +12,7 @@ from django.db import Error, connection, connections, transaction
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.state import Delivery
+from django_mqlite.sqlite3.writer_queue import CHECK_INTERVAL
 from django_mqlite.worker.surroundings.handler_connections import (
     abort_transactions,
     handler_thread,
@@ -35,6 +37,13 @@ def in_thread(threads, function):
             connections.close_all()
 
     return threads.submit(run)
+
+
+@contextmanager
+def connection_of_this_process():
+    """Yield a writer that others wait for in the process's queue, and not in SQLite."""
+    with closing(connections.create_connection("default")) as other:
+        yield other.cursor()
 
 
 def test_stuck_transaction_frees_its_locks_and_never_commits(queue):
@@ -158,14 +167,17 @@ def test_handler_reads_and_writes_every_row_of_a_loop(queue):
 
 @pytest.mark.sqlite_only("has one writer")
 @pytest.mark.skipif(ENGINE != OWN_ENGINE, reason="NOT TESTED: Django's engine waits inside SQLite")
-def test_wait_for_the_write_lock_is_neither_refused_nor_timed(queue, clock, monkeypatch):
+@pytest.mark.parametrize("holder", [another_connection, connection_of_this_process])
+def test_wait_for_the_write_lock_is_neither_refused_nor_timed(queue, clock, monkeypatch, holder):
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "timeout", 0)
     message, exclude_wait = enqueue("jobs", None), Delivery.exclude_wait
+    started, waits = time.monotonic(), []
 
     def write(message):
-        with another_connection() as other:
+        with holder() as other:
 
             def wait_long(delivery, seconds):
+                waits.append(seconds)
                 exclude_wait(delivery, 20)
                 clock.advance(20)
                 other.execute("ROLLBACK")
@@ -177,6 +189,7 @@ def test_wait_for_the_write_lock_is_neither_refused_nor_timed(queue, clock, monk
     run_handler(write, timeout_ms=1_000)
 
     assert state_of(message) == "gone"
+    assert CHECK_INTERVAL / 2 < sum(waits) < time.monotonic() - started
 
 
 @pytest.mark.sqlite_only("has one writer")
