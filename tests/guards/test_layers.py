@@ -117,7 +117,7 @@ def test_docstring_of_a_worker_package_lists_its_files(name):
         (
             "worker/surroundings/cleanup.py",
             "django_mqlite.worker.running.result",
-            "The folders of the worker have no cycle",
+            "Imports between the folders of the worker go one way",
         ),
         ("timing.py", "django", "The stores, their foundation and the client do not import Django"),
         (

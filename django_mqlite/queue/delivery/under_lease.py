@@ -185,14 +185,14 @@ def run_atomically(
 ) -> T:
     """Call the project's function, then `record` with its value and the time, in one transaction.
 
-    1. Begin the transaction, and retry that during an outage.
+    1. Begin the transaction, which `atomic` holds, and retry that during an outage.
     2. Call the function, under the project's timeouts. It is never repeated.
-    3. Record and commit, under the worker's timeouts. The handler's timer is stopped meanwhile, and
-       nothing interrupts the thread.
-    4. Django calls the commit hooks. The first ends step 3, because the others are the project's.
+    3. Record and commit. Meanwhile, `committing` applies the worker's timeouts, stops the handler's
+       timer and holds off interruptions.
+    4. Run the commit hooks. end_commit() closes `committing` before the project's hooks run.
     5. If an outage has hidden the reply to the commit, `find` determines whether it took effect.
 
-    One call of Django both commits and runs the hooks, so no `with` block can end between them.
+    Django's `Atomic.__exit__()` commits and runs the hooks, so no `with` block ends between them.
     """
     using, has_committed = str(message._state.db), False
     committing = ExitStack()

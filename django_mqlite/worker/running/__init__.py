@@ -4,12 +4,14 @@
    message may wait in `prefetch.py`, and `lease_renewal.py` renews its lease from the claim on.
    `thread_pool.py` gives it a thread, which may be that of `main_thread.py` or `event_loop.py`.
 2. The executor. `executor.py` looks up the handler, starts its timer, and cleans up after it.
-3. The call. `handler_calls.py` calls the handler, inside `middleware.py` and any transaction.
-4. The limits. `watcher.py` notices a timeout or a lost lease, `stacks.py` records where the code
-   is, and `interrupts.py` stops it. Until it has stopped, `cancellation_leases.py` holds its place.
-   At a shutdown, `late_transactions.py` frees its locks.
-5. The result. `result.py` turns the return value or the error into an outcome. After the main loop
-   has written that, `receivers.py` sends the signals.
+3. The call. `handler_calls.py` calls the handler, inside `middleware.py` and any transaction. The
+   handler of a task is in `task_backend/runner.py`.
+4. The limits, if the call exceeds one. `watcher.py` notices a timeout or a lost lease, `stacks.py`
+   records where the code is, and `interrupts.py` stops it. After a discard or an overrun,
+   `cancellation_leases.py` blocks its group until it stops. At a shutdown, `late_transactions.py`
+   frees its locks.
+5. The result. `result.py` turns the return value or the error into an outcome. After the settle,
+   `receivers.py` sends the signals.
 
 Its context, connections and subprocesses are in `../surroundings/`.
 """

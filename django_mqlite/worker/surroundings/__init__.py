@@ -2,14 +2,14 @@
 
 1. Before the call, `context.py` gives it a clean context, with the clients of `cache_clients.py`.
    `sync_threads.py` adds a thread for the synchronous calls of async code.
-2. During the call, `activity.py` tracks its queries, subprocesses and asyncio tasks, so that a
-   timeout can end them. `forks.py` ends the processes that it forks.
+2. If the call can be interrupted, `activity.py` tracks its queries, subprocesses and asyncio tasks.
+   `forks.py` ends the processes that it forks.
 3. When it connects, `handler_connections.py` prepares the connection. On PostgreSQL,
    `spare_sessions.py` reuses a session, unless `reuse_fallback.py` has turned that off.
 4. On SQLite, `sqlite_calls.py` keeps other threads off a busy connection, `write_lock.py` waits for
    other writers, and `log_handlers.py` prevents a deadlock with logging.
 5. After the call, `cleanup.py` rolls back what it has left open, and `sqlite_cursors.py` closes its
-   cursors.
+   cursors. Connections that go stale afterwards are closed before the next call.
 
 `../running/` imports this package, which knows neither the pool nor the result.
 """

@@ -1,4 +1,4 @@
-"""The context of a delivery, and its thread for synchronous calls.
+"""Give each delivery its own thread for the synchronous calls of async code.
 
 asgiref runs all thread-sensitive calls of a process, including Django's ORM in async code, in one
 thread. Deliveries would share that thread and its connections: one could roll back the transaction
