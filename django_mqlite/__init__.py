@@ -60,7 +60,7 @@ else:
 clock = deprecation.former_module("django_mqlite.clock")
 drafts = deprecation.former_module("django_mqlite.drafts")
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 __all__ = [
     "AccessKeyExists",

@@ -1,6 +1,7 @@
 """Write docs/reference/api.md from the source: `python -m tests.docs.write_api`.
 
-A name in PUBLIC is a promise to users: tests/releases records it, and it can never be removed.
+A name in PUBLIC is a promise to users: tests/releases records it, and the changelog must
+announce its removal.
 The page shows no annotations and nothing that Django defines, because both vary by version.
 """
 

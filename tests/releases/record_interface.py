@@ -1,4 +1,4 @@
-"""Record the public interface of a release in `<commit>/interface.txt`, one item a line.
+"""Record the public interface of the last release in interface.txt, one item a line.
 
     python tests/releases/record_interface.py COMMIT
 
@@ -38,7 +38,8 @@ from django.contrib.auth import get_permission_codename
 from django.core.management import BaseCommand, call_command, get_commands, load_command_class
 from django.dispatch import Signal
 
-RELEASES = Path(__file__).resolve().parent
+DIRECTORY = Path(__file__).resolve().parent
+INTERFACE = DIRECTORY / "interface.txt"
 PACKAGE = "django_mqlite"
 
 PATHS = (
@@ -51,27 +52,24 @@ PATHS = (
     "task_backend", "task_backend.compat.ReturnValueRefused", "task_backend.compat.UnknownTask",
     "task_backend.results", "task_facts.NotATask", "testing", "timing",
     "transactions.TransactionConflict", "transactions.conflicts.TransactionConflict", "types",
-    "verbs.keys.NewKey", "celery.plugin", "libsql.OutcomeUnknown", "libsql.base.DatabaseWrapper",
+    "celery.plugin", "libsql.OutcomeUnknown", "libsql.base.DatabaseWrapper",
     "progress.urls.urlpatterns", "templatetags.mqlite.mqlite_progress",
-    "templatetags.mqlite.mqlite_progress_script", "signals.connect_logging",
+    "templatetags.mqlite.mqlite_progress_script",
 )  # fmt: skip
 """Paths that projects have in their settings or imports, or that are stored with errors."""
 
-DIRECTIVE = re.compile(
-    r"^\.\. (auto\w+|currentmodule):: ([\w.]+)(\(\))?\n((?:   :.*\n)*)", re.MULTILINE
-)
 DOTTED_PATH = re.compile(rf"""["']({PACKAGE}\.[\w.]+\.[A-Z]\w+)["']""")
 """The path of a class in a setting."""
 
 IMPORT = re.compile(rf"^ *from ({PACKAGE}[\w.]*) import ([\w, ]+)$", re.MULTILINE)
 
 SETTINGS_TABLES = {
-    "MQLITE": (("reference/settings.md", "settings.md"), "MAX_BODY_BYTES"),
-    "QUEUES": (("reference/settings.md", "settings.md"), "lock_duration"),
-    "DATABASES": (("engine.md", "sqlite.md", "reference/databases.md"), "synchronous"),
-    "TASKS": (("tasks.md",), "RESULT_TTL"),
+    "MQLITE": ("reference/settings.md", "MAX_BODY_BYTES"),
+    "QUEUES": ("reference/settings.md", "lock_duration"),
+    "DATABASES": ("reference/databases.md", "synchronous"),
+    "TASKS": ("tasks.md", "RESULT_TTL"),
 }
-"""The names that the page of each setting has had, and one key in the table of its keys."""
+"""The page of each setting, and one key in the table of its keys."""
 
 STATES = (
     "active", "locked", "deferred", "scheduled", "completed", "dead_lettered", "dead-lettered",
@@ -95,27 +93,25 @@ JSON_COMMANDS = (
     "backup {directory}/copy.sqlite3", "tasks", "workers", "adopt-copy --yes",
     "clear-copy --force --yes",
 )  # fmt: skip
-"""The commands whose --json is recorded, if the release has them, after `show` and `why`."""
+"""The commands whose --json is recorded, after `show` and `why`."""
 
 
 def documented_names(checkout: Path) -> Iterator[str]:
     """Yield the names of the reference, the examples and PATHS, with members and arguments."""
-    is_generated = (checkout / "tests" / "docs" / "write_api.py").exists()
-    yield from _generated_reference(checkout) if is_generated else _sphinx_reference(checkout)
+    yield from _reference(checkout)
     pages = "".join(page.read_text(encoding="utf-8") for page in checkout.glob("docs/**/*.md"))
     paths = [f"{PACKAGE}.{path}" for path in PATHS] + DOTTED_PATH.findall(pages)
     for module, names in IMPORT.findall(pages):
         paths += [f"{module}.{name.split()[0]}" for name in names.split(",")]
     for path in filter(exists, paths + stored_errors()):
         yield from described(path, [], constructed=path.endswith(".MqliteBroker"))
-    if exists(client := f"{PACKAGE}.client"):
-        for name in import_module(client).__all__:
-            members = vars(resolve_name(f"{client}.{name}"))
-            methods = [member for member in members if not member.startswith("_")]
-            yield from described(f"{client}.{name}", methods, constructed=name != "Received")
+    client = import_module(f"{PACKAGE}.client")
+    for name in client.__all__:
+        methods = [member for member in vars(getattr(client, name)) if not member.startswith("_")]
+        yield from described(f"{client.__name__}.{name}", methods, constructed=name != "Received")
 
 
-def _generated_reference(checkout: Path) -> Iterator[str]:
+def _reference(checkout: Path) -> Iterator[str]:
     """Yield the lines of api.md, by the list in the script that writes it."""
     script = runpy.run_path(str(checkout / "tests" / "docs" / "write_api.py"))
     for path, members in script["public_names"]().items():
@@ -123,20 +119,6 @@ def _generated_reference(checkout: Path) -> Iterator[str]:
         is_error = inspect.isclass(value) and issubclass(value, Exception)
         constructed = is_error or path.rpartition(".")[2] in script["CONSTRUCTED"]
         yield from described(path, sorted(members), constructed=constructed)
-
-
-def _sphinx_reference(checkout: Path) -> Iterator[str]:
-    """Yield the lines of the Sphinx pages that the first releases have instead of api.md."""
-    for page in (checkout / "docs" / "reference").glob("*.md"):
-        module = ""
-        for kind, name, hidden, options in DIRECTIVE.findall(page.read_text(encoding="utf-8")):
-            if kind in ("currentmodule", "automodule"):
-                module = name
-            else:
-                path = name if "." in name else f"{module}.{name}"
-                listed = re.search(r":members:(.*)", options)
-                methods = re.findall(r"\w+", listed[1]) if listed else []
-                yield from described(path, methods, constructed=not hidden)
 
 
 def stored_errors() -> list[str]:
@@ -214,9 +196,8 @@ def _own_annotations(cls: type) -> set[str]:
 
 
 def documented_settings(checkout: Path) -> Iterator[str]:
-    for setting, (names, known_key) in SETTINGS_TABLES.items():
-        pages = filter(Path.exists, (checkout / "docs" / name for name in names))
-        text = "\n\n".join(page.read_text(encoding="utf-8") for page in pages)
+    for setting, (page, known_key) in SETTINGS_TABLES.items():
+        text = (checkout / "docs" / page).read_text(encoding="utf-8")
         (keys,) = [keys for keys in map(_keys_of_table, text.split("\n\n")) if known_key in keys]
         yield from (f"setting {setting} {key}" for key in keys)
 
@@ -247,13 +228,9 @@ def parsers() -> Iterator[tuple[str, argparse.ArgumentParser]]:
                     yield from ((f"{name} {key}", value) for key, value in action.choices.items())
 
 
-def common_flags() -> set[str]:
-    return set(BaseCommand().create_parser("", "")._option_string_actions)
-
-
 def command_line() -> Iterator[str]:
     """Yield the commands with their flags and choices, without the flags of every command."""
-    common = common_flags()
+    common = set(BaseCommand().create_parser("", "")._option_string_actions)
     for command, parser in parsers():
         yield from _parser_lines(command, parser, common)
 
@@ -292,8 +269,6 @@ def admin_pages() -> Iterator[str]:
 
 def routes() -> Iterator[str]:
     """Yield the routes of the HTTP broker and the fields of its requests and responses."""
-    if find_spec(f"{PACKAGE}.http") is None:
-        return
     document = json.loads(import_module(f"{PACKAGE}.http.openapi").document())
     for path, methods in document["paths"].items():
         yield from (f"route {method.upper()} {path}" for method in methods)
@@ -350,17 +325,13 @@ def _messages_in_every_state() -> dict[str, int]:
 
 
 def _json_keys(ids: dict[str, int], directory: Path) -> Iterator[str]:
-    known = {line.split()[2] for line in command_line() if line.startswith("command mqlite ")}
     about = [f"{action} {id}" for action in ("show", "why") for id in ids.values()]
     for command in (*about, *JSON_COMMANDS):
         name, *arguments = (word.format(directory=directory, **ids) for word in command.split())
-        if name in known:
-            stdout = io.StringIO()
-            with suppress(SystemExit):  # some of the messages are refused on purpose
-                call_command(
-                    "mqlite", name, *arguments, "--json", stdout=stdout, stderr=io.StringIO()
-                )
-            yield from (f"json {name} {key}" for key in dotted_keys(json.loads(stdout.getvalue())))
+        stdout = io.StringIO()
+        with suppress(SystemExit):  # some of the messages are refused on purpose
+            call_command("mqlite", name, *arguments, "--json", stdout=stdout, stderr=io.StringIO())
+        yield from (f"json {name} {key}" for key in dotted_keys(json.loads(stdout.getvalue())))
 
 
 def dotted_keys(value: Any, prefix: str = "") -> Iterator[str]:
@@ -376,13 +347,12 @@ def dotted_keys(value: Any, prefix: str = "") -> Iterator[str]:
 
 def set_up_django(checkout: Path) -> None:
     sys.path.insert(0, str(checkout))
-    has_schedules = "setting MQLITE SCHEDULES" in documented_settings(checkout)
     contrib = [f"django.contrib.{name}" for name in ("admin", "auth", "contenttypes")]
     backport = [] if find_spec("django.tasks") else ["django_tasks"]
     settings.configure(
         INSTALLED_APPS=[*contrib, *backport, PACKAGE],
         DATABASES={"default": {"ENGINE": f"{PACKAGE}.sqlite3", "NAME": checkout / "db.sqlite3"}},
-        MQLITE={"SCHEDULES": SCHEDULES} if has_schedules else {},
+        MQLITE={"SCHEDULES": SCHEDULES},
         USE_TZ=True,
     )
     django.setup()
@@ -390,7 +360,7 @@ def set_up_django(checkout: Path) -> None:
 
 
 def git(*arguments: str | Path) -> str:
-    return subprocess.check_output(["git", "-C", RELEASES, *arguments], text=True).strip()
+    return subprocess.check_output(["git", "-C", DIRECTORY, *arguments], text=True).strip()
 
 
 def main() -> None:
@@ -411,10 +381,8 @@ def main() -> None:
             *routes(),
             *observed(checkout),
         }
-    path = RELEASES / commit[:7] / "interface.txt"
-    path.parent.mkdir(exist_ok=True)
-    path.write_text("".join(f"{line}\n" for line in sorted(lines)), encoding="utf-8")
-    print(f"{path}: {len(lines)} items")
+    INTERFACE.write_text("".join(f"{line}\n" for line in sorted(lines)), encoding="utf-8")
+    print(f"{INTERFACE}: {len(lines)} items")
 
 
 if __name__ == "__main__":

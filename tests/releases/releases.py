@@ -18,7 +18,12 @@ from tests.support.workers import ALIAS, IS_POSTGRESQL, Worker, WorkerDatabase, 
 DIRECTORY = Path(__file__).parent
 FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
 FORMAT_5 = "2592717"
-VERSION_0_5, VERSION_0_6, VERSION_0_7 = "f8ef92c", "e2d9603", "8f8c0ff"  # all have format 5
+VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8 = "f8ef92c", "e2d9603", "8f8c0ff", "0dcdc2c"
+"""These have format 5 too."""
+
+PREVIOUS = VERSION_0_8
+"""The only release whose workers must run beside this one's."""
+
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
 
 RELEASES = sorted(path.parent.name for path in DIRECTORY.glob(f"*/{DUMP}"))
@@ -48,8 +53,8 @@ def features(commit: str | None) -> dict[str, str]:
     parts = ["FORMAT_4"] if commit == FORMAT_4 else ["FORMAT_4", "FORMAT_5"]
     if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5):
         parts.append("VERSION_0_6")
-    if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5, VERSION_0_6):
-        parts.append("VERSION_0_7")
+    if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5, VERSION_0_6, VERSION_0_7):
+        parts.append("VERSION_0_8")
     return optional_apps(commit) | {f"MQLITE_TEST_{part}": "1" for part in parts}
 
 

@@ -27,7 +27,8 @@ from tests.support.workers import ALIAS
 pytestmark = pytest.mark.rule("11.4")
 
 WITHOUT_HANDLERS = (
-    "default", "flows", "celery", "later", "parcels", "reports", "mqlite-mail", "mqlite-mail-news",
+    "default", "flows", "celery", "later", "parcels", "reports", "pages", "mqlite-mail",
+    "mqlite-mail-news", "mqlite-mail-kept",
 )  # fmt: skip
 """The queues of tasks, runs and mail."""
 

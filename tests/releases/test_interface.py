@@ -1,9 +1,10 @@
-"""Everything in the recorded interface of each release still exists.
+"""Everything in the interface of the last release still exists, or the changelog removes it.
 
-To add a release: `python tests/releases/record_interface.py COMMIT`.
+To record a release: `python tests/releases/record_interface.py COMMIT`.
 """
 
 import inspect
+import re
 from collections.abc import Iterable
 from inspect import Parameter, Signature
 from pkgutil import resolve_name
@@ -23,24 +24,9 @@ from tests.support.source import ROOT
 
 from . import record_interface as record
 
-pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated. use :DeprecationWarning")
-
-RELEASES = {
-    path.parent.name: path.read_text(encoding="utf-8").splitlines()
-    for path in sorted(record.RELEASES.glob("*/interface.txt"))
-}
+RECORDED = record.INTERFACE.read_text(encoding="utf-8").splitlines()
 OBSERVED = ("json", "log", "signal")
 """The kinds of items that need a database."""
-
-SUPERSEDED = {
-    "check mqlite.E007": "`mqlite.E007`",
-    "call django_mqlite.managers.MessageManager.release"
-    "(self, id, *, seen, reason='released by hand')": "released by hand",
-}
-"""Items of 9288367 that 51480c5 has replaced, each with words of its upgrade step."""
-
-RENAMED_SCHEMAS = {"NewMessage": "OutgoingMessage"}
-"""Names in the OpenAPI document, which no request or response contains."""
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
@@ -77,9 +63,6 @@ def still_exists(line: str, current: set[str]) -> bool:
         case "command":
             start, _, required = line.rpartition(" ")
             return any(f"{start} {count}" in current for count in range(int(required) + 1))
-        case "field":
-            schema, _, name = item.partition(".")
-            return f"field {RENAMED_SCHEMAS.get(schema, schema)}.{name}" in current
         case _:
             return line in current
 
@@ -92,23 +75,21 @@ def accepts(function: object, parameters: str) -> bool:
     """Return whether every call that fits the recorded parameters still has its meaning."""
     old = recorded_signature(parameters)
     new = recorded_signature(record.parameters(function))
-    declaration = function.__init__ if inspect.isclass(function) else function
-    renamed = getattr(declaration, "renamed_arguments", {})
     successors = [
-        successor(parameter, position, new, renamed.get(parameter.name, parameter.name))
+        successor(parameter, position, new)
         for position, parameter in enumerate(old.parameters.values())
     ]
     added = [parameter for parameter in new.parameters.values() if parameter not in successors]
     return None not in successors and not any(map(is_required, added))
 
 
-def successor(old: Parameter, position: int, new: Signature, name: str) -> Parameter | None:
+def successor(old: Parameter, position: int, new: Signature) -> Parameter | None:
     """Return the parameter that takes the arguments of `old`, by position and by name."""
     parameters = list(new.parameters.values())
     if old.kind in VARIADIC:
         return next((parameter for parameter in parameters if parameter.kind == old.kind), None)
     at_position = parameters[position] if position < len(parameters) else None
-    match = at_position if old.kind == Parameter.POSITIONAL_ONLY else new.parameters.get(name)
+    match = at_position if old.kind == Parameter.POSITIONAL_ONLY else new.parameters.get(old.name)
     kinds = {
         Parameter.POSITIONAL_ONLY: (*POSITIONAL, Parameter.VAR_POSITIONAL),
         Parameter.POSITIONAL_OR_KEYWORD: (Parameter.POSITIONAL_OR_KEYWORD,),
@@ -158,42 +139,90 @@ def errors_of(setting: str, key: str) -> str:
     return ""
 
 
-def test_releases_are_recorded():
-    commits = {"9288367", "51480c5", "330f1b5", "e4270e0", "2592717"}
-    commits |= {"f8ef92c", "e2d9603", "8f8c0ff"}
-
-    assert commits <= RELEASES.keys()
+def changelog() -> str:
+    return (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_recorded_interface_still_exists(release):
-    assert [line for line in missing(RELEASES[release]) if line not in SUPERSEDED] == []
+def unannounced(lines: Iterable[str], text: str) -> list[str]:
+    """Return the items that the first column of the newest version's *Removed* does not name."""
+    removed = text.split("\n## ")[1].partition("\n### Removed\n")[2].partition("\n### ")[0]
+    names = re.findall(r"`([^`]+)`", "".join(re.findall(r"^\|[^|]*", removed, re.MULTILINE)))
+    endings = {ending_of(name) for name in names}
+    return [line for line in lines if ending_of(name_of(line)) not in endings]
+
+
+def name_of(line: str) -> str:
+    """Return the name of an item. A module or class that is gone stands for its members."""
+    kind, _, item = line.partition(" ")
+    if kind in ("name", "call", "attribute"):
+        path = item.partition("(")[0]
+        while not record.exists(owner := path.rpartition(".")[0]):
+            path = owner
+        return path
+    return item.split()[-1] if kind == "setting" else re.sub(r" (VALUE|requires \d+)$", "", item)
+
+
+def ending_of(name: str) -> str:
+    """Return a name with its class or module, such as `Lease.lost`."""
+    return ".".join(name.removesuffix("()").split(".")[-2:])
+
+
+def test_recorded_interface_exists_unless_the_changelog_removes_it():
+    assert len(RECORDED) > 2_000
+    assert unannounced(missing(RECORDED), changelog()) == []
 
 
 @pytest.mark.sqlite_only("the recorded commands include `mqlite backup`")
 def test_recorded_signals_logs_and_json_keys_still_exist(transactional_db, settings, tmp_path):
     settings.MQLITE = {"SCHEDULES": record.SCHEDULES}
-    recorded = {line for lines in RELEASES.values() for line in lines if is_observed(line)}
+    recorded = set(filter(is_observed, RECORDED))
 
     current = record.observed(tmp_path)
 
     assert {line.split()[0] for line in recorded} == set(OBSERVED)
-    assert sorted(recorded.difference(current)) == []
+    assert unannounced(sorted(recorded.difference(current)), changelog()) == []
 
 
-def test_superseded_items_are_in_the_upgrade_steps():
-    page = (ROOT / "docs" / "reference/upgrading.md").read_text(encoding="utf-8")
+CHANGELOG = """# Changelog
+## [2.0.0]
+### Removed
+| `Lease.lost`, `django_mqlite.gone`, `handlers.handler()` | `Lease.id` |
+| `CORS`, `runreaper --once`, `add_queue` | `TOKENS` |
+### Fixed
+| `LISTEN` | |
+## [1.0.0]
+### Removed
+| `ENCODER` | |
+"""
 
-    assert set(missing(SUPERSEDED)) == SUPERSEDED.keys() <= set(RELEASES["9288367"])
-    assert [words for words in SUPERSEDED.values() if words not in page] == []
+
+@pytest.mark.parametrize(
+    ("line", "is_announced"),
+    [
+        ("attribute django_mqlite.types.Lease.lost", True),
+        ("attribute django_mqlite.gone.Key.secret", True),
+        ("call django_mqlite.handlers.handler(queue)", True),
+        ("setting MQLITE CORS", True),
+        ("flag runreaper --once", True),
+        ("permission add_queue", True),
+        ("attribute django_mqlite.types.LostLease.lost", False),
+        ("attribute django_mqlite.types.Lease.id", False),
+        ("flag runworker --once", False),
+        ("setting MQLITE TOKENS", False),
+        ("setting MQLITE LISTEN", False),
+        ("setting MQLITE ENCODER", False),
+    ],
+)
+def test_removal_is_accepted_only_if_the_newest_version_names_it(line, is_announced):
+    assert unannounced([line], CHANGELOG) == ([] if is_announced else [line])
 
 
 def test_current_manual_can_be_recorded():
     recorded = {*record.documented_names(ROOT), *record.documented_settings(ROOT)}
-    settings = {line for line in RELEASES["51480c5"] if line.startswith("setting ")}
+    settings = {line for line in RECORDED if line.startswith("setting ")}
 
     assert missing(recorded) == []
-    assert recorded >= settings
+    assert unannounced(settings - recorded, changelog()) == []
     assert recorded >= {
         "call django_mqlite.aenqueue(queue, data, *, using=None, **options)",
         "call django_mqlite.models.Message.acomplete(self)",
@@ -239,7 +268,7 @@ def remove_route(patch: pytest.MonkeyPatch) -> None:
     ids=["name", "attribute", "argument", "flag", "setting", "option", "engine", "tasks", "route"],
 )
 def test_removed_item_is_reported(monkeypatch, remove, item):
-    lines = [line for line in RELEASES["51480c5"] if line.startswith(item)]
+    lines = [line for line in RECORDED if line.startswith(item)]
 
     remove(monkeypatch)
 

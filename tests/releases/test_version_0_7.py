@@ -1,12 +1,15 @@
-"""A call that 0.7.0 has exempted from timeouts stays exempt."""
+"""A call that 0.7.0 or later has exempted from timeouts stays exempt."""
 
 import pytest
 
 from django_mqlite.models import Message
 from tests.releases.project.reports import summarize
-from tests.releases.releases import VERSION_0_7
+from tests.releases.releases import VERSION_0_7, VERSION_0_8
 
-pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", [VERSION_0_7])]
+pytestmark = [
+    pytest.mark.rule("11.4"),
+    pytest.mark.parametrize("release", [VERSION_0_7, VERSION_0_8]),
+]
 
 
 def test_stored_call_keeps_its_option(upgraded):

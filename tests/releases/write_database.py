@@ -1,6 +1,6 @@
 """Record the databases that a release writes: python -m tests.releases.write_database COMMIT
 
-The release's own code runs project/fill.py, on SQLite and, if it supports that, on PostgreSQL.
+The release's own code runs project/fill.py, on SQLite and on PostgreSQL.
 """
 
 import os
@@ -22,7 +22,7 @@ django.setup()
 
 from django_mqlite.utils.process_identity import boot_id  # noqa: E402
 from example_project.postgresql import running_server  # noqa: E402
-from tests.releases.releases import DIRECTORY, FORMAT_1, check_out, features, project_environment  # noqa: E402
+from tests.releases.releases import DIRECTORY, check_out, features, project_environment  # noqa: E402
 from tests.support.postgresql import database_settings  # noqa: E402
 from tests.support.source import ROOT  # noqa: E402
 
@@ -57,9 +57,7 @@ def main(commit: str) -> None:
     os.environ.update(features(commit))
     with TemporaryDirectory() as directory:
         code = check_out(commit, Path(directory))
-        dumps = {"sqlite.sql": sqlite_dump(code)}
-        if not commit.startswith(FORMAT_1):
-            dumps["postgresql.sql"] = postgresql_dump(code)
+        dumps = {"sqlite.sql": sqlite_dump(code), "postgresql.sql": postgresql_dump(code)}
     for name, dump in dumps.items():
         for path in (code, sysconfig.get_path("purelib"), sysconfig.get_path("stdlib"), ROOT):
             dump = dump.replace(f"{path}/", "")  # noqa: PLW2901 - in tracebacks

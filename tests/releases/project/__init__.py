@@ -1,4 +1,4 @@
-"""A project that runs on every release."""
+"""A project that runs on this release and the previous one."""
 
 import os
 

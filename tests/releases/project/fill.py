@@ -9,12 +9,10 @@ import os
 import signal
 import socket
 import sys
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
 import django
-from django.apps import apps
 from django.conf import settings
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 from django.core.management import call_command
@@ -48,11 +46,10 @@ def run_tasks():
     call = {"args": [], "kwargs": {}}
     options = {"content_type": TASK, "subject": "removed.task", "max_delivery_count": 1}
     unknown = enqueue("default", call, message_id="unknown", **options)
-    if hasattr(unknown, "limit_key"):  # from format 3 on, workers first postpone an unknown task
-        with connection.cursor() as cursor:
-            cursor.execute(
-                "UPDATE mqlite_messages SET uncounted_retries = 99 WHERE id = %s", [unknown.pk]
-            )
+    with connection.cursor() as cursor:  # workers first postpone an unknown task
+        cursor.execute(
+            "UPDATE mqlite_messages SET uncounted_retries = 99 WHERE id = %s", [unknown.pk]
+        )
     enqueue("once", {"order": 1}, correlation_id="gone")
     enqueue("once", {"order": 2}, correlation_id="gone with id", message_id="order-2")
     call_command("runworker", "--burst", "--threads=1", "--queues=default,once")
@@ -99,14 +96,11 @@ def fill_queues_and_topics():
     enqueue("paused", None)
     Subscription.objects.subscribe("orders", "everything")
     Subscription.objects.subscribe("orders", "paid", filter='subject == "order.paid"')
-    with suppress(ValueError):  # only format 1 accepts map() and a loop in a loop
-        nested = 'property_keys.map(k, "" + k).exists(k, subject_parts.exists(p, p == k))'
-        Subscription.objects.subscribe("orders", "tagged", filter=nested)
     publish("orders", 1, subject="order.paid")
     enqueue("once", {"order": 3}, correlation_id="waiting")
 
 
-def fill_format_2():
+def fill_keys_and_limits():
     models.AccessKey.objects.create_key("partner", send=["jobs"])
     models.Schedule.objects.pause("hourly")
     Queue.objects.create_queue("limited", max_in_flight=2, rate="100/min")
@@ -217,33 +211,62 @@ def fill_doubt_and_alert():
 
 
 class BusyMailbox:
-    """A handler of aiosmtpd that accepts every recipient but Zoe."""
+    """A handler of aiosmtpd that accepts every recipient but Zoe and those of another domain."""
 
     async def handle_RCPT(self, server, session, envelope, address, options):  # noqa: N802
         if address.startswith("zoe@"):
             return "450 4.2.1 The mailbox is busy"
+        if not address.endswith("@example.com"):
+            return "550 5.7.1 Relaying denied"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
 
-def fill_remaining_recipients():
-    """Leave the record of a mail that was sent to Ann, and its copy for Zoe, which is retrying."""
+def send_by_smtp(queue, *mails):
+    """Enqueue the mails, and let a worker try to send them to a BusyMailbox."""
     from aiosmtpd.controller import Controller  # noqa: PLC0415
 
     from django_mqlite.mail import EmailBackend  # noqa: PLC0415
 
-    news = EmailMessage(
-        "News", "Plain ✓", "shop@example.com", ["ann@example.com", "zoe@example.com"]
-    )
-    EmailBackend(mqlite_queue="mqlite-mail-news").send_messages([news])
+    EmailBackend(mqlite_queue=queue).send_messages(mails)
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     server = Controller(BusyMailbox(), hostname="127.0.0.1", port=port)
     server.start()
     smtp = settings.MQLITE | {"MAIL_BACKEND": "django.core.mail.backends.smtp.EmailBackend"}
     with override_settings(MQLITE=smtp, EMAIL_HOST="127.0.0.1", EMAIL_PORT=port):
-        call_command("runworker", "--burst", "--queues=mqlite-mail-news")
+        call_command("runworker", "--burst", "--threads=1", f"--queues={queue}")
     server.stop()
+
+
+def fill_remaining_recipients():
+    """Leave the record of a mail that was sent to Ann, and its copy for Zoe, which is retrying."""
+    to = ["ann@example.com", "zoe@example.com"]
+    send_by_smtp("mqlite-mail-news", EmailMessage("News", "Plain ✓", "shop@example.com", to))
+
+
+def fill_kept_mail():
+    """Leave two mails that were refused, and kept because the account may be at fault."""
+    to = ["ann@example.org", "bob@example.org"]
+    mails = [EmailMessage("Kept", "Plain", "shop@example.com", [address]) for address in to]
+    send_by_smtp("mqlite-mail-kept", *mails)
+
+
+def fill_run_without_compensation():
+    """Leave a run with `compensates=False` that waits for the second of two children."""
+    from tests.releases.project.flows import read  # noqa: PLC0415
+
+    read.using(queue_name="pages", message_id="reading").enqueue()
+    call_command("runworker", "--burst", "--threads=1", "--queues=pages")
+
+
+def fill_schedule_and_attempt():
+    """Leave a paused schedule with a limit of attempts, and a deleted message with a limit key."""
+    models.Schedule.objects.create_schedule("digest", every=60, queue="ticks", max_delivery_count=3)
+    models.Schedule.objects.pause("digest")
+    Queue.objects.create_queue("taken", fair=True)
+    enqueue("taken", "taken", limit_key="a")
+    Message.objects.claim_and_delete("taken", attempt_id="taken")
 
 
 def fill_pickle_and_key():
@@ -277,22 +300,19 @@ with FakeClock():
     fill_states()
     fill_lines()
     fill_queues_and_topics()
-    if hasattr(models.AccessKey.objects, "create_key"):
-        fill_format_2()
-    if apps.is_installed("django_mqlite.workflows"):
-        fill_limit_keys()
-        fill_optional_apps()
-    if "MQLITE_TEST_FORMAT_4" in os.environ:
-        fill_mail()
-        fill_restart_and_chain()
-        fill_renamed_task()
-    if "MQLITE_TEST_VERSION_0_6" in os.environ:
-        fill_pickle_and_key()
-    if "MQLITE_TEST_VERSION_0_7" in os.environ:
-        fill_call_without_timeout()
-    if "MQLITE_TEST_FORMAT_5" in os.environ:
-        fill_doubt_and_alert()
-        fill_remaining_recipients()
-        fill_hold()  # last, because any later worker would end the hold
+    fill_keys_and_limits()
+    fill_limit_keys()
+    fill_optional_apps()
+    fill_mail()
+    fill_restart_and_chain()
+    fill_renamed_task()
+    fill_pickle_and_key()
+    fill_call_without_timeout()
+    fill_run_without_compensation()
+    fill_schedule_and_attempt()
+    fill_doubt_and_alert()
+    fill_remaining_recipients()
+    fill_kept_mail()
+    fill_hold()  # last, because any later worker would end the hold
     last = enqueue("jobs", "the highest id, which must not be given out again", delay=60)
     assert Message.objects.cancel(last.pk)

@@ -1,6 +1,7 @@
 """The workflows of a later version of the project. Each step prints its name."""
 
 import sys
+from datetime import UTC, datetime
 
 from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, Cancelled, workflow
@@ -32,6 +33,15 @@ def order(flow, name, ending):
 @workflow
 def add_all(flow, count):
     return [value["sum"] for value in flow.gather("add", [Call(add, n, 1) for n in range(count)])]
+
+
+@workflow(compensates=False)
+def read(flow):
+    """Wait for two children, of which only the first is due at once."""
+    first = add.using(queue_name="pages")
+    later = first.using(run_after=datetime(2026, 1, 1, 1, tzinfo=UTC))
+    flow.step("open", note, "open")
+    return flow.gather("pages", [Call(first, 1, 2), Call(later, 3, 4)])
 
 
 @workflow

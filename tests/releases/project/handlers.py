@@ -1,9 +1,9 @@
 """Print the id of each delivered message."""
 
 import os
-from contextlib import suppress
 
 from django_mqlite import handler
+from django_mqlite.worker.upkeep.late_leases import START_GRACE
 
 QUEUES = ("jobs", "groups", "strict", "once", "paused", "everything", "paid", "tagged", "limited")
 QUEUES += ("customers",)
@@ -18,7 +18,4 @@ for queue in QUEUES:
 
 
 # The workers that hold a dump's leases are gone, so the reaper need not wait for them.
-with suppress(ImportError):  # early releases lack the module
-    from django_mqlite.worker.upkeep.late_leases import START_GRACE
-
-    START_GRACE.update(sqlite=0.5, postgresql=0.5)
+START_GRACE.update(sqlite=0.5, postgresql=0.5)

@@ -1,4 +1,4 @@
-"""Enqueue into a few groups, with the code of any release."""
+"""Enqueue into a few groups, with the code of either release."""
 
 import sys
 import time

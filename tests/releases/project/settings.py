@@ -21,10 +21,9 @@ MQLITE = {
         "strict": {"ordering_mode": "strict_fifo"},
         "once": {"dedup_window": 3_600},
         "ticks": {},
-    }
+    },
+    "SCHEDULES": {"hourly": {"every": 3_600, "queue": "ticks"}},
 }
-if find_spec("django_mqlite.schedules"):  # not in format 1
-    MQLITE["SCHEDULES"] = {"hourly": {"every": 3_600, "queue": "ticks"}}
 if "MQLITE_TEST_SCHEDULES" in os.environ:  # a later version of the project
     MQLITE["SCHEDULES"] = json.loads(os.environ["MQLITE_TEST_SCHEDULES"])
 if "MQLITE_TEST_WORKFLOWS" in os.environ:  # before the core, because the order must not matter
@@ -43,5 +42,8 @@ if "MQLITE_TEST_VERSION_0_6" in os.environ:
     MQLITE["FOLLOW_ACCEPT_CONTENT"] = True
     MQLITE["QUEUES"]["reports"] = {"dedup_window": 3_600}
     MQLITE["TASK_MODULES"] += ["tests.releases.project.reports"]
+if "MQLITE_TEST_VERSION_0_8" in os.environ:
+    MQLITE["QUEUES"]["pages"] = {"dedup_window": 3_600}
+    MQLITE["QUEUES"]["mqlite-mail-kept"] = {}
 if "MQLITE_TEST_HEALTH_MAX_AGE" in os.environ:
     MQLITE["HEALTH_MAX_AGE"] = int(os.environ["MQLITE_TEST_HEALTH_MAX_AGE"])
