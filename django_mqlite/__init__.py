@@ -31,7 +31,6 @@ from .exceptions import (
     UniqueKeyTaken,
 )
 from .message import Draft
-from .utils import deprecation
 
 if typing.TYPE_CHECKING:
     from .handlers import handler
@@ -56,9 +55,6 @@ else:
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})
 
-
-clock = deprecation.former_module("django_mqlite.clock")
-drafts = deprecation.former_module("django_mqlite.drafts")
 
 __version__ = "0.9.0"
 

@@ -29,7 +29,7 @@ from .utils.validation import (
     integer_from_text,
     is_dotted_path,
     suggestion,
-    suggestion_sentence,
+    unknown_options,
 )
 
 
@@ -117,13 +117,6 @@ TASK_OPTIONS = ("RESULT_TTL", "TIMEOUT", *TASK_FLAGS)
 """The OPTIONS of the tasks backend."""
 
 
-BROKER_PREFIXES = ("dlq_", "dead_letter_", "max_delivery_")
-"""The beginnings of the options that have another name in the words of tasks."""
-
-Given = dict[str, tuple[str, object]]
-"""The name and the value of the first option that has set each attribute or column."""
-
-
 @cache
 def get_settings() -> Settings:
     """Return the MQLITE setting; raise InvalidSettings, with all mistakes, if it is not valid."""
@@ -135,14 +128,12 @@ def get_settings() -> Settings:
         if name in raw
     ]
     others = [name for name in raw if name not in TASK_OPTIONS]
-    mistakes = Mistakes([*misplaced, *_unknown_options(others, SETTING_OPTIONS, "MQLITE")])
+    mistakes = Mistakes([*misplaced, *unknown_options(others, SETTING_OPTIONS, "MQLITE")])
     values: dict[str, Any] = {}
-    given: Given = {}
     for name, (attribute, read) in SETTING_OPTIONS.items():
         if name in raw:
             with mistakes.collected():
                 values[attribute] = read(raw[name], f"MQLITE[{name!r}]")
-                _check_synonym(given, attribute, name, values[attribute], "MQLITE")
     mistakes.raise_any()
     values["queues"], values["health_queue_ages"] = values.get("queues", ({}, {}))
     if "health_max_age_ms" in values:
@@ -150,16 +141,6 @@ def get_settings() -> Settings:
     if "max_body_bytes" in values:
         values["max_celery_bytes"] = values["max_body_bytes"]
     return Settings(**values)
-
-
-def _check_synonym(given: Given, target: str, name: str, value: object, where: str) -> None:
-    """Record an option; raise ImproperlyConfigured if its other name has another value."""
-    first_name, first_value = given.setdefault(target, (name, value))
-    if first_name != name and first_value != value:
-        raise ImproperlyConfigured(
-            f"{where} has different values for {' and '.join(sorted((first_name, name)))}, "
-            "which are two names of one option: keep only one."
-        )
 
 
 def _queues(raw: Any, where: str) -> tuple[dict[str, QueueConfig], dict[str, int]]:
@@ -181,8 +162,7 @@ def declared_config(name: str, options: Any, where: str) -> QueueConfig:
     """Return the configuration that `migrate` stores."""
     if is_mail_queue(name) and isinstance(options, Mapping):
         # Retry for about three days, and use no more connections than Exchange Online allows.
-        attempts = "max_delivery_count" if "max_delivery_count" in options else "max_attempts"
-        options = {attempts: 100, "backoff_base": 10, "max_in_flight": 3, **options}
+        options = {"max_attempts": 100, "backoff_base": 10, "max_in_flight": 3, **options}
     return queue_config(options, where)
 
 
@@ -318,27 +298,14 @@ def check_consistent(config: QueueConfig, where: str) -> None:
 def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Return the columns that `options` set; raise ImproperlyConfigured for an invalid option."""
     _check_names(options, options, where)
-    mistakes = Mistakes(_unknown_options(options, QUEUE_OPTIONS, where))
-    given: Given = {}
+    mistakes = Mistakes(unknown_options(options, QUEUE_OPTIONS, where))
+    columns: dict[str, Any] = {}
     for name in options:
         if name in QUEUE_OPTIONS:
             with mistakes.collected():
-                read = QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
-                for column, value in read.items():
-                    _check_synonym(given, column, name, value, where)
+                columns |= QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
     mistakes.raise_any()
-    return {column: value for column, (_name, value) in given.items()}
-
-
-def _unknown_options(names: Iterable[str], known: Iterable[str], where: str) -> list[str]:
-    """Return an error for each unknown name. A list of all options has each under one name."""
-    listed = [name for name in known if not name.lower().startswith(BROKER_PREFIXES)]
-    return [
-        f"{where} has no option {safe_repr(name)}"
-        f"{suggestion(name, known if suggestion_sentence(name, known) else listed)}"
-        for name in names
-        if name not in known
-    ]
+    return columns
 
 
 def _check_names(raw: object, known: Iterable[str], where: str) -> None:
@@ -431,20 +398,15 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "ordering_mode": _column("ordering_mode", _ordering_mode),
     "lock_duration": _column("lock_duration_ms", _duration(1)),
     "max_attempts": _column("max_delivery_count", _count),
-    "max_delivery_count": _column("max_delivery_count", _count),
     "backoff_base": _column("backoff_base_ms", _duration(0)),
     "backoff_max": _column("backoff_max_ms", _duration(0)),
     "default_ttl": _column("default_ttl_ms", _duration(0)),
     "fail_on_expire": _column("dead_letter_on_expire", read_flag),
-    "dead_letter_on_expire": _column("dead_letter_on_expire", read_flag),
     "dedup_window": _column("dedup_window_ms", _duration(0)),
     "retain_completed": _column("retain_completed_ms", _duration(0)),
     "failed_max_age": _column("dlq_max_age_ms", _bound(_duration(1))),
     "failed_max_count": _column("dlq_max_count", _bound(_count)),
     "failed_max_bytes": _column("dlq_max_bytes", _bound(_count)),
-    "dlq_max_age": _column("dlq_max_age_ms", _bound(_duration(1))),
-    "dlq_max_count": _column("dlq_max_count", _bound(_count)),
-    "dlq_max_bytes": _column("dlq_max_bytes", _bound(_count)),
     "max_in_flight": _column("max_in_flight", _max_in_flight),
     "rate": partial(_rate, "rate"),
     "max_in_flight_per_key": _column("max_in_flight_per_key", _max_in_flight),
@@ -524,9 +486,6 @@ SETTING_OPTIONS: dict[str, tuple[str, Callable[[Any, str], Any]]] = {
     "FAILED_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
     "FAILED_MAX_COUNT": ("dlq_max_count", _bound(_count)),
     "FAILED_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
-    "DLQ_MAX_AGE": ("dlq_max_age_ms", _bound(_duration(1))),
-    "DLQ_MAX_COUNT": ("dlq_max_count", _bound(_count)),
-    "DLQ_MAX_BYTES": ("dlq_max_bytes", _bound(_count)),
     "REFUSE_COPIES": ("refuse_copies", read_flag),
     "FOLLOW_ACCEPT_CONTENT": ("follow_accept_content", read_flag),
     "WORKERS_PER_DATABASE": ("workers_per_database", read_flag),

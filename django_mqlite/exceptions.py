@@ -6,7 +6,6 @@ from datetime import timedelta
 from typing import Any, Literal
 
 from .timing import milliseconds
-from .utils.deprecation import renamed_argument, warn
 from .utils.foreign_code import safe_repr
 from .utils.validation import suggestion_sentence
 
@@ -229,7 +228,6 @@ class LockLost(MqliteError):
     Nothing was written. Another worker has the message, or will soon: do not retry.
     """
 
-    @renamed_argument("message_id", "id")
     def __init__(self, queue: str, id: int | None, verb: LeaseOperation) -> None:
         self.queue = queue
         self.id = id
@@ -238,12 +236,6 @@ class LockLost(MqliteError):
             f"Cannot {verb} #{id} of queue {queue!r}: this attempt has ended. Another worker may "
             "have taken over."
         )
-
-    @property
-    def message_id(self) -> int | None:
-        """A deprecated spelling of `id`."""
-        warn("LockLost.message_id", "LockLost.id")
-        return self.id
 
 
 class MessageReferenced(MqliteError):

@@ -5,14 +5,12 @@ None), `using` (the database alias), `subject`, `result_id` (None unless the mes
 `worker` (the worker that held the lease, or None). `sender` is the message's class.
 """
 
-import warnings
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.dispatch import Signal
-from django.utils.module_loading import import_string
 
 from .extensions.base import FailedTask
 from .extensions.tasks import extension_for
@@ -58,18 +56,6 @@ problem_began = Signal()
 
 problem_ended = Signal()
 """A problem has ended. Sent once by one worker, with the same arguments as when it began."""
-
-
-def connect_logging() -> None:
-    """Connect the receivers that log failures. Deprecated, because this happens at startup."""
-    warnings.warn(
-        "django_mqlite.signals.connect_logging() is deprecated: remove the call. "
-        "django-mqlite connects its log receivers at startup.",
-        DeprecationWarning,
-        stacklevel=2,
-    )
-    # The receivers' module imports this one, so an import at the top would be circular.
-    import_string("django_mqlite.queue.delivery.failure_logs.connect_logging")()
 
 
 def send_after_commit(

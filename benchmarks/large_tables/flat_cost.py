@@ -33,7 +33,7 @@ UPDATE mqlite_messages SET state = 'locked', locked_until = %(far)s, lock_token 
 
 def run() -> list[dict[str, object]]:
     Queue.objects.create_queue("flat", backoff_base=0, retain_completed=100_000_000)
-    Queue.objects.create_queue("due", max_delivery_count=1_000_000)
+    Queue.objects.create_queue("due", max_attempts=1_000_000)
     figures: list[Figure] = []
     fill(OTHERS, active=False)
     filled = 0

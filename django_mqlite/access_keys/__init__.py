@@ -1,1 +1,5 @@
 """The access keys of the HTTP broker."""
+
+from .keys import NewKey
+
+__all__ = ["NewKey"]

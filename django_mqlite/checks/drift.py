@@ -20,7 +20,7 @@ from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
 from ..utils.first_use import LazyModule
 from ..utils.formatting import format_exact_duration, format_ticks
-from ..utils.validation import suggestion
+from ..utils.validation import OPTION_NAMES, suggestion
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode
@@ -235,8 +235,7 @@ def _differences(stored: QueueConfig, config: QueueConfig) -> list[str]:
     """Return a text for each option that differs, with the value of the database first."""
     before, after = _options(stored), _options(config)
     return [
-        f"{name.replace('dlq_', 'failed_').replace('dead_letter_', 'fail_')} "
-        f"is {before[name]} instead of {after[name]}"
+        f"{OPTION_NAMES.get(name, name)} is {before[name]} instead of {after[name]}"
         for name in before
         if before[name] != after[name]
     ]

@@ -12,7 +12,6 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..exceptions import NothingHasRun
 from ..timing import Duration, milliseconds
-from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from .discovery import broken_modules
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, retry_policy
@@ -106,7 +105,6 @@ def check_has_run(returned: object) -> None:
 _handlers: dict[str, Handler] = {}
 
 
-@renamed_argument("max_runtime", "timeout")
 def handler(
     queue: str,
     *,

@@ -54,8 +54,8 @@ class MessageOptions(TypedDict, total=False):
     """The time to live from the delivery time; limited by the queue's."""
     priority: int
     """Higher priorities go first. Not allowed with `group_id` or in a `strict_fifo` queue."""
-    max_delivery_count: int | None
-    """The delivery limit; the queue's by default."""
+    max_attempts: int | None
+    """The number of deliveries before it becomes a dead letter; the queue's by default."""
     message_id: str | None
     """Your own id for the message, which is also the deduplication key."""
     unique_key: str | None
@@ -172,7 +172,7 @@ _CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
     "debounce_max": ("debounce_max_ms", partial(milliseconds, minimum=1)),
     "ttl": ("ttl_ms", partial(milliseconds, minimum=1)),
     "priority": ("priority", partial(checked_integer, minimum=-MAX_INTEGER)),
-    "max_delivery_count": ("max_delivery_count", checked_integer),
+    "max_attempts": ("max_delivery_count", checked_integer),
     "properties": ("properties", _properties),
 }
 """The field and the validation of each option that is not a string."""

@@ -66,7 +66,7 @@ class ScheduleOptions(TypedDict, total=False):
     """As in enqueue(); not for a task."""
     ttl: Duration | None
     """As in enqueue(); not for a task."""
-    max_delivery_count: int | None
+    max_attempts: int | None
     """As in enqueue(); not for a task."""
     correlation_id: str | None
     """As in enqueue(); not for a task."""
@@ -82,11 +82,11 @@ class ScheduleOptions(TypedDict, total=False):
     """"skip" enqueues nothing while the previous message is unfinished; the default is "allow"."""
 
 
-INTEGER_OPTIONS = ("priority", "max_delivery_count")
+INTEGER_OPTIONS = ("priority", "max_attempts")
 CALL_OPTIONS = ("priority", "limit_key")
 TASK_OPTIONS = ("task", "args", "kwargs", "queue", *CALL_OPTIONS)
 MESSAGE_OPTIONS = (
-    "queue", "data", "priority", "group_id", "subject", "ttl", "max_delivery_count",
+    "queue", "data", "priority", "group_id", "subject", "ttl", "max_attempts",
     "correlation_id", "reply_to", "content_type", "properties", "limit_key",
 )  # fmt: skip
 

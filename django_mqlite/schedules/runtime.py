@@ -44,8 +44,10 @@ REPLACED = {"cron": ("every", "phase"), "every": ("cron", "timezone")}
 """The stored options that a new option replaces."""
 
 CONTEXT = "middleware_context"
-"""The stored option that holds the context. Version 0.2.0 refuses to tick with an unknown option,
-whereas it would silently drop any other part of the entry."""
+"""The stored option that holds the context."""
+
+STORED_ATTEMPTS = "max_delivery_count"
+"""The stored name of the option `max_attempts`."""
 
 KnownTasks = Callable[[], Mapping[str, KnownTask]]
 
@@ -93,7 +95,12 @@ def read_entry(name: str, text: str) -> Entry | None:
             context = SavedContext(properties, key_suffix)
         case _:
             return None
+    options = _renamed(options, STORED_ATTEMPTS, "max_attempts")
     return Entry(name=name, options=options, record=record, context=context, due=due)
+
+
+def _renamed(options: Mapping[str, Any], old: str, new: str) -> dict[str, Any]:
+    return {new if name == old else name: value for name, value in options.items()}
 
 
 def store_entry(
@@ -106,7 +113,9 @@ def store_entry(
     """
     store, name, record = schedules_store(connection), entry.name, entry.record
     due = 0 if record.paused or due is None or due > LAST_VISIBLE_AT else due
-    options = {**entry.options, CONTEXT: entry.context} if entry.context else entry.options
+    options = _renamed(entry.options, "max_attempts", STORED_ATTEMPTS)
+    if entry.context:
+        options[CONTEXT] = entry.context
     text = json.dumps({"options": options, "record": asdict(record), "due": due})
     if entry.has_index_rows:
         store.delete_index_rows(name, due=entry.due)

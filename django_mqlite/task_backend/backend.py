@@ -33,7 +33,7 @@ from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.local_time import aware_time
 from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
 from ..utils.validation import checked_text, suggestion_sentence
-from .calls import Call, Draft
+from .calls import Draft
 from .checks import check_backend, check_installed
 from .codec import encoded_call
 from .compat import (
@@ -300,7 +300,7 @@ class MqliteBackend(BaseTaskBackend):
             priority=int(task.priority),
             group_id=options.group_id,
             message_id=options.message_id,
-            max_delivery_count=options.max_attempts,
+            max_attempts=options.max_attempts,
             ttl=options.ttl,
             unique_key=task.module_path if options.debounce else None,  # each call replaces it
             debounce=options.debounce,
@@ -472,10 +472,10 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
         )
 
 
-def _checked_drafts(drafts: Iterable[Draft | Call]) -> list[Draft | Call]:
+def _checked_drafts(drafts: Iterable[Draft]) -> list[Draft]:
     drafts = list(drafts)
     for draft in drafts:
-        if not (isinstance(draft, Draft) or (isinstance(draft, Call) and draft.task is None)):
+        if not isinstance(draft, Draft):
             raise TypeError(
                 "enqueue_many() of a task takes objects of django_mqlite.task_backend.Draft, "
                 f"not {safe_repr(draft)}"

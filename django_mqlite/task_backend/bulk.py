@@ -163,7 +163,7 @@ def _backends_of(calls: Sequence[Call]) -> dict[str, MqliteBackend]:
 
 
 def checked_calls(calls: object, caller: str) -> list[Call]:
-    """Return the calls as a list. Raises TypeError unless each is a Call with a task."""
+    """Return the calls as a list. Raises TypeError unless each is a Call."""
     if not isinstance(calls, Iterable):
         raise TypeError(f"{caller} takes a list of Call objects, not {safe_repr(calls)}")
     checked = list(calls)
@@ -177,6 +177,4 @@ def checked_calls(calls: object, caller: str) -> list[Call]:
             raise TypeError(
                 f"{caller} takes objects of django_mqlite.task_backend.Call, not {safe_repr(call)}"
             )
-        if call.task is None:
-            raise TypeError(f"{caller} needs the task of each call: write Call(task, …).")
     return checked

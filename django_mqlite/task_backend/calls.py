@@ -4,7 +4,6 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypedDict
 
 from ..timing import Duration
-from ..utils.deprecation import warn
 from ..utils.foreign_code import safe_repr
 from .compat import P, R_co, Task
 
@@ -55,10 +54,7 @@ class Draft:
 
 
 class Call(Generic[R_co]):
-    """A task and the arguments of one call, for enqueue_tasks(): `Call(task, *args, **kwargs)`.
-
-    Without a task, it is a deprecated spelling of Draft.
-    """
+    """A task and the arguments of one call, for enqueue_tasks(): `Call(task, *args, **kwargs)`."""
 
     task: Any
     args: tuple[Any, ...]
@@ -72,14 +68,9 @@ class Call(Generic[R_co]):
 
     else:
 
-        def __init__(self, /, *args: Any, **kwargs: Any) -> None:
-            first = args[0] if args else None
-            self.task = None
-            if isinstance(first, Task):
-                self.task, args = first, args[1:]
-            elif callable(first):  # a function without @task, which cannot be an argument either
-                raise TypeError(f"Call() takes a task and its arguments, not {safe_repr(first)}")
-            else:
-                warn("Call() without a task", "django_mqlite.task_backend.Draft()")
+        def __init__(self, task: Any, /, *args: Any, **kwargs: Any) -> None:
+            if not isinstance(task, Task):
+                raise TypeError(f"Call() takes a task and its arguments, not {safe_repr(task)}")
+            self.task = task
             self.args = args
             self.kwargs = kwargs

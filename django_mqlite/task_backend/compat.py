@@ -16,14 +16,12 @@ from django.dispatch import Signal
 
 from ..exceptions import MqliteError, Reject
 from ..logs import is_logged
-from ..utils.deprecation import renamed_argument
 from ..utils.extras import describe_extra
 
 
 class UnknownTask(MqliteError):
     """The message refers to a task that this version of the code does not have."""
 
-    @renamed_argument("why", "cause")
     def __init__(self, path: str, cause: str) -> None:
         self.path = path
         self.cause = cause
@@ -33,7 +31,6 @@ class UnknownTask(MqliteError):
 class ReturnValueRefused(Reject, TypeError):
     """The task succeeded but its return value cannot be stored. The task is not run again."""
 
-    @renamed_argument("why", "cause")
     def __init__(self, cause: str) -> None:
         Reject.__init__(self, "ReturnValueRefused", cause)
 

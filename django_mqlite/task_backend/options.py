@@ -14,7 +14,6 @@ from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff, retry_policy
 from ..message.former_names import register_former_paths
 from ..timing import Duration, milliseconds, moment
-from ..utils.deprecation import renamed_argument
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text
@@ -254,7 +253,6 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
             raise TaskResultMismatch(f"Task does not match (received {result.task.module_path!r})")
         return result
 
-    @renamed_argument("calls", "drafts")
     def enqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
         """Enqueue one call per Draft, atomically in one statement, and return the TaskResults.
 
@@ -265,7 +263,6 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
             return backend.enqueue_many(self, drafts)  # type: ignore[no-any-return]
         return [backend.enqueue(self, draft.args, draft.kwargs) for draft in drafts]
 
-    @renamed_argument("calls", "drafts")
     async def aenqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
         """Call enqueue_many() from async code."""
         return await sync_to_async(self.enqueue_many, thread_sensitive=True)(drafts)

@@ -187,9 +187,9 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 
     def _is_same_call(self, current: "MqliteTaskResult") -> bool:
         """Return False for a call that was enqueued in another queue with the same message_id."""
-        own = getattr(self, "_first_queue", None)  # a result that 0.2.0 pickled lacks it
+        own = self._first_queue or self.task.queue_name
         is_same_queue = current.task.queue_name == self.task.queue_name
-        return is_same_queue or current._first_queue in (None, own or self.task.queue_name)  # noqa: SLF001
+        return is_same_queue or current._first_queue in (None, own)  # noqa: SLF001
 
     def _copy(self, current: "MqliteTaskResult") -> None:
         """Update this result, including the arguments, which a debounced repeat replaces."""
@@ -235,11 +235,6 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     def should_stop(self) -> bool:
         """True once the worker knows that the result of this attempt will be ignored."""
         return self.message.delivery.reveal_loss()
-
-    @property
-    def lease_lost(self) -> bool:
-        """Another name for `should_stop`."""
-        return self.should_stop
 
     @property
     def batch(self) -> BatchLike | Any:

@@ -86,7 +86,7 @@ CONTEXT_ATTRIBUTES = _by_name(
         "max_retries max_attempts": "use context.is_last_attempt",
         "retry": RETRY,
         "update_state": "use context.set_progress(fraction, text)",
-        "is_aborted should_abort": "use context.should_stop",
+        "is_aborted should_abort lease_lost": "use context.should_stop",
     }
 )
 

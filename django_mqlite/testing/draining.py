@@ -38,9 +38,6 @@ class TooManyAttempts(AssertionError):
     """drain() reached its limit, perhaps because tasks keep enqueueing tasks."""
 
 
-TooManyDeliveries = TooManyAttempts
-
-
 def drain(
     *queues: str,
     retries: bool = True,

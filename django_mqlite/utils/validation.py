@@ -15,6 +15,15 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 QUEUE_NAME = re.compile(r"(?!.{129})[A-Za-z0-9](?:[A-Za-z0-9._-]|:(?=[A-Za-z]))*")
 """A colon must precede a letter, because `--queues mail:2` gives the queue mail two threads."""
 
+OPTION_NAMES = {
+    "max_delivery_count": "max_attempts",
+    "dead_letter_on_expire": "fail_on_expire",
+    "dlq_max_age": "failed_max_age",
+    "dlq_max_count": "failed_max_count",
+    "dlq_max_bytes": "failed_max_bytes",
+}
+"""The option for each of mqlite's names, which the columns and the HTTP protocol have."""
+
 
 def checked_text(
     value: object, name: str, *, min_length: int = 1, max_length: int = MAX_TEXT
@@ -167,9 +176,11 @@ def suggestion_sentence(name: object, known: Iterable[str]) -> str:
 
 
 def _similar(name: object, known: Iterable[str]) -> str | None:
-    """Return the most similar name, whatever its case."""
-    by_lower = {str(option).lower(): option for option in known}
-    similar = get_close_matches(str(name).lower(), list(by_lower), n=1)
+    """Return the option for a column's name, or else the most similar name, whatever its case."""
+    by_lower, lower = {str(option).lower(): option for option in known}, str(name).lower()
+    if (option := OPTION_NAMES.get(lower)) in by_lower:
+        return by_lower[option]
+    similar = get_close_matches(lower, list(by_lower), n=1)
     return by_lower[similar[0]] if similar else None
 
 

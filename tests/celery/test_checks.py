@@ -95,9 +95,9 @@ def test_project_that_needs_no_change_gets_notes_only_for_deployment(project):
 @pytest.mark.parametrize(
     "change",
     [
-        {"MQLITE": {"DLQ_MAX_AGE": "30d"}},
-        {"MQLITE": {"DLQ_MAX_COUNT": 100}},
-        {"MQLITE": {"QUEUES": {"celery": {"dlq_max_age": "1d"}}}},
+        {"MQLITE": {"FAILED_MAX_AGE": "30d"}},
+        {"MQLITE": {"FAILED_MAX_COUNT": 100}},
+        {"MQLITE": {"QUEUES": {"celery": {"failed_max_age": "1d"}}}},
         {"SILENCED_SYSTEM_CHECKS": ["mqlite.I004"]},
     ],
 )

@@ -73,7 +73,7 @@ def release(message, clock):
 
 
 def reach_delivery_limit(message, clock):
-    Queue.objects.create_queue(message.queue, max_delivery_count=1)
+    Queue.objects.create_queue(message.queue, max_attempts=1)
     lose_lease(message, clock)
 
 
@@ -87,7 +87,7 @@ def purge_before_the_sweep(message, clock):
 
 
 def expire(message, clock, *, is_kept=False):
-    Queue.objects.create_queue(message.queue, dead_letter_on_expire=is_kept)
+    Queue.objects.create_queue(message.queue, fail_on_expire=is_kept)
     clock.advance(HOUR + 1)
 
 

@@ -83,7 +83,7 @@ def prepare(database):
             name,
             lock_duration=LEASE,
             backoff_base=0,
-            max_delivery_count=1_000_000,
+            max_attempts=1_000_000,
             max_in_flight=limits.max_in_flight or None,
             rate=limits.rate,
         )

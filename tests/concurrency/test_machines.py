@@ -102,7 +102,7 @@ def test_eight_killed_workers_on_two_machines_keep_the_contract(database, kills)
     def start(index):
         return start_on(database, list(CLOCK_ERRORS)[index % 2], "--queues=atomic", "--threads=2")
 
-    database.queue("atomic", lock_duration=2, backoff_base=0, max_delivery_count=1_000)
+    database.queue("atomic", lock_duration=2, backoff_base=0, max_attempts=1_000)
     database.rows(RECORD_LEASES)
     workers = [start(index) for index in range(PROCESSES)]
     wait_until(lambda: are_ready(workers), "the workers", seconds=LONG)

@@ -42,7 +42,7 @@ class Simulation:
     def __init__(self, database, schedules, start: datetime, *, processes: int) -> None:
         self.database = database
         # A lease outlasts the clock of the test, because nothing renews it that fast.
-        database.queue("jobs", lock_duration=timedelta(days=100), max_delivery_count=1_000_000)
+        database.queue("jobs", lock_duration=timedelta(days=100), max_attempts=1_000_000)
         database.rows("CREATE TABLE enqueued (properties TEXT)")
         database.rows(RECORD_MESSAGES)
         self.clock_file = database.beside / "clock"

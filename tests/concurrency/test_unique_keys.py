@@ -16,7 +16,7 @@ UNFINISHED = """
 
 @pytest.mark.rule("13.3")
 def test_eight_writers_with_the_same_unique_keys_get_no_error(database):
-    database.queue("jobs", max_delivery_count=1_000_000)
+    database.queue("jobs", max_attempts=1_000_000)
 
     with ExitStack() as stack:
         writers = [

@@ -155,8 +155,8 @@ def brokers(database, tmp_path):
 @pytest.mark.parametrize("rounds", ROUNDS)
 def test_killed_brokers_lose_no_message_and_deliver_none_twice(database, brokers, rounds):
     chance = random.Random(rounds)
-    database.queue("web", lock_duration=LOCK_MS / 1000, dedup_window=3600, max_delivery_count=100)
-    database.queue("jobs", dedup_window=3600, max_delivery_count=100, backoff_base=0)
+    database.queue("web", lock_duration=LOCK_MS / 1000, dedup_window=3600, max_attempts=100)
+    database.queue("jobs", dedup_window=3600, max_attempts=100, backoff_base=0)
     for _ in range(2):
         database.start("--threads=2", "--queues=jobs", MQLITE_TEST_TIMEOUT="30")
     servers = [brokers(), brokers()]

@@ -34,7 +34,7 @@ def orders(database, rounds):
     with database.other_program() as other:
         other.execute("CREATE TABLE shop_order (id INTEGER PRIMARY KEY, message INTEGER NOT NULL)")
     for queue in ("jobs", "atomic"):
-        database.queue(queue, lock_duration=HOUR, max_delivery_count=rounds + 3, backoff_base=0)
+        database.queue(queue, lock_duration=HOUR, max_attempts=rounds + 3, backoff_base=0)
     return database
 
 

@@ -132,7 +132,7 @@ def cluster(network, tmp_path, monkeypatch, set_constants, django_db_blocker) ->
         with network.on(hosts.CLIENT):
             migrate = database.run("migrate", "--run-syncdb", "--verbosity=0")
         assert migrate.exit_code() == 0, migrate.output
-        database.queue("recorded", lock_duration=LEASE, backoff_base=0, max_delivery_count=1_000)
+        database.queue("recorded", lock_duration=LEASE, backoff_base=0, max_attempts=1_000)
         database.rows(AUDIT)
         workers = {}
         for host in hosts.WORKERS:

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.new_interpreter
 
 @pytest.mark.rule("10.2")
 def test_message_that_kills_its_workers_becomes_a_dead_letter(database):
-    database.queue("jobs", lock_duration=HOUR, max_delivery_count=3)
+    database.queue("jobs", lock_duration=HOUR, max_attempts=3)
     message = database.enqueue("jobs", {"kill": True})
 
     for _ in range(3):

@@ -66,7 +66,7 @@ def prepare(database):
         database.queue(
             name,
             lock_duration=LEASE,
-            max_delivery_count=1_000_000,
+            max_attempts=1_000_000,
             backoff_base=0,
             retain_completed=3_600,
             **options,

@@ -44,7 +44,7 @@ def shop(database, monkeypatch):
     """A database with the app. No lease expires: the workers release those of the killed ones."""
     monkeypatch.setattr(workers, "SETTINGS", "tests.workflows.worker_settings")
     call_command("migrate", "mqlite_workflows", database=workers.ALIAS, verbosity=0)
-    database.queue("default", lock_duration=HOUR, backoff_base=0, max_delivery_count=1_000)
+    database.queue("default", lock_duration=HOUR, backoff_base=0, max_attempts=1_000)
     database.rows(OBSERVER[connections[workers.ALIAS].vendor])
     with override_settings(DATABASE_ROUTERS=[workers.WorkerRouter()]):
         yield database

@@ -51,7 +51,7 @@ def test_crashing_messages_do_not_stop_the_supervisor(site, supervised):
 
 
 def test_repeated_crash_gets_the_backoff_of_the_queue(site, supervised):
-    site.database.queue("default", backoff_base=HOUR, max_delivery_count=3)
+    site.database.queue("default", backoff_base=HOUR, max_attempts=3)
     message = site.database.enqueue("default", ["poison", "crash"])
 
     site.start(*supervised)

@@ -218,7 +218,7 @@ def failing_task(make_queue, monkeypatch):
     def fail(message):
         raise KeyError("no such article")
 
-    make_queue("orders", max_delivery_count=3)
+    make_queue("orders", max_attempts=3)
     handler = Handler(queue="orders", function=fail)
     monkeypatch.setattr("django_mqlite.handlers._handlers", {"orders": handler})
     Message.objects.enqueue("orders", {"card": "XYZ" * 2})

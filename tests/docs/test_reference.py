@@ -153,11 +153,11 @@ def test_queue_defaults_are_those_in_the_reference():
 
     assert documented["ordering_mode"] == f'`"{default.ordering_mode}"`'
     assert documented["lock_duration"] == f"{default.lock_duration_ms // 1_000} s"
-    assert documented["max_delivery_count"] == str(default.max_delivery_count)
+    assert documented["max_attempts"] == str(default.max_delivery_count)
     backoff = f"{default.backoff_base_ms // 1_000} s, {default.backoff_max_ms // 3_600_000} h"
     assert documented["backoff_base"] == documented["backoff_max"] == backoff
     assert documented["default_ttl"] == str(default.default_ttl_ms)
-    assert documented["dead_letter_on_expire"] == str(default.dead_letter_on_expire)
+    assert documented["fail_on_expire"] == str(default.dead_letter_on_expire)
     assert documented["dedup_window"] == str(default.dedup_window_ms)
     assert documented["retain_completed"] == str(default.retain_completed_ms)
 

@@ -124,7 +124,7 @@ def test_example_keeps_the_options_of_other_examples(example):
 
 
 def test_replaced_setting_is_reported():
-    assert "/MQLITE/QUEUES/mail" in lost(QUICK_START, 'MQLITE = {"DLQ_MAX_AGE": 1}')
+    assert "/MQLITE/QUEUES/mail" in lost(QUICK_START, 'MQLITE = {"FAILED_MAX_AGE": 1}')
     assert len(EXAMPLES) > 25
 
 

@@ -1,16 +1,13 @@
 """The code on the pages for readers who come from Celery or use third-party apps."""
 
-import json
 import sys
 from types import ModuleType
 
 import pytest
 from celery import Celery
 from django.apps import apps
-from django.test import override_settings
 
 from django_mqlite.conf import get_settings
-from django_mqlite.task_backend import MqliteBackend
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.pages import blocks_of, mqlite_setting
@@ -39,25 +36,6 @@ def run(monkeypatch):
 
     module.task = task
     return run
-
-
-class LenientBackend(MqliteBackend):
-    """The workaround that the manual of earlier releases gave for Wagtail."""
-
-    def enqueue(self, task, args, kwargs):
-        args, kwargs = json.loads(json.dumps([args, kwargs]))
-        return super().enqueue(task, args, kwargs)
-
-
-def test_copied_workaround_for_wagtail_keeps_working(db, make_queue):
-    make_queue("default")
-
-    with override_settings(TASKS={"default": {"BACKEND": f"{__name__}.LenientBackend"}}):
-        result = delete_file.enqueue(STORAGE, path="a.png")
-        drain()
-        result.refresh()
-
-    assert result.return_value == [[STORAGE[0], [], {}], "a.png"]
 
 
 @pytest.mark.parametrize("name", ["TASK_MODULES", "EXCLUDE_MODULES"])

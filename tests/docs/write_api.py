@@ -55,9 +55,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.task_backend.results": {
         "MqliteTaskResult": "wait await_finished cancel discard restore_context",
-        "MqliteTaskContext": (
-            "set_progress scheduled_for is_last_attempt should_stop lease_lost batch"
-        ),
+        "MqliteTaskContext": ("set_progress scheduled_for is_last_attempt should_stop batch"),
     },
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel resume Call"),
@@ -103,7 +101,6 @@ PUBLIC: dict[str, dict[str, str]] = {
         "assert_enqueued": "",
         "FakeClock": "now now_ms advance",
         "TooManyAttempts": "",
-        "TooManyDeliveries": "",
     },
     "django_mqlite.types": {
         "State": "",
@@ -130,7 +127,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     "": {
         "django_mqlite.message.MessageOptions": "",
         "django_mqlite.schedules.ScheduleOptions": "",
-        "django_mqlite.verbs.access_keys.NewKey": "",
+        "django_mqlite.access_keys.NewKey": "",
         "django_mqlite.conf.sqlite_options": "",
         "django_mqlite.routers.MqliteRouter": "",
         "django_mqlite.routers.MqliteOnlyRouter": "",

@@ -219,7 +219,7 @@ def test_mail_whose_workers_keep_stopping_is_not_sent_a_fourth_time(server, cloc
 
 
 def test_errors_keep_their_class_so_that_one_kind_can_be_redriven(server):
-    Queue.objects.configure(MAIL_QUEUE, max_delivery_count=1)
+    Queue.objects.configure(MAIL_QUEUE, max_attempts=1)
     server.replies = {"AUTH": ["535 Invalid"], BOB: ["550 Unknown"], "DATA": ["550 Spam"]}
     for address in ALL:
         send(address)

@@ -22,8 +22,8 @@ WANTS = {
     "odd-broken": lambda new: False,  # no message has properties: a filter that fails is false
 }
 IN_SECONDS = {"lock_duration", "backoff_base", "backoff_max", "default_ttl", "dedup_window",
-              "retain_completed", "dlq_max_age"}  # fmt: skip
-OPTIONAL = {"dlq_max_age", "dlq_max_count", "dlq_max_bytes", "max_in_flight", "rate",
+              "retain_completed", "failed_max_age"}  # fmt: skip
+OPTIONAL = {"failed_max_age", "failed_max_count", "failed_max_bytes", "max_in_flight", "rate",
             "max_in_flight_per_key", "rate_per_key"}  # fmt: skip
 
 all_options = st.tuples(*[options] * len([*MODES, *SUBSCRIPTIONS]))

@@ -135,7 +135,7 @@ class Reference(Turns):
     def supersede(self, older: Record, *, due: int) -> None:
         older.is_superseded = True
         awaits_retry = older.state == "scheduled" and older.deliveries and not older.awaits_token
-        bound = older.new.bound or self.queues[older.queue].max_delivery_count
+        bound = older.new.bound or self.queues[older.queue].max_attempts
         may_retry = awaits_retry or (older.state == "locked" and older.deliveries < bound)
         if may_retry and self.is_in_group_of_series(older):
             older.new = replace(older.new, bound=older.deliveries + 1)
@@ -318,7 +318,7 @@ class Reference(Turns):
         record.progress = fraction
 
     def bound(self, record: Record) -> int:
-        return record.new.bound or self.queues[record.queue].max_delivery_count
+        return record.new.bound or self.queues[record.queue].max_attempts
 
     def give_back(self, record: Record, delay: int) -> None:
         if record.deliveries >= self.bound(record):
@@ -462,7 +462,7 @@ class Reference(Turns):
         self.forget()
 
     def expire(self, record: Record) -> None:
-        if self.queues[record.queue].dead_letter_on_expire:
+        if self.queues[record.queue].fail_on_expire:
             self.bury(record, "TTLExpired")
         else:
             self.delete(record, "expired")
@@ -473,7 +473,11 @@ class Reference(Turns):
             self.delete(dead.pop(0), "pruned")
 
     def too_much(self, dead: Sequence[Record], options: Options) -> bool:
-        age, count, size = options.dlq_max_age, options.dlq_max_count, options.dlq_max_bytes
+        age, count, size = (
+            options.failed_max_age,
+            options.failed_max_count,
+            options.failed_max_bytes,
+        )
         return (
             bool(age and dead[0].finished_at + age <= self.now)
             or bool(count and len(dead) > count)

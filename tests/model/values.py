@@ -27,16 +27,16 @@ class Options(Terse):
 
     ordering_mode: str = "standard"
     lock_duration: int = 30_000
-    max_delivery_count: int = 10
+    max_attempts: int = 10
     backoff_base: int = 0
     backoff_max: int = 3_600_000
     default_ttl: int = 0
-    dead_letter_on_expire: bool = True
+    fail_on_expire: bool = True
     dedup_window: int = 0
     retain_completed: int = 0
-    dlq_max_age: int = 0
-    dlq_max_count: int = 0
-    dlq_max_bytes: int = 0
+    failed_max_age: int = 0
+    failed_max_count: int = 0
+    failed_max_bytes: int = 0
     max_in_flight: int = 0
     rate: Rate | None = None
     max_in_flight_per_key: int = 0

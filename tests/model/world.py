@@ -306,7 +306,7 @@ def options_of(new: New) -> dict[str, Any]:
         "priority": new.priority,
         "delay": seconds(new.delay),
         "ttl": seconds(new.ttl),
-        "max_delivery_count": new.bound,
+        "max_attempts": new.bound,
         "message_id": new.message_id,
         "subject": new.subject,
         "unique_key": new.unique,

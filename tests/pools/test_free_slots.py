@@ -230,7 +230,7 @@ def test_discarded_task_that_holds_the_gil_is_ended(pool, set_constants):
 def test_child_with_broken_descriptors_is_replaced(pool, database, set_constants, damage):
     attempts = "queue.delivery.under_lease.MAX_ATTEMPTS_WITHOUT_FILES"
     set_constants({f"{SUPERVISOR}.KILL_AFTER": 0.1, attempts: 3})
-    database.queue("default", max_delivery_count=1)
+    database.queue("default", max_attempts=1)
     worker = pool.start()
     pool.call(damage)
     worker.wait_ready(3)

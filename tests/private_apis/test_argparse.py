@@ -1,4 +1,4 @@
-"""The undocumented part of argparse that keeps abbreviated flags working."""
+"""The undocumented parts of argparse with which the commands refuse an abbreviated flag."""
 
 from argparse import ArgumentParser
 
@@ -7,11 +7,18 @@ import pytest
 pytestmark = pytest.mark.sample
 
 
-def test_entry_of_option_string_actions_is_a_hidden_alias():
+def test_actions_have_every_flag():
+    parser = ArgumentParser(add_help=False)
+    parser.add_argument("queue")
+    parser.add_argument("--failed", "--dead")
+
+    assert [action.option_strings for action in parser._actions] == [[], ["--failed", "--dead"]]
+
+
+def test_allow_abbrev_can_be_turned_off_later():
     parser = ArgumentParser()
     parser.add_argument("--delay")
 
-    parser._option_string_actions["--wait"] = parser._option_string_actions["--delay"]
+    parser.allow_abbrev = False
 
-    assert parser.parse_args(["--wait=5"]).delay == "5"
-    assert "--wait" not in parser.format_help()
+    assert parser.parse_known_args(["--del=5"])[1] == ["--del=5"]

@@ -242,8 +242,8 @@ def _parser_lines(command: str, parser: argparse.ArgumentParser, common: set[str
         if not isinstance(action.choices, dict):
             yield f"argument {command} {position}"
             yield from (f"choice {command} {position} {value}" for value in action.choices or ())
-    for flag, action in parser._option_string_actions.items():
-        if flag not in common:
+    for action in parser._actions:
+        for flag in set(action.option_strings) - common:
             yield f"flag {command} {flag}" + ("" if action.nargs == 0 else " VALUE")
             yield from (f"choice {command} {flag} {value}" for value in _choices(parser, action))
 

@@ -27,7 +27,7 @@ def test_worker_of_the_old_deployment_runs_no_part_of_a_run(is_released, tmp_pat
     with restored(RELEASE, tmp_path) as database:
         assert manage_with_app(database, "migrate").ended_well()
         database.rows("DELETE FROM mqlite_messages")
-        Queue.objects.configure("default", max_delivery_count=1_000)
+        Queue.objects.configure("default", max_attempts=1_000)
         old = manage(database, "runworker", "--queues=default", code=code).wait_ready()
 
         members = batch([Call(add, 1, 2), Call(add, 3, 4)], then=Call(report))

@@ -40,7 +40,7 @@ def interrupt(message, clock):
 def test_ended_lease_is_recorded_as_an_error(
     clock, make_queue, end, error, text, description, limit
 ):
-    make_queue("jobs", max_delivery_count=limit)
+    make_queue("jobs", max_attempts=limit)
     enqueue("jobs", None)
     started_at = clock.now_ms()
     message = claim_one("jobs", worker="host:1")
@@ -61,7 +61,7 @@ def test_ended_lease_is_recorded_as_an_error(
 @pytest.mark.rule("3.2")
 @pytest.mark.parametrize("last", ["abandon", "reject", "expire"])
 def test_last_twenty_errors_are_kept(clock, make_queue, last):
-    make_queue("jobs", max_delivery_count=100)
+    make_queue("jobs", max_attempts=100)
     enqueue("jobs", None)
     for number in range(1, 25):
         message = claim_one("jobs")
@@ -85,8 +85,8 @@ def test_last_twenty_errors_are_kept(clock, make_queue, last):
 
 @pytest.mark.parametrize("end", [expire, release, release_worker])
 def test_delivery_limit_of_a_message_overrides_the_limit_of_its_queue(clock, make_queue, end):
-    make_queue("jobs", max_delivery_count=1)
-    enqueue("jobs", None, max_delivery_count=2)
+    make_queue("jobs", max_attempts=1)
+    enqueue("jobs", None, max_attempts=2)
 
     for expected in (0, 1):
         end(claim_one("jobs", worker="host:1"), clock)

@@ -31,7 +31,7 @@ def listening(signal, sender):
 
 OPTIONS = {
     "properties": {"b": "c"}, "group_id": "g", "subject": "s", "ttl": 90, "message_id": "m",
-    "correlation_id": "k", "reply_to": "jobs", "max_delivery_count": 3,
+    "correlation_id": "k", "reply_to": "jobs", "max_attempts": 3,
 }  # fmt: skip
 
 

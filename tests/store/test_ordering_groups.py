@@ -58,7 +58,7 @@ ENDINGS = {
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("retain", [0, 60], ids=["deleting", "retaining"])
 def test_end_of_the_head_promotes_the_next_message(clock, make_queue, ending, retain):
-    make_queue("groups", ordering_mode="group_fifo", max_delivery_count=1, retain_completed=retain)
+    make_queue("groups", ordering_mode="group_fifo", max_attempts=1, retain_completed=retain)
     _, second, _ = enqueue_groups("a", "a", "a")
 
     ENDINGS[ending](claim_one("groups"), clock)

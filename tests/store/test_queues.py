@@ -44,20 +44,15 @@ OTHER_VALUES = {
     "ordering_mode": "group_fifo",
     "lock_duration": 1,
     "max_attempts": 1,
-    "max_delivery_count": 1,
     "backoff_base": 0,
     "backoff_max": 0,
     "default_ttl": 1,
-    "dead_letter_on_expire": False,
+    "fail_on_expire": False,
     "dedup_window": 1,
     "retain_completed": 1,
-    "fail_on_expire": False,
     "failed_max_age": 1,
     "failed_max_count": 1,
     "failed_max_bytes": 1,
-    "dlq_max_age": 1,
-    "dlq_max_count": 1,
-    "dlq_max_bytes": 1,
     "max_in_flight": 1,
     "rate": "100/min",
     "max_in_flight_per_key": 1,
@@ -82,7 +77,7 @@ def test_changed_option_is_written_to_its_column(clock, make_queue, option):
 
 
 def test_omitted_option_returns_to_its_default_and_a_pause_stays(clock, make_queue):
-    make_queue("jobs", max_delivery_count=3).pause()
+    make_queue("jobs", max_attempts=3).pause()
 
     queue = make_queue("jobs", lock_duration=90)
 

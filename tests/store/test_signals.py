@@ -27,7 +27,7 @@ def sent():
 
 
 def claimed_at_the_limit(queue):
-    return enqueue_and_claim(queue, max_delivery_count=1)
+    return enqueue_and_claim(queue, max_attempts=1)
 
 
 def three_dead(queue):

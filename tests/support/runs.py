@@ -39,8 +39,8 @@ def default_queue(settings: Any, clock: Any, make_queue: Any) -> Any:
     """The queue of the runs. Importing this fixture applies it to the module."""
     for state in (_code, done, broken):
         state.clear()
-    settings.MQLITE = {"QUEUES": {"default": {"max_delivery_count": ATTEMPTS}}}
-    return make_queue("default", max_delivery_count=ATTEMPTS)
+    settings.MQLITE = {"QUEUES": {"default": {"max_attempts": ATTEMPTS}}}
+    return make_queue("default", max_attempts=ATTEMPTS)
 
 
 def note(name: Any) -> Any:

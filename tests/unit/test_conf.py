@@ -33,7 +33,7 @@ def test_settings_are_read_with_durations_in_milliseconds():
                 "emails": {
                     "ordering_mode": "group_fifo",
                     "lock_duration": 60,
-                    "max_delivery_count": 5,
+                    "max_attempts": 5,
                     "backoff_base": 0,
                     "backoff_max": timedelta(minutes=1),
                     "default_ttl": 0.5,
@@ -83,9 +83,9 @@ def test_handler_modules_are_listed_or_none(value, modules):
 
 def test_settings_from_the_environment_are_read_from_text():
     def read(size, count, seconds, flag):
-        queue = {"max_in_flight": count, "lock_duration": seconds, "dead_letter_on_expire": flag}
-        schedule = {"every": seconds, "queue": "q", "priority": count, "max_delivery_count": count}
-        limits = {"MAX_BODY_BYTES": size, "DLQ_MAX_COUNT": count, "DLQ_MAX_AGE": seconds}
+        queue = {"max_in_flight": count, "lock_duration": seconds, "fail_on_expire": flag}
+        schedule = {"every": seconds, "queue": "q", "priority": count, "max_attempts": count}
+        limits = {"MAX_BODY_BYTES": size, "FAILED_MAX_COUNT": count, "FAILED_MAX_AGE": seconds}
         return settings_of({"QUEUES": {"q": queue}, "SCHEDULES": {"s": schedule}, **limits})
 
     assert read("1024", " 3\n", "1m30s", "False") == read(1024, 3, 90, False)
@@ -114,7 +114,7 @@ def test_invalid_setting_is_refused_at_every_read():
     [
         ({"QUEUE": {}}, r"MQLITE has no option 'QUEUE'; did you mean 'QUEUES'\?"),
         ({"queues": {}}, r"MQLITE has no option 'queues'; did you mean 'QUEUES'\?"),
-        ({"dlq_max_age": 5}, r"did you mean 'DLQ_MAX_AGE'\?"),
+        ({"failed_max_age": 5}, r"did you mean 'FAILED_MAX_AGE'\?"),
         ({"QUEUES": {"emails": {"LOCK_DURATION": 5}}}, r"did you mean 'lock_duration'\?"),
         ({"DATABASE": "Default"}, r"'Default', which is not an alias .* did you mean 'default'\?"),
         ({"DATABASE": "xyz"}, r"MQLITE\['DATABASE'\] is 'xyz', .*; known: default"),
@@ -124,7 +124,7 @@ def test_invalid_setting_is_refused_at_every_read():
             {"QUEUES": {"emails": {"lock_durations": 1}}},
             r"\['QUEUES'\]\['emails'\] has no option 'lock_durations'.* mean 'lock_duration'\?",
         ),
-        ({"QUEUES": {"emails": {"max_delivery": 1}}}, r"did you mean 'max_delivery_count'\?"),
+        ({"QUEUES": {"emails": {"max_attempt": 1}}}, r"did you mean 'max_attempts'\?"),
         ({"QUEUES": {"emails": {5: 1}}}, r"has no option 5"),
     ],
 )
@@ -162,7 +162,7 @@ def test_all_mistakes_are_reported_at_once():
     assert pickle.loads(pickle.dumps(raised.value)).mistakes == mistakes
 
 
-@pytest.mark.parametrize("name", ["DLQ_MAX_AGE", "DLQ_MAX_COUNT", "DLQ_MAX_BYTES"])
+@pytest.mark.parametrize("name", ["FAILED_MAX_AGE", "FAILED_MAX_COUNT", "FAILED_MAX_BYTES"])
 def test_error_of_a_bound_says_that_none_is_no_limit(name):
     with pytest.raises(ImproperlyConfigured, match=r"None is no limit\.$"):
         settings_of({name: 0})
@@ -194,7 +194,7 @@ INVALID = {
     ],
     **{
         rf"MQLITE\['{name}'\]": [{name: value} for value in (0, -1, NAN, "five", True)]
-        for name in ("DLQ_MAX_AGE", "DLQ_MAX_COUNT", "DLQ_MAX_BYTES")
+        for name in ("FAILED_MAX_AGE", "FAILED_MAX_COUNT", "FAILED_MAX_BYTES")
     },
 }
 
@@ -213,21 +213,18 @@ LENGTHS = [
     "default_ttl",
     "dedup_window",
     "retain_completed",
-    "dlq_max_age",
+    "failed_max_age",
 ]
-COUNTS = ["max_attempts", "max_delivery_count", "dlq_max_count", "dlq_max_bytes"]
+COUNTS = ["max_attempts", "failed_max_count", "failed_max_bytes"]
 WRONG = [
     ("fail_on_expire", "maybe"),
-    ("failed_max_age", 0),
-    ("failed_max_count", 0),
-    ("failed_max_bytes", 0),
     *((name, value) for name in LENGTHS for value in (-1, NAN, "1h30", True, 10**12)),
-    *((name, None) for name in LENGTHS if name != "dlq_max_age"),
-    *((name, 0) for name in ("lock_duration", "dlq_max_age")),
+    *((name, None) for name in LENGTHS if name != "failed_max_age"),
+    *((name, 0) for name in ("lock_duration", "failed_max_age")),
     *((name, value) for name in COUNTS for value in (0, -1, 1.5, True, "5.5", 2**63)),
-    ("max_delivery_count", None),
+    ("max_attempts", None),
     ("health_max_age", 60),  # only the settings have it
-    *(("dead_letter_on_expire", value) for value in (0, 1, None, "yes")),
+    *(("fail_on_expire", value) for value in (0, 1, None, "yes")),
     *(("max_in_flight", value) for value in (0, -1, 1.5, True, "5.5", 2**63)),
     *(("rate", value) for value in ("", "100", "0/s", "1/year", 60, (1,), (0, 1), (1, 0))),
     *(("max_in_flight_per_key", value) for value in (0, -1, 1.5, True, "5.5", 2**63)),
@@ -243,30 +240,19 @@ def test_invalid_queue_option_is_refused_by_name(option, value):
         queue_config({option: value}, "queue 'q'")
 
 
-@pytest.mark.parametrize("queue", ["jobs", "mail"])
-@pytest.mark.parametrize(
-    "options",
-    [
-        {"max_attempts": 3},
-        {"max_delivery_count": 3},
-        {"max_attempts": "3", "max_delivery_count": 3},
-    ],
-)
-def test_attempts_of_a_queue_have_two_names(queue, options):
-    assert settings_of({"QUEUES": {queue: options}}).queues[queue].max_delivery_count == 3
+@pytest.mark.parametrize("queue", ["jobs", "mqlite-mail"])
+def test_max_attempts_replaces_the_default_of_a_queue(queue):
+    queues = settings_of({"QUEUES": {queue: {"max_attempts": 3}}}).queues
 
-
-def test_two_different_limits_of_attempts_are_refused():
-    with pytest.raises(ImproperlyConfigured, match=r"\['jobs'\] has different values for max_att"):
-        settings_of({"QUEUES": {"jobs": {"max_delivery_count": 5, "max_attempts": 3}}})
+    assert queues[queue].max_delivery_count == 3
 
 
 def test_dead_letter_bound_of_none_is_no_bound():
-    own = queue_config({"dlq_max_count": None, "dlq_max_age": 60}, "queue 'q'")
+    own = queue_config({"failed_max_count": None, "failed_max_age": 60}, "queue 'q'")
 
     assert (own.dlq_max_count, own.dlq_max_age_ms, own.dlq_max_bytes) == (-1, 60_000, 0)
-    assert settings_of({"DLQ_MAX_COUNT": 5}).dlq_max_count == 5
-    assert settings_of({"DLQ_MAX_COUNT": None}) == settings_of({})
+    assert settings_of({"FAILED_MAX_COUNT": 5}).dlq_max_count == 5
+    assert settings_of({"FAILED_MAX_COUNT": None}) == settings_of({})
 
 
 def test_every_queue_option_has_invalid_values_in_this_file():

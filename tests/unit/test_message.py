@@ -59,7 +59,7 @@ def test_body_above_the_limit_is_refused_with_both_sizes(data):
     assert f"{caught.value.size:,}" in str(caught.value)
 
 
-DURATIONS, INTEGERS = ("delay", "ttl"), ("priority", "max_delivery_count")
+DURATIONS, INTEGERS = ("delay", "ttl"), ("priority", "max_attempts")
 TEXTS = ("message_id", "correlation_id", "reply_to", "group_id", "subject", "content_type")
 REFUSED = [
     (DURATIONS, TypeError, [b"5", True, b"", [], june(2026)]),
@@ -70,7 +70,7 @@ REFUSED = [
     (["visible_at"], ValueError, [june(year) for year in (1, 1969, 9001, 9999)]),
     (INTEGERS, TypeError, ["1", 1.0, NAN, True, False, b"one", [1]]),
     (INTEGERS, ValueError, [2**63, 10**100, -(2**63)]),
-    (["max_delivery_count"], ValueError, [0, -1]),
+    (["max_attempts"], ValueError, [0, -1]),
     ([*TEXTS, "queue"], TypeError, [1, 1.5, True, b"bytes", ["a"], object()]),
     ([*TEXTS, "queue"], ValueError, ["", "x" * 1_025, "a\0b", "\0", "a\ud800b"]),
     (["queue"], TypeError, [None]),

@@ -118,7 +118,7 @@ class Day:
 def test_charged_order_is_either_shipped_or_refunded(seed, clock, request):
     logging.disable()  # formatting the tracebacks would take most of the time
     request.addfinalizer(lambda: logging.disable(logging.NOTSET))
-    Queue.objects.configure("default", max_delivery_count=2)
+    Queue.objects.configure("default", max_attempts=2)
     day = Day(seed, clock)
 
     for action in day.random.choices(list(WEIGHTS), list(WEIGHTS.values()), k=300):

@@ -95,7 +95,7 @@ def work(context, directory, end):
         started.touch()
         wait_for_condition(
             lambda: (
-                context.lease_lost if end == "gives up" else context.message.delivery.claim.is_lost
+                context.should_stop if end == "gives up" else context.message.delivery.claim.is_lost
             )
         )
 

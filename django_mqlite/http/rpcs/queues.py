@@ -54,22 +54,22 @@ def create_queue(request: CreateQueueRequest, context: Context) -> EmptyResponse
     options: dict[str, Any] = {
         "ordering_mode": mode,
         "lock_duration": duration(config, "lock_duration_ms") or 30,
-        "max_delivery_count": config.max_delivery_count if config.max_delivery_count > 0 else 10,
+        "max_attempts": config.max_delivery_count if config.max_delivery_count > 0 else 10,
         "default_ttl": duration(config, "default_ttl_ms"),
-        "dead_letter_on_expire": config.dead_letter_on_expire is not False,
+        "fail_on_expire": config.dead_letter_on_expire is not False,
         "dedup_window": duration(config, "dedup_window_ms"),
     }
     bounds = {
-        "dlq_max_age": config.dlq_max_age_ms,
-        "dlq_max_count": config.dlq_max_count,
-        "dlq_max_bytes": config.dlq_max_bytes,
+        "failed_max_age": config.dlq_max_age_ms,
+        "failed_max_count": config.dlq_max_count,
+        "failed_max_bytes": config.dlq_max_bytes,
     }
     for name, bound in bounds.items():
         options[name] = (bound if bound > 0 else None) if bound else "inherit"
     if config.dlq_max_age_ms > 0:
-        options["dlq_max_age"] = duration(config, "dlq_max_age_ms")
+        options["failed_max_age"] = duration(config, "dlq_max_age_ms")
     for name, off in (("max_in_flight_per_key", None), ("rate_per_key", None), ("fair", False)):
-        if (value := getattr(config, name)) is not None:  # older clients must not reset them
+        if (value := getattr(config, name)) is not None:  # mqlite's clients lack these fields
             options[name] = value or off
     try:
         context.queues.create_or_configure(new_name(request), kind=kind, **options)

@@ -212,7 +212,7 @@ def _options(message: OutgoingMessage) -> MessageOptions:
     options["priority"] = message.priority
     options["unique_key"] = message.unique_key or None
     if message.max_delivery_count:
-        options["max_delivery_count"] = message.max_delivery_count
+        options["max_attempts"] = message.max_delivery_count
     if message.ttl_ms:
         options["ttl"] = duration(message, "ttl_ms")
     if message.delay_ms:

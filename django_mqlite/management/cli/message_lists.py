@@ -22,13 +22,12 @@ from django_mqlite.utils.formatting import format_cause
 from django_mqlite.utils.validation import optional_error_class
 
 from ..terminal.arguments import (
-    ERROR_CLASS,
     TASK,
     Options,
     Subcommand,
+    add_error_class,
     count,
     state,
-    stored_name,
 )
 from ..terminal.output import Output
 from .message_formats import SUMMARY, columns, document, row
@@ -52,7 +51,7 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
     add("--task", metavar="NAME", help=TASK)
     text = f"only workflow runs: {', '.join(RUN_REASONS)}"
     add("--runs", choices=list(RUN_REASONS), metavar="WHICH", help=text)
-    add("--error-class", type=stored_name, metavar="CLASS", help=ERROR_CLASS)
+    add_error_class(parser)
     add(
         "--search",
         metavar="TEXT",

@@ -18,10 +18,9 @@ from django.db import connections
 from django_mqlite.handlers.vocabulary import worded_lazy
 from django_mqlite.management.cli import GROUPS, SUBCOMMANDS
 from django_mqlite.management.cli.help_texts import BROKER_TERMS, DETAILS
-from django_mqlite.management.terminal.abbreviations import keep_abbreviations
 from django_mqlite.management.terminal.arguments import add_database, check_text
 from django_mqlite.management.terminal.output import as_command_error, lines
-from django_mqlite.management.terminal.shell_command import ShellCommand
+from django_mqlite.management.terminal.shell_command import ShellCommand, refuse_abbreviations
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.schema_check import check_migrated
 
@@ -45,6 +44,7 @@ class SubcommandParser(CommandParser):
         super().__init__(**options)
         # Python 3.14 suggests the most similar word, even `delete` or `revoke`.
         self.suggest_on_error = False
+        refuse_abbreviations(self)
 
     def add_argument(self, *names: str, **options: Any) -> Action:
         action = super().add_argument(*names, **options)
@@ -86,7 +86,6 @@ class Command(ShellCommand):
                 subparser.add_argument("--json", action="store_true", help=text)
             add_database(subparser)
             _add_django_options(subparser)
-            keep_abbreviations(subparser, f"mqlite {name}")
 
     @no_translations
     def handle(self, *args: Any, **options: Any) -> None:

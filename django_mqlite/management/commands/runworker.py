@@ -3,7 +3,6 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from django_mqlite.management.terminal.abbreviations import keep_abbreviations
 from django_mqlite.management.terminal.arguments import add_database
 from django_mqlite.management.terminal.shell_command import ShellCommand
 from django_mqlite.management.worker_command import HELP, add_worker_arguments, run_worker_command
@@ -19,7 +18,6 @@ class Command(ShellCommand):
         parser.usage = "%(prog)s [options]"
         add_worker_arguments(parser)
         add_database(parser)
-        keep_abbreviations(parser, "runworker")
 
     def handle(self, *args: Any, **options: Any) -> None:
         run_worker_command(options, self.check)

@@ -183,6 +183,11 @@ ERROR_CLASS = "only if the last error is of this class"
 TASK = "only of this task: its path, or its short name if no other task has it"
 
 
+def add_error_class(parser: ArgumentParser, text: str = ERROR_CLASS) -> None:
+    """Add [--error-class CLASS], and its short form."""
+    parser.add_argument("--error-class", "--error", type=stored_name, metavar="CLASS", help=text)
+
+
 def add_ids(parser: ArgumentParser) -> None:
     """Add ID …, which may be message ids."""
     parser.add_argument("ids", nargs="+", metavar="ID", help=IDS)
@@ -195,7 +200,7 @@ def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
     add("--queue", metavar="QUEUE", help="select the tasks of this queue, instead of passing ids")
     if any_state:
         add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
-        add("--error-class", type=stored_name, metavar="CLASS", help=f"{ERROR_CLASS}, with --queue")
+        add_error_class(parser, f"{ERROR_CLASS}, with --queue")
         add("--task", metavar="NAME", help=f"{TASK}; with --queue")
     add("--limit", type=count, metavar="N", help="at most N, with --queue")
 
@@ -226,7 +231,7 @@ def add_selection(parser: ArgumentParser, *, needs_queue: bool = True) -> None:
     add("--limit", type=count, metavar="N", help="at most N, oldest first")
     add("--older-than", type=duration, metavar="DURATION", help="failed at least this long ago")
     add("--reason", metavar="NAME", help="only with this reason")
-    add("--error-class", type=stored_name, metavar="CLASS", help=ERROR_CLASS)
+    add_error_class(parser)
     add("--task", metavar="NAME", help=TASK)
 
 

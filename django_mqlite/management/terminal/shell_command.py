@@ -1,13 +1,14 @@
-"""The base class of the management commands: how they end in a shell."""
+"""The base class of the management commands: how they start and end in a shell."""
 
 import os
 import sys
+from argparse import ArgumentParser
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, TextIO
 
-from django.core.management.base import BaseCommand, OutputWrapper
+from django.core.management.base import BaseCommand, CommandParser, OutputWrapper
 from django.core.management.color import no_style
 
 from django_mqlite.logs import flush_streams
@@ -46,6 +47,11 @@ class ShellCommand(BaseCommand):
         super().__init__(*args, **options)
         self.stderr = Stderr(options.get("stderr") or sys.stderr)
         self.stderr.style_func = self.style.ERROR
+
+    def create_parser(self, prog_name: str, subcommand: str, **options: Any) -> CommandParser:
+        parser = super().create_parser(prog_name, subcommand, **options)
+        refuse_abbreviations(parser)
+        return parser
 
     def output(self, options: Mapping[str, Any]) -> Output:
         """Return the output of this call: colored on a terminal, or with --force-color."""
@@ -99,6 +105,27 @@ class ShellCommand(BaseCommand):
         if sys.stderr is None:
             sys.stderr = _null_device()
             self.stderr = Stderr(sys.stderr)
+
+
+def refuse_abbreviations(parser: ArgumentParser) -> None:
+    """Make the parser refuse the prefix of a flag, with an error that names the whole flag.
+
+    Otherwise, each new flag could break a script, or change its meaning.
+    """
+    parse = parser.parse_known_args
+
+    def parse_known_args(*args: Any, **options: Any) -> Any:
+        namespace, unknown = parse(*args, **options)
+        flags = [flag for action in parser._actions for flag in action.option_strings]  # noqa: SLF001
+        for word in unknown:
+            prefix = word.partition("=")[0]
+            whole = [flag for flag in flags if flag.startswith(prefix)]
+            if whole and prefix.strip("-") and prefix not in flags:
+                parser.error(f"unrecognized option {prefix}. Did you mean {' or '.join(whole)}?")
+        return namespace, unknown
+
+    parser.allow_abbrev = False
+    parser.parse_known_args = parse_known_args  # type: ignore[method-assign]
 
 
 def _null_device(mode: Literal["r", "w"] = "w") -> TextIO:

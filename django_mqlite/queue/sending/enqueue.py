@@ -46,7 +46,7 @@ class EnqueueOperations(Operations[MessageT]):
 
         `data` is bytes, stored as they are, str, stored as UTF-8 text, or any other value, stored
         as strict JSON. Options: `delay` or `visible_at` to schedule the message, `ttl`, `priority`,
-        `group_id`, `max_delivery_count`, `message_id`, `unique_key`, `debounce`, `debounce_max`,
+        `group_id`, `max_attempts`, `message_id`, `unique_key`, `debounce`, `debounce_max`,
         `limit_key`, `correlation_id`, `reply_to`, `subject`, `content_type` and `properties`.
         Durations are timedeltas or seconds. Returns the stored message with its `id`.
 

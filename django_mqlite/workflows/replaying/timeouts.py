@@ -23,7 +23,7 @@ def accept_late_return(message: Message) -> bool:
     """Let the return of a function count even after the timeout; return False if it cannot.
 
     A function that the timeout has disturbed may return with its work half done: it has seen
-    `lease_lost`, caught the interruption or the error of a cancelled query, or lost a subprocess.
+    `should_stop`, caught the interruption or the error of a cancelled query, or lost a subprocess.
     """
     delivery = message.delivery
     if not (delivery.timer.is_overdue and message.state == State.LOCKED):

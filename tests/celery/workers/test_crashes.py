@@ -178,7 +178,7 @@ def test_timeout_of_a_sibling_does_not_repeat_a_task(database, shared_clock):
 
 @exhaustive
 def test_standalone_reaper_passes_on_the_end_of_a_killed_task(database):
-    database.queue("celery", max_delivery_count=1)
+    database.queue("celery", max_attempts=1)
     worker, (result,) = start_waiting(database, once.s("wait"), options=["--no-reaper"])
 
     worker.kill()
@@ -191,7 +191,7 @@ def test_standalone_reaper_passes_on_the_end_of_a_killed_task(database):
 
 @exhaustive
 def test_random_kills_store_each_link_and_each_body_once(database):
-    database.queue("celery", backoff_base=0, max_delivery_count=100, retain_completed=HOUR)
+    database.queue("celery", backoff_base=0, max_attempts=100, retain_completed=HOUR)
     chance = random.Random(0)
 
     def line(name):

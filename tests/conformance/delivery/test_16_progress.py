@@ -198,7 +198,7 @@ def test_settle_writes_the_newest_progress(clock, make_queue, settle):
 
 @pytest.mark.rule("16.4")
 def test_progress_is_kept_until_the_message_is_redriven(clock, make_queue):
-    make_queue("jobs", max_delivery_count=2)
+    make_queue("jobs", max_attempts=2)
     message = enqueue_and_claim("jobs")
     message.set_progress(0.5)
     clock.advance(60)
@@ -231,7 +231,7 @@ async def work_in_steps_async(message):
 def work_task(context):
     context.set_progress(0.5, "half")
     seen.append(context.task_result.id)
-    assert not context.lease_lost
+    assert not context.should_stop
 
 
 @task(takes_context=True)

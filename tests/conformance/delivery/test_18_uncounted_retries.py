@@ -7,7 +7,7 @@ import pytest
 from django_mqlite import LockLost, Retry, handlers
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
-from django_mqlite.testing import TooManyDeliveries, drain
+from django_mqlite.testing import TooManyAttempts, drain
 from django_mqlite.types import Abandonment
 from tests.support import steps
 from tests.support.operations import (
@@ -43,7 +43,7 @@ def retried(message):
 
 @pytest.fixture
 def one_delivery(clock, make_queue):
-    return make_queue("jobs", max_delivery_count=1)
+    return make_queue("jobs", max_attempts=1)
 
 
 @pytest.mark.rule("18.1")
@@ -234,7 +234,7 @@ def maintenance_until(number):
 def test_handler_of_every_flavour_can_put_off_its_delivery(
     clock, make_queue, monkeypatch, flavour, transactional
 ):
-    make_queue("default", max_delivery_count=1, retain_completed=3_600)
+    make_queue("default", max_attempts=1, retain_completed=3_600)
     monkeypatch.setattr(handlers, "_handlers", {})
     monkeypatch.setattr(steps, "steps", maintenance_until(3))
     enqueue_flavour(flavour)
@@ -250,7 +250,7 @@ def test_handler_of_every_flavour_can_put_off_its_delivery(
 @TRANSACTIONAL
 @pytest.mark.parametrize("flavour", FLAVOURS)
 def test_worker_puts_off_the_delivery_of_every_flavour(clock, make_queue, monkeypatch, flavour):
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     monkeypatch.setattr(handlers, "_handlers", {})
     monkeypatch.setattr(steps, "steps", maintenance_until(2))
     enqueue_flavour(flavour)
@@ -268,7 +268,7 @@ def test_handler_that_never_starts_is_stopped_by_the_limit_of_drain(clock, make_
     monkeypatch.setattr(steps, "steps", maintenance_until(math.inf))
     enqueue_flavour("plain")
 
-    with pytest.raises(TooManyDeliveries):
+    with pytest.raises(TooManyAttempts):
         drain("default", limit=20)
 
 

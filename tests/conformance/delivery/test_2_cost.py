@@ -197,7 +197,7 @@ OPERATIONS = [
     next_event,
     *(
         bounded(option, value)
-        for option in ("dlq_max_age", "dlq_max_count", "dlq_max_bytes")
+        for option in ("failed_max_age", "failed_max_count", "failed_max_bytes")
         for value in (1, 10**9)
     ),
     prune_receipts,
@@ -263,7 +263,7 @@ def test_steps_of_a_table_scan_grow_with_the_table(clock, queue):
     assert steps_of(walk) > 2 * among_few
 
 
-@pytest.mark.parametrize("option", ["dlq_max_age", "dlq_max_count", "dlq_max_bytes"])
+@pytest.mark.parametrize("option", ["failed_max_age", "failed_max_count", "failed_max_bytes"])
 def test_retention_keeps_its_index_after_many_deaths_at_once(
     clock, make_queue, monkeypatch, option
 ):

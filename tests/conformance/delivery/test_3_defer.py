@@ -112,7 +112,7 @@ def test_redriven_message_does_not_overtake_a_deferred_one(clock, group_queue):
 
 
 def test_claim_deferred_may_exceed_the_delivery_limit_once(clock, make_queue):
-    make_queue("jobs", max_delivery_count=1)
+    make_queue("jobs", max_attempts=1)
     message = deferred("jobs")
 
     (again,) = claim_deferred("jobs", message)

@@ -54,8 +54,8 @@ def test_complete_deletes_the_message_or_keeps_it_as_completed(clock, queue, mak
 def test_abandoned_message_is_active_scheduled_or_dead_at_its_limit(
     clock, make_queue, limit, own_limit
 ):
-    make_queue("jobs", max_delivery_count=limit)
-    message = enqueue_and_claim("jobs", max_delivery_count=own_limit)
+    make_queue("jobs", max_attempts=limit)
+    message = enqueue_and_claim("jobs", max_attempts=own_limit)
 
     message.abandon(delay=0)
     assert state_of(message) == "active"
@@ -74,7 +74,7 @@ def test_abandoned_message_is_active_scheduled_or_dead_at_its_limit(
 
 
 def test_dead_letter_without_an_error_counts_its_deliveries(clock, make_queue):
-    make_queue("jobs", max_delivery_count=1)
+    make_queue("jobs", max_attempts=1)
     message = enqueue_and_claim("jobs")
 
     message.abandon()
@@ -84,7 +84,7 @@ def test_dead_letter_without_an_error_counts_its_deliveries(clock, make_queue):
 
 @pytest.mark.rule("3.2")
 def test_abandon_without_a_delay_uses_the_backoff_of_the_queue(clock, make_queue):
-    make_queue("jobs", backoff_base=10, backoff_max=25, max_delivery_count=100)
+    make_queue("jobs", backoff_base=10, backoff_max=25, max_attempts=100)
     message = enqueue_and_claim("jobs")
     delays = []
     for _ in range(5):
@@ -132,7 +132,7 @@ AWKWARD = [ValueError("a\0b"), ValueError("a\ud800b"), ValueError("x" * 10_000_0
 @pytest.mark.parametrize("error", AWKWARD, ids=range(len(AWKWARD)))
 @pytest.mark.parametrize("operation", ["abandon", "reject", "last abandon"])
 def test_no_error_prevents_a_settle(clock, make_queue, error, operation):
-    make_queue("jobs", max_delivery_count=1 if operation == "last abandon" else 10)
+    make_queue("jobs", max_attempts=1 if operation == "last abandon" else 10)
     message = enqueue_and_claim("jobs")
 
     if operation == "reject":

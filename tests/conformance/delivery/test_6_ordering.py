@@ -24,7 +24,7 @@ def drain(queue):
 @pytest.fixture(params=MODES)
 def ordered_ids(clock, make_queue, request):
     """Enqueue three messages of an ordering group, with the data 1, 2 and 3; return their ids."""
-    make_queue("jobs", ordering_mode=request.param, max_delivery_count=3)
+    make_queue("jobs", ordering_mode=request.param, max_attempts=3)
     return [m.pk for m in enqueue_many("jobs", [Draft(n, group_id="g") for n in (1, 2, 3)])]
 
 

@@ -73,7 +73,7 @@ def test_why_follows_a_higher_priority_and_a_lowered_limit(make_queue):
 
 
 def test_expired_lease_holds_its_slot_until_the_reaper_ends_it(make_queue, clock):
-    make_queue("jobs", max_in_flight_per_key=1, max_delivery_count=1)
+    make_queue("jobs", max_in_flight_per_key=1, max_attempts=1)
     first, second = backlog(2)
     claim_one("jobs")
     clock.advance(30)

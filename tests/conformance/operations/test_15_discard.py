@@ -424,7 +424,7 @@ def test_activated_message_waits_behind_an_earlier_redriven_one(clock, strict_qu
 
 @pytest.mark.rule("15.7")
 def test_message_activated_at_its_limit_is_delivered_once_more(clock, make_queue):
-    make_queue("jobs", max_delivery_count=1, backoff_base=0)
+    make_queue("jobs", max_attempts=1, backoff_base=0)
     message = deferred("jobs")
 
     Message.objects.activate(message.pk)

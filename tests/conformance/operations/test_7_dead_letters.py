@@ -53,7 +53,7 @@ def test_redriven_message_has_count_zero_and_its_old_place(clock, group_queue, d
 
 @pytest.mark.rule("7.2")
 def test_redriven_message_has_its_full_delivery_limit(clock, make_queue):
-    make_queue("jobs", max_delivery_count=2)
+    make_queue("jobs", max_attempts=2)
     dead = dead_letter("jobs")
     DeadLetter.objects.redrive([dead.pk])
 

@@ -18,7 +18,7 @@ class Refused(Exception):
 
 def dead_of(*errors, queue="jobs", reason="Broken"):
     """Return a dead letter whose deliveries ended with these errors."""
-    message = Message.objects.enqueue(queue, None, max_delivery_count=100)
+    message = Message.objects.enqueue(queue, None, max_attempts=100)
     for error in errors[:-1]:
         claim_one(queue).abandon(delay=0, error=error)
     claim_one(queue).reject(reason, error=errors[-1] if errors else None)

@@ -38,9 +38,8 @@ def test_message_moved_to_another_queue_has_a_new_id(clock, queue, make_queue):
         "subject": "s",
         "properties": {"k": "v"},
         "priority": 3,
-        "max_delivery_count": 7,
     }
-    dead = dead_letter("jobs", {"a": 1}, ttl=600, **headers)
+    dead = dead_letter("jobs", {"a": 1}, ttl=600, max_attempts=7, **headers)
     clock.advance(5)
 
     assert DeadLetter.objects.redrive([dead.pk], into="other") == 1
@@ -49,6 +48,7 @@ def test_message_moved_to_another_queue_has_a_new_id(clock, queue, make_queue):
     assert moved.pk > dead.pk
     assert (moved.queue, moved.state, moved.data) == ("other", "active", {"a": 1})
     assert {name: getattr(moved, name) for name in headers} == headers
+    assert moved.max_delivery_count == 7
     assert (moved.delivery_count, moved.enqueued_at, moved.visible_at) == (0, clock.now, clock.now)
     assert (moved.dead_letter_reason, moved.finished_at, moved.expires_at) == (None, None, None)
 

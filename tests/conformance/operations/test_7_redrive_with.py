@@ -19,10 +19,11 @@ def test_redriven_copy_has_the_new_body_and_the_old_options(clock, make_queue):
         "reply_to": "r",
         "subject": "s",
         "priority": 3,
-        "max_delivery_count": 7,
         "unique_key": "u",
     }
-    letter = dead_letter("jobs", {"a": 1}, ttl=600, properties={"k": "v"}, **options)
+    letter = dead_letter(
+        "jobs", {"a": 1}, ttl=600, properties={"k": "v"}, max_attempts=7, **options
+    )
     clock.advance(5)
 
     copy = DeadLetter.objects.redrive_with(letter.pk, {"a": 2})
@@ -35,6 +36,7 @@ def test_redriven_copy_has_the_new_body_and_the_old_options(clock, make_queue):
         {"a": 2},
     )
     assert {name: getattr(copy, name) for name in options} == options
+    assert copy.max_delivery_count == 7
     assert copy.properties == {"k": "v", "redriven_from": str(letter.pk)}
     assert (copy.delivery_count, copy.errors) == (0, letter.errors or [])
     assert (copy.enqueued_at, copy.visible_at, copy.expires_at) == (clock.now, clock.now, None)

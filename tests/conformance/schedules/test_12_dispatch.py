@@ -233,7 +233,7 @@ def test_message_has_schedule_and_tick_in_its_properties(declare, clock):
 
 @pytest.mark.rule("12.3")
 def test_options_of_the_message_are_those_of_the_schedule(declare, clock):
-    dispatcher = declare(subject="tick", group_id="g", ttl=30, max_delivery_count=2)
+    dispatcher = declare(subject="tick", group_id="g", ttl=30, max_attempts=2)
     dispatcher.poll()
     clock.advance(60)
 

@@ -151,10 +151,10 @@ def test_unique_key_is_free_when_its_message_has_ended(clock, queue, end):
 
 
 @pytest.mark.rule("13.2")
-@pytest.mark.parametrize("dead_letter_on_expire", [True, False])
+@pytest.mark.parametrize("fail_on_expire", [True, False])
 @pytest.mark.parametrize("is_swept", [True, False], ids=["swept", "not swept"])
-def test_expired_message_keeps_no_unique_key(clock, make_queue, dead_letter_on_expire, is_swept):
-    make_queue("jobs", dead_letter_on_expire=dead_letter_on_expire)
+def test_expired_message_keeps_no_unique_key(clock, make_queue, fail_on_expire, is_swept):
+    make_queue("jobs", fail_on_expire=fail_on_expire)
     first = enqueue_k(ttl=10)
     clock.advance(10)
     if is_swept:
@@ -163,7 +163,7 @@ def test_expired_message_keeps_no_unique_key(clock, make_queue, dead_letter_on_e
     second = enqueue_k()
 
     assert not second.duplicate
-    assert state_of(first) == ("dead_lettered" if dead_letter_on_expire else "gone")
+    assert state_of(first) == ("dead_lettered" if fail_on_expire else "gone")
     assert claim_one("jobs").pk == second.pk
 
 
@@ -408,7 +408,7 @@ def test_redrive_of_a_queue_names_what_its_unique_keys_keep(clock, queue):
 
 @pytest.mark.rule("13.8")
 def test_message_keeps_its_unique_key_through_retries_until_its_last(clock, make_queue):
-    make_queue("jobs", max_delivery_count=2, backoff_base=1)
+    make_queue("jobs", max_attempts=2, backoff_base=1)
     first = enqueue_k()
     claim_one("jobs").abandon(delay=1)
     assert enqueue_k().pk == first.pk

@@ -116,11 +116,11 @@ BY_KEY = {"Message.cancel", "Message.explain", "Queue.pause", "Queue.resume"}
 """Instance operations that need the primary key and no lease. The key is an argument too."""
 OPTIONS = {
     "Message.objects.enqueue": (
-        "delay", "visible_at", "ttl", "priority", "group_id", "max_delivery_count", "message_id",
+        "delay", "visible_at", "ttl", "priority", "group_id", "max_attempts", "message_id",
         "correlation_id", "reply_to", "subject", "content_type", "properties",
     ),
     "Queue.objects.create_queue": (
-        "lock_duration", "ordering_mode", "dlq_max_count", "dead_letter_on_expire",
+        "lock_duration", "ordering_mode", "failed_max_count", "fail_on_expire",
     ),
 }  # fmt: skip
 ANYTHING = {
@@ -339,8 +339,8 @@ def test_charset_that_keeps_a_text_is_accepted(queue, charset):
 
 
 def test_subclasses_of_str_and_int_are_stored_as_plain_values(queue):
-    Queue.objects.create_queue(SafeString("mails"), max_delivery_count=Number.ONE)
-    Queue.objects.configure(SafeString("mails"), max_delivery_count=Number.ONE)
+    Queue.objects.create_queue(SafeString("mails"), max_attempts=Number.ONE)
+    Queue.objects.configure(SafeString("mails"), max_attempts=Number.ONE)
     Subscription.objects.subscribe(SafeString("orders"), SafeString("copies"))
 
     assert Queue.objects.named(SafeString("mails")).max_delivery_count == 1

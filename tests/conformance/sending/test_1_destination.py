@@ -89,7 +89,7 @@ def test_log_handler_that_enqueues_gets_one_warning(workers_elsewhere, monkeypat
 def test_migration_creates_only_the_missing_queues(migrating, settings):
     Subscription.objects.subscribe("topic", "stock")
     names = ("jobs", "new", "topic")
-    settings.MQLITE = {"QUEUES": {name: {"max_delivery_count": 3} for name in names}}
+    settings.MQLITE = {"QUEUES": {name: {"max_attempts": 3} for name in names}}
 
     enqueue("new", 1)
 

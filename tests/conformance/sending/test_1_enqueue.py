@@ -217,7 +217,7 @@ def test_zero_is_a_value_for_delay_and_priority_but_not_for_ttl(clock, queue):
 
 
 @pytest.mark.rule("1.7")
-@pytest.mark.parametrize("name", ["priority", "max_delivery_count"])
+@pytest.mark.parametrize("name", ["priority", "max_attempts"])
 def test_number_of_more_than_64_bits_is_refused(clock, queue, name):
     for value in (2**63, -(2**63) - 1):
         with pytest.raises(ValueError, match=name):
@@ -228,15 +228,16 @@ def test_number_of_more_than_64_bits_is_refused(clock, queue, name):
 
 def test_enqueue_stores_every_option(clock, queue):
     options = {
-        "priority": 3, "max_delivery_count": 4, "message_id": "m", "correlation_id": "c",
+        "priority": 3, "message_id": "m", "correlation_id": "c",
         "reply_to": "answers", "subject": "order.placed", "content_type": "application/x-order",
         "properties": {"tenant": "a"},
     }  # fmt: skip
 
-    message = enqueue("jobs", b"data", delay=5, ttl=60, **options)
+    message = enqueue("jobs", b"data", delay=5, ttl=60, max_attempts=4, **options)
 
     row = row_of(message)
     assert {name: row[name] for name in options} == options
+    assert row["max_delivery_count"] == 4
     assert (row["queue"], row["state"], bytes(row["body"])) == ("jobs", "scheduled", b"data")
     assert (row["enqueued_at"], row["delivery_count"]) == (clock.now, 0)
     assert row["visible_at"] == clock.now + timedelta(seconds=5)

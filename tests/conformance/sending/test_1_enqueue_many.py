@@ -95,7 +95,7 @@ OPTIONS = {
     "longer-lived than the queue allows": {"ttl": 3_600, "delay": 7},
     "first": {"priority": 2**63 - 1},
     "last": {"priority": -(2**63) + 1},
-    "with a bound": {"max_delivery_count": 3},
+    "with a bound": {"max_attempts": 3},
     "grouped": {"group_id": "g \U0001f418"},
     "with headers": {
         "message_id": "m",

@@ -26,7 +26,7 @@ subscribe = Subscription.objects.subscribe
 def orders(clock, db):
     """A topic with two subscriptions."""
     subscribe("orders", "mailing")
-    subscribe("orders", "stock", max_delivery_count=3)
+    subscribe("orders", "stock", max_attempts=3)
 
 
 def queues_of(messages):
@@ -77,11 +77,11 @@ def test_topic_ends_with_its_last_subscription(orders):
 
 @pytest.mark.rule("9.1")
 def test_queue_that_belongs_to_no_topic_is_subscribed_as_it_is(clock, db):
-    Queue.objects.create_or_configure("stock", kind="subscription", max_delivery_count=3)
+    Queue.objects.create_or_configure("stock", kind="subscription", max_attempts=3)
     enqueue("stock", "before")
 
     with pytest.raises(ValueError, match="configure"):
-        subscribe("orders", "stock", max_delivery_count=4)
+        subscribe("orders", "stock", max_attempts=4)
     subscribe("orders", "stock")
     publish("orders", "after")
 
@@ -236,8 +236,8 @@ def test_options_of_an_existing_subscription_are_refused(orders):
     before = list(Queue.objects.order_by("name").values())
 
     with pytest.raises(ValueError, match="configure"):
-        subscribe("orders", "stock", filter="true", max_delivery_count=9)
+        subscribe("orders", "stock", filter="true", max_attempts=9)
 
     assert Subscription.objects.get(subscription="stock").filter == ""
     assert list(Queue.objects.order_by("name").values()) == before
-    assert Queue.objects.configure("stock", max_delivery_count=9).max_delivery_count == 9
+    assert Queue.objects.configure("stock", max_attempts=9).max_delivery_count == 9

@@ -19,7 +19,7 @@ def interrupt_one(message) -> set[int]:
 
 @pytest.mark.rule("10.7")
 def test_interrupted_delivery_is_recorded_and_not_counted(clock, make_queue):
-    make_queue("jobs", max_delivery_count=1)
+    make_queue("jobs", max_attempts=1)
     enqueue("jobs", None)
     message = claim_one("jobs")
 
@@ -37,7 +37,7 @@ def test_interrupted_delivery_is_recorded_and_not_counted(clock, make_queue):
 @pytest.mark.rule("10.7")
 @pytest.mark.parametrize("bound", [1, 3])
 def test_interruptions_after_the_tenth_count_as_deliveries(clock, make_queue, bound):
-    make_queue("jobs", max_delivery_count=bound)
+    make_queue("jobs", max_attempts=bound)
     enqueue("jobs", None)
     states = []
 
@@ -55,7 +55,7 @@ def test_interruptions_after_the_tenth_count_as_deliveries(clock, make_queue, bo
 
 @pytest.mark.rule("10.7")
 def test_failed_delivery_counts_beside_an_interrupted_one(clock, make_queue):
-    make_queue("jobs", max_delivery_count=2, backoff_base=0)
+    make_queue("jobs", max_attempts=2, backoff_base=0)
     enqueue("jobs", None)
     claim_one("jobs").abandon(error="broken")
     interrupt_one(claim_one("jobs"))

@@ -147,7 +147,7 @@ def test_single_run_of_the_reaper_waits_and_then_releases(queue, time):
 
 @pytest.mark.rule("10.2")
 def test_repeated_crash_gets_the_backoff_of_the_queue(make_queue, clock):
-    make_queue("jobs", backoff_base=10, backoff_max=50, max_delivery_count=5)
+    make_queue("jobs", backoff_base=10, backoff_max=50, max_attempts=5)
     message, delays = Message.objects.enqueue("jobs", None), []
 
     while claim_as_worker("jobs"):

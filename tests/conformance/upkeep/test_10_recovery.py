@@ -12,7 +12,7 @@ pytestmark = pytest.mark.django_db
 @pytest.mark.rule("10.1")
 @pytest.mark.parametrize("how", ["abandon", "expire"])
 def test_expired_lease_follows_the_rule_of_abandon(clock, make_queue, how):
-    make_queue("jobs", max_delivery_count=3)
+    make_queue("jobs", max_attempts=3)
     enqueue("jobs", None)
     states = []
 
@@ -33,7 +33,7 @@ def test_expired_lease_follows_the_rule_of_abandon(clock, make_queue, how):
 @pytest.mark.rule("10.1")
 @pytest.mark.rule("10.2")
 def test_crash_does_not_allow_an_extra_delivery(clock, make_queue):
-    make_queue("jobs", max_delivery_count=5)
+    make_queue("jobs", max_attempts=5)
     enqueue("jobs", None)
     deliveries = 0
 

@@ -65,7 +65,7 @@ def prune_dead_letters(using, *, limit):
 
 
 def dead(make_queue, clock, body=b""):
-    make_queue("jobs", dlq_max_age=60)
+    make_queue("jobs", failed_max_age=60)
     messages = enqueue_many("jobs", [body] * 5)
     for message in Message.objects.claim("jobs", limit=5):
         message.reject("Broken")
@@ -74,7 +74,7 @@ def dead(make_queue, clock, body=b""):
 
 
 def expired(make_queue, clock, body=b""):
-    make_queue("jobs", default_ttl=60, dead_letter_on_expire=False)
+    make_queue("jobs", default_ttl=60, fail_on_expire=False)
     messages = enqueue_many("jobs", [body] * 5)
     clock.advance(60)
     return messages
@@ -163,7 +163,7 @@ def test_large_referenced_message_does_not_end_the_sweep(clock, make_queue, refe
 
 @pytest.mark.parametrize("reap", [reaper.run_all, poll_until_idle])
 def test_referenced_dead_letters_do_not_starve_another_queue(clock, make_queue, refer_to, reap):
-    make_queue("archive", dlq_max_count=1)
+    make_queue("archive", failed_max_count=1)
     for _ in range(3):
         refer_to(dead_letter("archive", bytes(BATCH_BYTES)))
     dead(make_queue, clock)

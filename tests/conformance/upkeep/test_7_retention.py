@@ -47,14 +47,14 @@ def dead_letter_each_minute(clock):
 @pytest.mark.parametrize(
     ("bounds", "kept"),
     [
-        ({"dlq_max_age": 1 * MINUTE}, []),
-        ({"dlq_max_age": 2 * MINUTE}, [4]),
-        ({"dlq_max_age": 3 * MINUTE}, [3, 4]),
-        ({"dlq_max_age": 9 * MINUTE}, [0, 1, 2, 3, 4]),
-        ({"dlq_max_count": 1}, [4]),
-        ({"dlq_max_count": 3}, [2, 3, 4]),
-        ({"dlq_max_count": 5}, [0, 1, 2, 3, 4]),
-        ({"dlq_max_age": 3 * MINUTE, "dlq_max_count": 4, "dlq_max_bytes": 1}, [4]),
+        ({"failed_max_age": 1 * MINUTE}, []),
+        ({"failed_max_age": 2 * MINUTE}, [4]),
+        ({"failed_max_age": 3 * MINUTE}, [3, 4]),
+        ({"failed_max_age": 9 * MINUTE}, [0, 1, 2, 3, 4]),
+        ({"failed_max_count": 1}, [4]),
+        ({"failed_max_count": 3}, [2, 3, 4]),
+        ({"failed_max_count": 5}, [0, 1, 2, 3, 4]),
+        ({"failed_max_age": 3 * MINUTE, "failed_max_count": 4, "failed_max_bytes": 1}, [4]),
         ({}, [0, 1, 2, 3, 4]),
     ],
     ids=str,
@@ -80,7 +80,7 @@ def test_newest_dead_letters_are_kept_within_the_bounds(clock, make_queue, bound
     ],
 )
 def test_newest_dead_letters_are_kept_while_their_bodies_fit(clock, make_queue, size, kept):
-    make_queue("jobs", dlq_max_bytes=size)
+    make_queue("jobs", failed_max_bytes=size)
     for number in (1, 2, 3):
         dead_letter("jobs", str(number).encode() * number * 10)
         clock.advance(MINUTE)
@@ -93,7 +93,7 @@ def test_newest_dead_letters_are_kept_while_their_bodies_fit(clock, make_queue, 
 
 @pytest.mark.rule("7.4")
 def test_oldest_death_is_deleted_first(clock, make_queue):
-    make_queue("jobs", dlq_max_count=1)
+    make_queue("jobs", failed_max_count=1)
     first, second = enqueue("jobs", "first"), enqueue("jobs", "second")
     messages = {m.data: m for m in Message.objects.claim("jobs", limit=2)}
     messages["second"].reject("Broken")
@@ -109,15 +109,15 @@ def test_oldest_death_is_deleted_first(clock, make_queue):
 @pytest.mark.parametrize(
     ("setting", "option", "wide"),
     [
-        ("DLQ_MAX_AGE", "dlq_max_age", 4 * MINUTE),
-        ("DLQ_MAX_COUNT", "dlq_max_count", 3),
-        ("DLQ_MAX_BYTES", "dlq_max_bytes", 3),
+        ("FAILED_MAX_AGE", "failed_max_age", 4 * MINUTE),
+        ("FAILED_MAX_COUNT", "failed_max_count", 3),
+        ("FAILED_MAX_BYTES", "failed_max_bytes", 3),
     ],
 )
 def test_queue_inherits_overrides_or_removes_a_bound(
     clock, make_queue, settings, setting, option, wide
 ):
-    settings.MQLITE = {setting: 1 if setting != "DLQ_MAX_AGE" else 2 * MINUTE}
+    settings.MQLITE = {setting: 1 if setting != "FAILED_MAX_AGE" else 2 * MINUTE}
     make_queue("inherits")
     make_queue("wider", **{option: wide})
     make_queue("unbounded", **{option: None})
@@ -136,7 +136,9 @@ def test_queue_inherits_overrides_or_removes_a_bound(
 
 @pytest.mark.rule("7.4")
 def test_messages_in_other_states_are_kept(clock, make_queue):
-    make_queue("jobs", dlq_max_age=1, dlq_max_count=1, dlq_max_bytes=1, retain_completed=10**6)
+    make_queue(
+        "jobs", failed_max_age=1, failed_max_count=1, failed_max_bytes=1, retain_completed=10**6
+    )
     messages = [
         enqueue("jobs", "scheduled", delay=10**6),
         enqueue_and_claim("jobs", "locked"),
@@ -263,7 +265,7 @@ def finish(retention):
 @pytest.mark.rule("7.4")
 @pytest.mark.usefixtures("retention")
 @pytest.mark.parametrize("reap", [run_all, poll_until_idle])
-@pytest.mark.parametrize("option", ["dlq_max_count", "dlq_max_bytes"])
+@pytest.mark.parametrize("option", ["failed_max_count", "failed_max_bytes"])
 @pytest.mark.parametrize("bound", [1, 4, 5, 7])
 def test_bounds_of_all_queues_are_reached_in_steps(clock, make_queue, reap, option, bound):
     for name in ("jobs", "mails"):
@@ -279,8 +281,14 @@ def test_bounds_of_all_queues_are_reached_in_steps(clock, make_queue, reap, opti
 
 CHANGES = {
     "another reaper": (lambda: finish(Retention()), [2, 3, 4]),
-    "a higher limit": (lambda: Queue.objects.create_queue("jobs", dlq_max_count=4), [1, 2, 3, 4]),
-    "no limit": (lambda: Queue.objects.create_queue("jobs", dlq_max_count=None), [0, 1, 2, 3, 4]),
+    "a higher limit": (
+        lambda: Queue.objects.create_queue("jobs", failed_max_count=4),
+        [1, 2, 3, 4],
+    ),
+    "no limit": (
+        lambda: Queue.objects.create_queue("jobs", failed_max_count=None),
+        [0, 1, 2, 3, 4],
+    ),
     "a purge": (
         lambda: DeadLetter.objects.purge([DeadLetter.objects.get(body=b"2").pk]),
         [1, 3, 4],
@@ -292,7 +300,7 @@ CHANGES = {
 @pytest.mark.rule("7.4")
 @pytest.mark.parametrize(("change", "kept"), CHANGES.values(), ids=CHANGES)
 def test_change_during_a_count_does_not_delete_too_many(clock, make_queue, retention, change, kept):
-    make_queue("jobs", dlq_max_count=3)
+    make_queue("jobs", failed_max_count=3)
     dead_letter_each_minute(clock)
     assert sweep(2, retention) == 0
 
@@ -306,7 +314,7 @@ def test_change_during_a_count_does_not_delete_too_many(clock, make_queue, reten
 @pytest.mark.rule("7.4")
 def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monkeypatch):
     monkeypatch.setattr("django_mqlite.queue.upkeep.dead_letter_limits.LETTERS_PER_PAUSE", 2)
-    make_queue("jobs", dlq_max_count=5)
+    make_queue("jobs", failed_max_count=5)
     dead_letter_each_minute(clock)
     finish(retention)
     dead_letter("jobs", 5)
@@ -323,7 +331,7 @@ def test_long_count_is_repeated_after_a_pause(clock, make_queue, retention, monk
 @pytest.mark.rule("7.4")
 @pytest.mark.parametrize("operation", ["purge", "redrive"])
 def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention, operation):
-    make_queue("jobs", dlq_max_count=2)
+    make_queue("jobs", failed_max_count=2)
     ids = [dead_letter("jobs", number).pk for number in range(7)]
     assert [sweep(2, retention) for _ in range(2)] == [0, 2]
 
@@ -336,8 +344,8 @@ def test_deletion_stops_when_an_operator_makes_room(clock, make_queue, retention
 @pytest.mark.rule("7.4")
 @pytest.mark.parametrize("operation", ["purge", "redrive"])
 def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_queue, operation):
-    make_queue("archive", dlq_max_age=1)
-    make_queue("jobs", dlq_max_count=2)
+    make_queue("archive", failed_max_age=1)
+    make_queue("jobs", failed_max_count=2)
     for number in range(5):
         dead_letter("archive", number)
     clock.advance(1)
@@ -353,7 +361,7 @@ def test_count_is_repeated_while_another_queue_fills_the_batches(clock, make_que
 
 @pytest.mark.rule("7.4")
 @pytest.mark.parametrize("reap", [run_all, poll_until_idle])
-@pytest.mark.parametrize("option", ["dlq_max_age", "dlq_max_bytes"])
+@pytest.mark.parametrize("option", ["failed_max_age", "failed_max_bytes"])
 def test_large_dead_letters_are_deleted_in_small_batches(clock, make_queue, reap, option):
     for name in ("jobs", "mails"):
         make_queue(name, **{option: 1})
@@ -372,7 +380,7 @@ def test_count_is_repeated_after_an_outage(clock, make_queue):
     def fail(ids):
         raise OperationalError("the server is down")
 
-    make_queue("jobs", dlq_max_count=2)
+    make_queue("jobs", failed_max_count=2)
     ids = [dead_letter("jobs", number).pk for number in range(4)]
     retention = Retention()
     with pytest.raises(OperationalError):

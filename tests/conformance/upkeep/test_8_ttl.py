@@ -68,7 +68,7 @@ STATES = [active, deferred, backing_off, behind_a_head]
 @pytest.mark.parametrize("make", STATES)
 @pytest.mark.parametrize("dead_letters", [True, False])
 def test_expired_message_becomes_a_dead_letter_or_is_deleted(clock, make_queue, make, dead_letters):
-    make_queue("jobs", dead_letter_on_expire=dead_letters)
+    make_queue("jobs", fail_on_expire=dead_letters)
     message = make()
     clock.advance(59.999)
     assert expire() == 0

@@ -150,13 +150,13 @@ def fail_a_query():
 @pytest.mark.parametrize(
     "notice",
     [
-        lambda context: context.lease_lost,
+        lambda context: context.should_stop,
         lambda context: context.message.lease.lost,
         lambda context: ThreadPoolExecutor().submit(lambda: context.message.lease.lost).result(),
         lambda context: fail_a_query(),
         catch_the_interruption,
     ],
-    ids=["lease_lost", "lease.lost", "in a thread", "cancelled query", "interruption"],
+    ids=["should_stop", "lease.lost", "in a thread", "cancelled query", "interruption"],
 )
 def test_work_that_the_timeout_has_cut_short_is_in_doubt(how, notice, clock):
     def ship(context):

@@ -49,9 +49,9 @@ def migrate():
 
 def test_settings_that_migrate_has_applied_are_no_drift(declare, queue):
     declare(
-        emails={"lock_duration": 60, "rate": "10/s", "max_in_flight": 3, "dlq_max_age": None},
+        emails={"lock_duration": 60, "rate": "10/s", "max_in_flight": 3, "failed_max_age": None},
         jobs={},
-        plain={"dlq_max_count": "inherit", "dead_letter_on_expire": False},
+        plain={"failed_max_count": "inherit", "fail_on_expire": False},
     )
     migrate()
 
@@ -59,12 +59,14 @@ def test_settings_that_migrate_has_applied_are_no_drift(declare, queue):
 
 
 def test_option_that_differs_is_reported_with_both_values(declare, make_queue):
-    make_queue("emails", lock_duration=30, dlq_max_age=None, rate="10/s", ordering_mode="standard")
+    make_queue(
+        "emails", lock_duration=30, failed_max_age=None, rate="10/s", ordering_mode="standard"
+    )
     declare(
         emails={
             "lock_duration": 90.5,
-            "dead_letter_on_expire": False,
-            "dlq_max_count": 7,
+            "fail_on_expire": False,
+            "failed_max_count": 7,
             "max_in_flight": 3,
             "max_attempts": 4,
             "ordering_mode": "strict_fifo",

@@ -71,7 +71,7 @@ def test_thread_of_a_handler_does_not_inherit_the_message():
 
 @pytest.mark.django_db(transaction=True)
 def test_records_of_a_worker_have_no_body(make_queue, records):
-    make_queue("jobs", max_delivery_count=2, backoff_base=0)
+    make_queue("jobs", max_attempts=2, backoff_base=0)
     enqueue_many("jobs", [{"secret": SECRET}] * 3)
 
     def fail(message):
@@ -86,7 +86,7 @@ def test_records_of_a_worker_have_no_body(make_queue, records):
 
 @pytest.mark.django_db(transaction=True)
 def test_failure_is_logged_with_its_details_and_no_body(queue, caplog):
-    Message.objects.enqueue("jobs", SECRET, subject="a letter", max_delivery_count=2)
+    Message.objects.enqueue("jobs", SECRET, subject="a letter", max_attempts=2)
 
     for _ in range(2):
         (message,) = Message.objects.claim("jobs", worker="host:1:ab")
@@ -134,7 +134,7 @@ ESCAPED = "a\\nb\\x1b[31m\\u202e"
 
 @pytest.mark.django_db(transaction=True)
 def test_control_characters_of_a_message_are_escaped(make_queue, records):
-    make_queue("jobs", max_delivery_count=2, backoff_base=0)
+    make_queue("jobs", max_attempts=2, backoff_base=0)
     enqueue("jobs", 1, subject=HOSTILE, message_id=HOSTILE)
 
     def fail(message):
@@ -182,7 +182,7 @@ def test_text_of_an_error_is_escaped_in_its_traceback(caplog, name):
 
 @pytest.mark.django_db(transaction=True)
 def test_traceback_is_logged_for_each_new_error_and_the_dead_letter(make_queue, caplog):
-    make_queue("jobs", max_delivery_count=6, backoff_base=0)
+    make_queue("jobs", max_attempts=6, backoff_base=0)
     enqueue("jobs", 1)
     errors = iter([Retry(), *map(KeyError, "ab"), ValueError(HOSTILE), *map(KeyError, "cd")])
     caplog.set_level(logging.INFO)

@@ -55,7 +55,7 @@ TASK = "shop.tasks.charge"
 
 @pytest.fixture(autouse=True)
 def _queue(db, clock, make_queue):
-    make_queue("jobs", lock_duration=36_000, max_delivery_count=100)
+    make_queue("jobs", lock_duration=36_000, max_attempts=100)
 
 
 def problems(**facts):
@@ -247,7 +247,7 @@ def test_retries_of_bad_addresses_are_no_problem_if_other_mail_was_sent(clock, h
             claim_one("jobs").abandon(delay=delay, error=SMTPRecipientsRefused({}))
 
     for _ in range(3):
-        enqueue("jobs", None, max_delivery_count=2)
+        enqueue("jobs", None, max_attempts=2)
     refuse_all(10)
     clock.advance(5)
     succeeded_at = {"jobs": timing.now_ms()} if has_sent else {}
@@ -505,7 +505,7 @@ def test_message_that_only_names_a_schedule_is_not_a_tick(clock):
 
 
 def test_queue_whose_messages_are_all_deleted_as_expired_is_late(clock, make_queue):
-    make_queue("brief", default_ttl=10, dead_letter_on_expire=False)
+    make_queue("brief", default_ttl=10, fail_on_expire=False)
     for _ in range(7):
         enqueue("brief", None)
         clock.advance(11)

@@ -73,7 +73,7 @@ def test_example_runs(shop, reply, monkeypatch, name):
     if name in ("send-event", "cancel-run"):
         any_workflow.using(queue_name="orders").enqueue(0)
     if name == "resume-run":
-        Queue.objects.create_queue("default", max_delivery_count=1)
+        Queue.objects.create_queue("default", max_attempts=1)
         start(lambda flow: flow.step("ship", lose_leases))
         deliver()
     if name in ("export", "import"):

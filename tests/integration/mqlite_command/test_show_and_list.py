@@ -127,7 +127,7 @@ def test_why_is_a_sentence_or_a_code_with_facts(queue):
 @pytest.mark.sample
 def test_show_has_everything_but_the_lock_token(queue):
     Message.objects.enqueue(
-        "jobs", {"order": 1}, subject="s", properties={"k": "v"}, max_delivery_count=5
+        "jobs", {"order": 1}, subject="s", properties={"k": "v"}, max_attempts=5
     )
     claim_one("jobs", worker="host-a:4711").abandon(delay=0, error=ValueError("boom"))
     message = claim_one("jobs", worker="host-a:4711")
@@ -210,6 +210,6 @@ def test_message_id_shared_by_several_messages_is_refused(make_queue, command):
 
 
 def test_why_names_the_error_class_of_a_dead_letter(queue):
-    enqueue_and_claim("jobs", max_delivery_count=1).abandon(error=KeyError("template_id"))
+    enqueue_and_claim("jobs", max_attempts=1).abandon(error=KeyError("template_id"))
 
     assert "MaxDeliveryCountExceeded, KeyError: 'template_id'" in mqlite("why", 1)

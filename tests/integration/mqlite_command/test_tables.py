@@ -156,7 +156,7 @@ def test_list_shows_when_a_message_is_due_and_that_it_is_retrying_or_blocked(sho
 
 
 def test_errors_of_dead_letters_are_shown_rather_than_their_general_reason(shop):
-    Message.objects.enqueue("empty", 1, max_delivery_count=1)
+    Message.objects.enqueue("empty", 1, max_attempts=1)
     (message,) = Message.objects.claim("empty")
     message.abandon(error=KeyError("id"))
 

@@ -16,7 +16,7 @@ from .calls import answer, mqlite, parser_of, start
 def failed(make_queue, clock):
     """The failed tasks #1 to #4, in two of three queues."""
     for queue in ("default", "media", "bulk"):
-        make_queue(queue, max_delivery_count=1)
+        make_queue(queue, max_attempts=1)
     for number, queue in enumerate(("media", "bulk", "media"), 1):
         start(queue, "transcode", unique_key=str(number)).abandon(error=KeyError("id"))
         clock.advance(1)

@@ -23,7 +23,7 @@ BROKER_WORDS = re.compile(r"(?i)dead.letter|dlq|redriv|\blease|deliver|claim|con
 @pytest.fixture
 def ended(make_queue, clock):
     """The failed tasks #1 to #7, each with another cause, a running #8 and a retrying #9."""
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     make_queue("media")
     start("default", "resize").abandon(error=KeyError("id"))
     start("default", "resize").reject("BadImage", error=Reject("BadImage"))

@@ -22,14 +22,14 @@ def test_queues_of_an_empty_database_says_so(db):
 
 
 def test_queues_shows_the_configuration_of_one(make_queue):
-    make_queue("jobs", max_delivery_count=3)
+    make_queue("jobs", max_attempts=3)
 
     assert answer("queues", "jobs")["max_delivery_count"] == 3
     assert "  max attempts: 3" in mqlite("queues", "jobs")
 
 
 def test_queues_shows_durations_and_limits_in_words(make_queue):
-    make_queue("jobs", lock_duration=90, dedup_window=0, dlq_max_age=None)
+    make_queue("jobs", lock_duration=90, dedup_window=0, failed_max_age=None)
 
     lines = mqlite("queues", "jobs").splitlines()
 

@@ -50,7 +50,7 @@ def test_every_column_survives(queue, clock, load):
     options = {name: f"{name} 🐘\n" for name in names}
     properties = {"z": "\0", "a": "ü"}
     message = enqueue_and_claim(
-        "jobs", {"a": 1}, ttl=600, max_delivery_count=7, properties=properties, **options
+        "jobs", {"a": 1}, ttl=600, max_attempts=7, properties=properties, **options
     )
     clock.advance(1.5)
     message.abandon(delay=0, error=KeyError("注" * 900))
@@ -263,7 +263,7 @@ def test_missing_file_is_named(queue, tmp_path):
 
 
 def test_dead_letter_that_the_reaper_would_delete_needs_a_new_age(queue, clock, settings, load):
-    settings.MQLITE = {"DLQ_MAX_AGE": 86_400}
+    settings.MQLITE = {"FAILED_MAX_AGE": 86_400}
     dead_letter("jobs")
     exported = export_and_purge()
     clock.advance(2 * 86_400)

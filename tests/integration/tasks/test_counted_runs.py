@@ -36,7 +36,7 @@ def test_processes_add_up_their_runs(database):
     [("--threads=1", 3, None), ("--processes=2", 1, -signal.SIGKILL)],
 )
 def test_task_that_kills_its_process_has_failed_runs(database, option, starts, exit_code):
-    database.queue("default", max_delivery_count=2, backoff_base=0)
+    database.queue("default", max_attempts=2, backoff_base=0)
     with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
         double.enqueue(1, kill_attempts=2)
 

@@ -121,7 +121,7 @@ SETTINGS = """
 import os
 DATABASES = {{"default": {database!r}}}
 INSTALLED_APPS += ["django_mqlite", "mysite"]
-MQLITE = {{"QUEUES": {{"default": {{"max_delivery_count": 3, "backoff_base": 0}}}}}}
+MQLITE = {{"QUEUES": {{"default": {{"max_attempts": 3, "backoff_base": 0}}}}}}
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001"]
 """
 
@@ -137,7 +137,7 @@ def confirm(order_id):
 @task(takes_context=True)
 def discarded(context):
     context.task_result.discard()
-    while not context.lease_lost:
+    while not context.should_stop:
         time.sleep(0.01)
 """
 

@@ -91,7 +91,7 @@ def test_failure_outside_an_attempt_logs_one_error(
     if signals.__name__ != "django_tasks.signals":  # other tests also import the backport
         monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
     message = Message.objects.enqueue(
-        "default", body, content_type=TASK, subject=path, max_delivery_count=1
+        "default", body, content_type=TASK, subject=path, max_attempts=1
     )
     Message.objects.claim("default", worker="w1")
 

@@ -296,7 +296,7 @@ def test_async_task_cannot_be_atomic():
 @pytest.mark.parametrize("task", [calls.fail_to_the_last, calls.fail_to_the_last_async])
 @pytest.mark.parametrize(("of_call", "attempts"), [(None, 3), (2, 2), (4, 4)])
 def test_only_the_last_attempt_knows_itself_as_such(make_queue, run_all, task, of_call, attempts):
-    make_queue("default", max_delivery_count=3)
+    make_queue("default", max_attempts=3)
     task.using(max_attempts=of_call).enqueue()
     run_all()
 
@@ -307,7 +307,7 @@ def test_only_the_last_attempt_knows_itself_as_such(make_queue, run_all, task, o
 
 
 def test_last_attempt_is_known_in_a_broken_transaction(make_queue, run_all):
-    make_queue("default", max_delivery_count=2)
+    make_queue("default", max_attempts=2)
     result = calls.break_transaction.enqueue()
 
     run_all()
@@ -320,7 +320,7 @@ def test_last_attempt_is_known_in_a_broken_transaction(make_queue, run_all):
 @pytest.mark.django_db(transaction=False)
 @pytest.mark.parametrize("task", [calls.break_transaction, calls.fail_to_the_last_async])
 def test_drain_knows_the_last_attempt_of_an_uncommitted_queue(make_queue, task):
-    make_queue("default", max_delivery_count=2)
+    make_queue("default", max_attempts=2)
     task.enqueue()
 
     drain("default")

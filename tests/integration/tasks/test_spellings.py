@@ -9,7 +9,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 from django_mqlite import task
-from django_mqlite.conf import get_settings, queue_config
+from django_mqlite.conf import queue_config
 from django_mqlite.models import DeadLetter, Schedule
 from django_mqlite.task_backend import MqliteTask, task_options
 from django_mqlite.testing import drain
@@ -25,9 +25,9 @@ def failing_tick(context):
 
 @task(takes_context=True)
 def stopping(context):
-    seen.append((context.should_stop, context.lease_lost))
+    seen.append(context.should_stop)
     context.message.delivery.claim.lose()
-    seen.append((context.should_stop, context.lease_lost))
+    seen.append(context.should_stop)
 
 
 @task(takes_context=True)
@@ -60,33 +60,12 @@ def test_every_attempt_has_the_tick(tasks_queue, settings, set_tasks, clock, dec
     assert seen == [tick] * 4 + [requested] * 2 + [None] * 2
 
 
-def test_should_stop_is_lease_lost(tasks_queue, run_once):
+def test_should_stop_is_true_once_the_lease_is_lost(tasks_queue, run_once):
     stopping.enqueue()
 
     run_once()
 
-    assert seen == [(False, False), (True, True)]
-
-
-@pytest.mark.parametrize("limit", ["AGE", "COUNT", "BYTES"])
-def test_limit_of_failures_has_two_names(settings, limit):
-    new, old = f"FAILED_MAX_{limit}", f"DLQ_MAX_{limit}"
-
-    def read(options):
-        of_queue = {name.lower(): value for name, value in options.items()}
-        settings.MQLITE = {**options, "QUEUES": {"jobs": of_queue}}
-        return get_settings()
-
-    for options, error in (
-        ({new: 5, old: None}, f"different values for {old} and {new}"),
-        ({new: -5}, f"['{new}'] must"),
-        ({old: -5}, f"['{old}'] must"),
-    ):
-        with pytest.raises(ImproperlyConfigured) as raised:
-            read(options)
-        assert error in str(raised.value)
-        assert error.lower() in str(raised.value)
-    assert read({new: 5}) == read({old: 5}) == read({new: 5, old: "5"}) != read({})
+    assert seen == [False, True]
 
 
 def test_queue_options_are_listed_in_the_words_of_tasks():

@@ -72,7 +72,7 @@ def enqueue(path, *, body=None, **options):
 def test_unknown_task_is_not_run_but_retried_and_dead_lettered(
     tasks_queue, run_all, postponements, path
 ):
-    message = enqueue(path, max_delivery_count=3)
+    message = enqueue(path, max_attempts=3)
 
     assert run_all() == postponements + 3
 
@@ -117,7 +117,7 @@ def test_delivery_that_cannot_start_its_task_does_not_count(
     run_once, clock, sent, monkeypatch, caplog, commit, name
 ):
     call = {"args": [], "kwargs": {"new_argument": 1}}
-    enqueue(f"{__name__}.{name}", body=call, max_delivery_count=1)
+    enqueue(f"{__name__}.{name}", body=call, max_attempts=1)
 
     with commit():
         run_once()
@@ -139,7 +139,7 @@ def test_deliveries_that_cannot_start_count_after_an_hour(
     tasks_queue, run_all, clock, content_type
 ):
     began = clock.now
-    Message.objects.enqueue("default", {}, content_type=content_type, max_delivery_count=1)
+    Message.objects.enqueue("default", {}, content_type=content_type, max_attempts=1)
 
     run_all()
 
@@ -156,7 +156,7 @@ def test_unknown_task_that_a_running_task_raises_counts(tasks_queue, perform):
     assert (result.status, Message.objects.get().uncounted_retries) == ("FAILED", 0)
 
 
-OUTSIDE = {"properties": {"origin": "http"}, "max_delivery_count": 1}
+OUTSIDE = {"properties": {"origin": "http"}, "max_attempts": 1}
 
 
 @pytest.mark.rule("20.6")
@@ -197,7 +197,7 @@ def test_task_from_outside_runs_only_in_its_own_queue(clock, make_queue, set_tas
 
 @pytest.mark.parametrize("path", ["no.such.task", f"{HERE}.calls.no_such_task"])
 def test_failed_result_of_unknown_task_can_be_read(tasks_queue, run_all, path):
-    enqueue(path, max_delivery_count=2)
+    enqueue(path, max_attempts=2)
     run_all()
 
     result = BACKEND.get_result("7")
@@ -248,7 +248,7 @@ def test_result_of_task_that_settings_no_longer_allow_can_be_read(
 def test_task_that_settings_no_longer_allow_fails_without_running(
     tasks_queue, run_all, set_tasks, postponements, backend, entries, message
 ):
-    enqueue(f"{HERE}.calls.note", properties={"backend": backend}, max_delivery_count=1)
+    enqueue(f"{HERE}.calls.note", properties={"backend": backend}, max_attempts=1)
     set_tasks({"other": {"BACKEND": DUMMY}}, **entries)
     run_all()
 
@@ -263,7 +263,7 @@ def test_task_that_settings_no_longer_allow_fails_without_running(
 def test_body_that_is_not_a_call_is_retried_and_dead_lettered(
     tasks_queue, run_all, postponements, body
 ):
-    enqueue(f"{HERE}.calls.note", body=body, max_delivery_count=2)
+    enqueue(f"{HERE}.calls.note", body=body, max_attempts=2)
 
     assert run_all() == postponements + 2
 
@@ -272,7 +272,7 @@ def test_body_that_is_not_a_call_is_retried_and_dead_lettered(
 
 
 def test_end_of_unknown_task_is_logged_and_sends_no_signal(tasks_queue, run_all, caplog, sent):
-    enqueue("no.such.task", max_delivery_count=1)
+    enqueue("no.such.task", max_attempts=1)
     run_all()
     join_signal_threads()
 

@@ -148,7 +148,7 @@ def test_worker_carries_on_after_it_has_stopped_a_task(database, shared_clock):
 
 @pytest.mark.parametrize("task", [fail_until_the_last, break_transaction_until_the_last])
 def test_last_attempt_is_known_where_the_task_cannot_query(database, task):
-    database.queue("default", backoff_base=0, max_delivery_count=3)
+    database.queue("default", backoff_base=0, max_attempts=3)
     result = task.enqueue()
 
     database.start()

@@ -14,7 +14,7 @@ from django.test import TestCase
 from django_mqlite import QueueNotFound, Reject, TransactionRefused, enqueue, handler
 from django_mqlite import timing as clocks
 from django_mqlite.models import Message, Queue
-from django_mqlite.testing import FakeClock, TooManyDeliveries, drain
+from django_mqlite.testing import FakeClock, TooManyAttempts, drain
 from django_mqlite.worker.upkeep.reaper import BATCH
 from tests.integration.tasks import calls
 from tests.support import steps
@@ -86,7 +86,7 @@ class DrainInTestCase(TestCase):
 )
 def test_failure_is_retried_without_waiting(queue, clock, function, options, states):
     handler("jobs")(function)
-    message = enqueue("jobs", None, max_delivery_count=3)
+    message = enqueue("jobs", None, max_attempts=3)
     start = clock.now
 
     assert [delivery.state for delivery in drain(**options)] == states
@@ -99,7 +99,7 @@ def test_drain_brings_its_own_clock_if_none_is_in_use(make_queue):
     make_queue("jobs", backoff_base=3_600)
     handler("jobs")(fail)
     real_clock = clocks.clock_in_use()
-    enqueue("jobs", None, max_delivery_count=2)
+    enqueue("jobs", None, max_attempts=2)
 
     assert len(drain()) == 2
     assert clocks.clock_in_use() is real_clock
@@ -215,7 +215,7 @@ def test_process_forked_by_an_async_handler_ends_in_the_handler(queue, clock, aw
 
 
 def test_message_without_a_handler_fails_with_the_way_out(queue, clock):
-    message = enqueue("jobs", None, max_delivery_count=1)
+    message = enqueue("jobs", None, max_attempts=1)
 
     drain("jobs")
 
@@ -308,7 +308,7 @@ def test_limit_leaves_no_lease_behind(
     make_queue("default", retain_completed=3_600)
     enqueue_endless()
 
-    with pytest.raises(TooManyDeliveries, match="stopped at its limit of 1 with"):
+    with pytest.raises(TooManyAttempts, match="stopped at its limit of 1 with"):
         drain("default", limit=1)
 
     assert not Message.objects.filter(state="locked").exists()

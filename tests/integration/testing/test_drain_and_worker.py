@@ -201,7 +201,7 @@ def result():
 def test_delivery_ends_as_in_worker(run, make_queue, monkeypatch, case, flavour):
     expected = CASES[case][flavour == "atomic"]
     monkeypatch.setattr("tests.support.steps.steps", case)
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     enqueue_flavour(flavour)
 
     run()
@@ -233,7 +233,7 @@ def test_half_read_query_ends_with_its_delivery(run, make_queue, monkeypatch, sq
             kept.append(cursor)
 
     monkeypatch.setattr("tests.support.steps.steps", keep_half_read_query)
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     enqueue_flavour(flavour)
     enqueue_flavour(flavour)
 
@@ -274,7 +274,7 @@ def test_delivery_keeps_its_locale_and_context_to_itself(run, make_queue, monkey
 
 
 def test_failed_delivery_does_not_disturb_next_one(run, make_queue):
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     handler("default")(lambda message: make(message.data))
     for name in ("a", "a", "b"):
         enqueue("default", name)
@@ -285,7 +285,7 @@ def test_failed_delivery_does_not_disturb_next_one(run, make_queue):
 
 
 def test_settle_that_was_rolled_back_is_settled_again(run, make_queue):
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
 
     @handler("default")
     def complete_and_roll_back(message):

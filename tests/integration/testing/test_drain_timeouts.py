@@ -32,7 +32,7 @@ def end_of(monkeypatch, make_queue):
     def deliver(run, flavour, steps, timeout, lease=30):
         monkeypatch.setattr("tests.support.steps.steps", steps)
         lease = 300 if flavour == "atomic" else lease  # which nothing renews in a transaction
-        make_queue("default", max_delivery_count=1, lock_duration=lease)
+        make_queue("default", max_attempts=1, lock_duration=lease)
         enqueue_flavour(flavour, timeout=timeout)
         run()
         assert not Message.objects.exclude(state__in=["completed", "dead_lettered"]).exists()
@@ -215,7 +215,7 @@ def test_message_settled_before_timeout_stays_so(run, queue, clock, flavour):
 @pytest.mark.parametrize("atomic", [False, True])
 def test_handler_can_outlast_the_lock_duration(run, queue, clock, atomic):
     handler("jobs", atomic=atomic)(lambda message: clock.advance(31))
-    message = enqueue("jobs", None, max_delivery_count=1)
+    message = enqueue("jobs", None, max_attempts=1)
 
     drain()
 

@@ -33,7 +33,7 @@ def enqueue_with_window():
 
 
 def settle_and_claim():
-    Queue.objects.create_queue("jobs", max_delivery_count=1)
+    Queue.objects.create_queue("jobs", max_attempts=1)
     for _ in range(3):
         Message.objects.enqueue("jobs", None)
     failed, *_ = Message.objects.claim("jobs", limit=2, attempt_id="a")

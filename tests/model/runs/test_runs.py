@@ -91,7 +91,7 @@ class RunMachine(RuleBasedStateMachine):
     def __init__(self, clock: FakeClock) -> None:
         super().__init__()
         empty_tables()
-        options = {"max_delivery_count": MAX_ATTEMPTS, "backoff_base": 0, "lock_duration": LEASE}
+        options = {"max_attempts": MAX_ATTEMPTS, "backoff_base": 0, "lock_duration": LEASE}
         Queue.objects.create_queue("default", **options)
         Queue.objects.create_queue("effects")
         clock.ms, Stage.specs = START_MS, {}

@@ -44,7 +44,7 @@ def run_tasks():
     tasks.fail.using(message_id="failed", max_attempts=1).enqueue()
     tasks.return_an_object.using(message_id="refused").enqueue()
     call = {"args": [], "kwargs": {}}
-    options = {"content_type": TASK, "subject": "removed.task", "max_delivery_count": 1}
+    options = {"content_type": TASK, "subject": "removed.task", "max_attempts": 1}
     unknown = enqueue("default", call, message_id="unknown", **options)
     with connection.cursor() as cursor:  # workers first postpone an unknown task
         cursor.execute(
@@ -74,7 +74,7 @@ def fill_states():
         subject="order.paid",
         properties={"tenant": "é"},
         priority=5,
-        max_delivery_count=3,
+        max_attempts=3,
     )
 
 
@@ -91,8 +91,8 @@ def fill_lines():
 
 
 def fill_queues_and_topics():
-    options = {"lock_duration": 7, "max_delivery_count": 2, "backoff_max": 9, "dlq_max_count": None}
-    Queue.objects.create_queue("paused", dead_letter_on_expire=False, **options).pause()
+    options = {"lock_duration": 7, "max_attempts": 2, "backoff_max": 9, "failed_max_count": None}
+    Queue.objects.create_queue("paused", fail_on_expire=False, **options).pause()
     enqueue("paused", None)
     Subscription.objects.subscribe("orders", "everything")
     Subscription.objects.subscribe("orders", "paid", filter='subject == "order.paid"')
@@ -262,7 +262,7 @@ def fill_run_without_compensation():
 
 def fill_schedule_and_attempt():
     """Leave a paused schedule with a limit of attempts, and a deleted message with a limit key."""
-    models.Schedule.objects.create_schedule("digest", every=60, queue="ticks", max_delivery_count=3)
+    models.Schedule.objects.create_schedule("digest", every=60, queue="ticks", max_attempts=3)
     models.Schedule.objects.pause("digest")
     Queue.objects.create_queue("taken", fair=True)
     enqueue("taken", "taken", limit_key="a")

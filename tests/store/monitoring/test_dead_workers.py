@@ -129,7 +129,7 @@ def deaths():
 
 
 def test_each_attempt_that_kills_its_worker_counts_once(make_queue, clock):
-    make_queue("jobs", max_delivery_count=3, backoff_base=0)
+    make_queue("jobs", max_attempts=3, backoff_base=0)
     enqueue_call("shop.resize")
 
     for _ in range(3):

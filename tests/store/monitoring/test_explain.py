@@ -46,7 +46,7 @@ def start_worker(name="host-a:4711", *queues, reaps=True, slots=4):
 def claimed_by_a_live_worker(clock):
     start_worker("host-a:4711", "jobs")
     clock.advance(3)
-    enqueue(max_delivery_count=5)
+    enqueue(max_attempts=5)
     return claim_one("jobs", worker="host-a:4711", lock_duration=14)
 
 
@@ -58,7 +58,7 @@ def expired_lease(clock):
 
 
 def backing_off(clock):
-    message = enqueue_and_claim("jobs", max_delivery_count=5)
+    message = enqueue_and_claim("jobs", max_attempts=5)
     message.abandon(delay=14, error=ValueError("no stock: 100%"))
     return message
 
@@ -256,7 +256,7 @@ CASES = [
 @pytest.mark.parametrize("case", CASES, ids=range(len(CASES)))
 def test_message_is_explained_by_its_state(clock, make_queue, case):
     """In the expected text, `…` stands for anything."""
-    make_queue("kept", retain_completed=60, dead_letter_on_expire=False)
+    make_queue("kept", retain_completed=60, fail_on_expire=False)
     make, code, text, facts = case
     message = make(clock)
 

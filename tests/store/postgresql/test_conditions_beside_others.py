@@ -18,7 +18,7 @@ pytestmark = pytest.mark.postgresql_only("SQLite has one writer at a time")
 
 @pytest.fixture(autouse=True)
 def jobs(transactional_db):
-    Queue.objects.create_queue("jobs", max_delivery_count=1)
+    Queue.objects.create_queue("jobs", max_attempts=1)
 
 
 def unlocked_ids():

@@ -78,7 +78,7 @@ def test_claim_does_not_probe_blocked_messages_for_a_head(queue):
 
 @variations(
     analyzed=["without dead letters", "never", "with them"],
-    option=["dlq_max_bytes", "dlq_max_count"],
+    option=["failed_max_bytes", "failed_max_count"],
     bound=[1, 10**9],
 )
 def test_retention_reads_one_step_of_the_dead_letters(make_queue, analyzed, option, bound):

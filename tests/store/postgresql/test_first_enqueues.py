@@ -117,7 +117,7 @@ TEXTS = ("message_id", "correlation_id", "reply_to", "subject")
 CASES = [
     *ENQUEUES,
     ({}, dict.fromkeys(TEXTS, AWKWARD) | {"content_type": "text/x"}),
-    ({}, {name: name for name in TEXTS} | {"priority": 1, "max_delivery_count": 2}),
+    ({}, {name: name for name in TEXTS} | {"priority": 1, "max_attempts": 2}),
     ({}, {"priority": -MAX_INTEGER}),
     ({}, {"delay": 5}),
     ({}, {"ttl": 5}),

@@ -185,7 +185,7 @@ def use_cancellation_leases():
 @pytest.fixture
 def queues(queue, make_queue):
     make_queue("full")
-    make_queue("limited", max_in_flight=5, dead_letter_on_expire=False)
+    make_queue("limited", max_in_flight=5, fail_on_expire=False)
     make_queue("unique", dedup_window=60)
     execute(connection, FORGET_STATISTICS)
     connection.close()  # with its plans

@@ -49,12 +49,12 @@ def start_again() -> None:
 
 ENQUEUES = [
     ({}, {}),
-    ({}, {"delay": 5, "ttl": 7, "max_delivery_count": 3}),
+    ({}, {"delay": 5, "ttl": 7, "max_attempts": 3}),
     ({}, {"visible_at": datetime(2020, 1, 1, tzinfo=UTC), "ttl": 7}),
     ({"default_ttl": 9}, {"visible_at": datetime(2030, 1, 1, tzinfo=UTC)}),
     ({"default_ttl": 9}, {"ttl": 7}),
     ({"default_ttl": 5}, {"ttl": 7}),
-    ({}, {"priority": MAX_INTEGER, "max_delivery_count": MAX_INTEGER}),
+    ({}, {"priority": MAX_INTEGER, "max_attempts": MAX_INTEGER}),
     ({}, {"priority": -MAX_INTEGER}),
     ({}, {"group_id": AWKWARD, "subject": "subject", "reply_to": "reply", "message_id": "id"}),
     ({}, {"unique_key": AWKWARD, "correlation_id": "NULL", "content_type": "text/x"}),

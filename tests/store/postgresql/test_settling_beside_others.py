@@ -264,7 +264,7 @@ def test_settle_that_is_rolled_back_leaves_the_lease_to_the_other(held, first, s
 
 @pytest.fixture
 def groups(transactional_db) -> Queue:
-    return Queue.objects.create_queue("groups", ordering_mode="group_fifo", max_delivery_count=1)
+    return Queue.objects.create_queue("groups", ordering_mode="group_fifo", max_attempts=1)
 
 
 WITHOUT_TRIGGERS = "SET session_replication_role = replica"

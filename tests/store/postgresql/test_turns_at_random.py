@@ -92,7 +92,7 @@ def test_no_deadlock_no_stuck_key_and_no_lost_body(transactional_db, monkeypatch
         max_in_flight_per_key=1,
         retain_completed=3_600,
         lock_duration=3_600,
-        max_delivery_count=1_000,
+        max_attempts=1_000,
     )
     clients = [Client(seed * THREADS + number) for number in range(THREADS)]
     stuck = []

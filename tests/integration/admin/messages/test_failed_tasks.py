@@ -95,7 +95,7 @@ ENDINGS = {
 def test_failure_without_an_exception_has_the_words_of_tasks(
     admin_client, only_tasks, make_queue, clock, ending
 ):
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     options = {"content_type": TASK, "subject": "shop.bill", "message_id": "a", "ttl": "1d"}
     call = Message.objects.enqueue("default", json_call(), **options)
     ENDINGS[ending](claim_one("default", worker="w"), clock)

@@ -215,7 +215,7 @@ def test_error_counts_of_an_unknown_queue_are_left_out(viewer, queue):
 
 
 def test_error_equal_to_the_description_is_listed_once(viewer, make_queue, clock):
-    make_queue("jobs", max_delivery_count=1)
+    make_queue("jobs", max_attempts=1)
     enqueue_and_claim("jobs", 1).abandon(error=ValueError("the stock is out"))
 
     assert (

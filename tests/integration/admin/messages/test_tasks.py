@@ -12,7 +12,7 @@ from tests.integration.tasks import calls
 @pytest.fixture
 def tasks(make_queue, clock):
     """The default queue of tasks."""
-    return make_queue("default", max_delivery_count=1, retain_completed=60)
+    return make_queue("default", max_attempts=1, retain_completed=60)
 
 
 def page(client):

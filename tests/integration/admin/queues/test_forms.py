@@ -73,7 +73,7 @@ def test_duration_is_typed_and_shown_with_units(editor, viewer, queue, column, t
 
 
 def test_duration_states_its_format_and_a_space_is_empty(editor, make_queue):
-    make_queue("jobs", dlq_max_age=60)
+    make_queue("jobs", failed_max_age=60)
 
     editor.post(JOBS, OPTIONS | {"dlq_max_age_ms": " "})
 
@@ -82,14 +82,14 @@ def test_duration_states_its_format_and_a_space_is_empty(editor, make_queue):
 
 
 def test_duration_field_has_english_units_in_any_language(editor, make_queue, settings):
-    make_queue("jobs", dlq_max_age="90d")
+    make_queue("jobs", failed_max_age="90d")
     settings.LANGUAGE_CODE = "de"
 
     assert 'value="90 d"' in text_of(editor.get(JOBS))
 
 
 def test_queue_form_shows_the_stored_options(editor, make_queue):
-    make_queue("jobs", lock_duration=90, dlq_max_age=None, dlq_max_count=7, rate="1/30s")
+    make_queue("jobs", lock_duration=90, failed_max_age=None, failed_max_count=7, rate="1/30s")
 
     page = text_of(editor.get(JOBS))
 
@@ -189,8 +189,8 @@ def error_of(page, field):
 
 
 def test_limits_on_dead_letters_read_the_default_or_unbounded(viewer, make_queue, settings):
-    settings.MQLITE = {"DLQ_MAX_COUNT": 1_000}
-    make_queue("jobs", dlq_max_bytes=None)
+    settings.MQLITE = {"FAILED_MAX_COUNT": 1_000}
+    make_queue("jobs", failed_max_bytes=None)
 
     page = text_of(viewer.get(JOBS))
 

@@ -11,7 +11,7 @@ INSTALLED_APPS = [app for app in INSTALLED_APPS if "worker_app" not in app]
 INSTALLED_APPS += [SHOP, f"{SHOP}_reports"]
 QUEUES = ("default", "nobody", "crashes", "slots", "limited", "groups", "ticks", "hooks", "paced")
 TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend", "QUEUES": QUEUES}}
-RETRIES = {"backoff_base": 0.25, "backoff_max": 0.5, "max_delivery_count": 1_000}
+RETRIES = {"backoff_base": 0.25, "backoff_max": 0.5, "max_attempts": 1_000}
 MQLITE = {
     "HEALTH_MAX_AGE": float(os.environ["SHOP_MAX_AGE"]),
     "MAIL_BACKEND": "django.core.mail.backends.smtp.EmailBackend",

@@ -219,7 +219,7 @@ def test_message_that_expires_soon_does_not_wait(start, queue):
 @pytest.mark.parametrize(
     "options",
     [
-        {"max_delivery_count": 1},
+        {"max_attempts": 1},
         {"max_in_flight": 5},
         {"rate": "5/min"},
         {"fair": True},
@@ -238,7 +238,7 @@ def test_queue_with_a_limit_or_one_attempt_is_not_prefetched(start, make_queue, 
 
 
 def test_empty_prefetch_is_not_repeated_with_each_claim(start, make_queue, monkeypatch):
-    make_queue("jobs", max_delivery_count=1)
+    make_queue("jobs", max_attempts=1)
     enqueue_many("jobs", range(20))
     worker = start("jobs")
     worker.step()
@@ -354,7 +354,7 @@ def test_max_messages_is_exact(start, queue, handled):
 
 
 def test_crash_costs_a_waiting_message_one_attempt_at_most(start, make_queue):
-    make_queue("jobs", max_delivery_count=2)
+    make_queue("jobs", max_attempts=2)
     enqueue_many("jobs", range(8))
     start("jobs", name="first").step()
     release_all("default", "first", "it was killed")

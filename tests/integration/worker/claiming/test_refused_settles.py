@@ -116,7 +116,7 @@ def test_worker_on_another_encoding_warns_and_settles(
     with django_db_blocker.unblock(), at_alias(name, tmp_path) as database:
         assert database.run("migrate", "--run-syncdb", "--skip-checks").ended_well()
         steps = [{"raise": TEXT}, {"reject": [TEXT, TEXT]}, {}]
-        failed, rejected, done = (database.enqueue("jobs", s, max_delivery_count=1) for s in steps)
+        failed, rejected, done = (database.enqueue("jobs", s, max_attempts=1) for s in steps)
 
         worker = database.start("--burst")
 

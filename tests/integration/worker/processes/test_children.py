@@ -29,11 +29,11 @@ def pid_of(started: Path) -> int:
 
 def test_receivers_of_a_result_run_in_the_child_and_get_its_exception(database):
     database.queue("default")
-    database.queue("jobs", max_delivery_count=1)
+    database.queue("jobs", max_attempts=1)
     with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
         double.enqueue(21)
     database.enqueue("jobs", {"raise": "no stock"}, subject="with a lock")
-    unsendable = database.enqueue("nobody", {"unsendable": True}, max_delivery_count=1)
+    unsendable = database.enqueue("nobody", {"unsendable": True}, max_attempts=1)
 
     worker = database.start(*ONE_CHILD, "--burst", **OBSERVED)
 
@@ -61,7 +61,7 @@ def test_receiver_that_hangs_in_the_main_process_stops_no_renewal(database, shar
 
 
 def test_receiver_returns_before_the_next_task_can_crash_its_child(database):
-    database.queue("default", max_delivery_count=1)
+    database.queue("default", max_attempts=1)
     with override_settings(DATABASE_ROUTERS=[WorkerRouter()]):
         double.enqueue(21)
         double.enqueue(1, kill_attempts=1)
@@ -92,7 +92,7 @@ def test_message_that_a_dead_child_never_started_keeps_its_attempt(database):
     database.wait_gone(database.enqueue("noop"))
     (child,) = worker.children
     child.suspend()
-    message = database.enqueue("jobs", max_delivery_count=1)
+    message = database.enqueue("jobs", max_attempts=1)
     database.wait_state(message, "locked")
 
     child.kill()
@@ -120,8 +120,8 @@ def test_stuck_child_that_locks_the_file_does_not_wait_for_its_answers(
     database, shared_clock, set_constants
 ):
     set_constants({"worker.database_errors.GIVE_UP_AFTER": 1})
-    database.queue("nobody", lock_duration=HOUR, max_delivery_count=1)
-    database.queue("jobs", lock_duration=HOUR, max_delivery_count=1)
+    database.queue("nobody", lock_duration=HOUR, max_attempts=1)
+    database.queue("jobs", lock_duration=HOUR, max_attempts=1)
     for number in range(3):
         database.enqueue_waiting(started=database.file(str(number)), quiet=True, **{"raise": "no"})
     worker = database.start(*THREADED, **OBSERVED)
@@ -219,7 +219,7 @@ def test_project_with_a_thread_of_its_own_gets_spawned_children(database):
 
 
 def test_poison_candidate_gets_its_own_child_without_waiting(database):
-    database.queue("jobs", lock_duration=HOUR, backoff_base=0, max_delivery_count=5)
+    database.queue("jobs", lock_duration=HOUR, backoff_base=0, max_attempts=5)
     candidate = database.enqueue("jobs", {"kill": True})
     for _ in range(2):
         database.claim("jobs", worker="dead")

@@ -80,7 +80,7 @@ def test_handler_that_does_not_end_is_counted_as_running(queue):
 def test_process_at_a_limit_waits_longer_than_shutdown_timeout(
     make_queue, monkeypatch, flavour, limit
 ):
-    make_queue("jobs", max_delivery_count=1, retain_completed=60)
+    make_queue("jobs", max_attempts=1, retain_completed=60)
     is_running, polls = threading.Event(), []
     if limit == "memory":
         monkeypatch.setattr(Memory, "exceeded", property(lambda memory: is_running.is_set()))

@@ -480,7 +480,7 @@ def test_prefetched_message_that_cannot_be_passed_on_is_not_lost(make_worker, fa
 
 
 def test_last_crash_is_reported_in_the_main_process(transactional_db, worker):
-    Queue.objects.configure("jobs", max_delivery_count=1)
+    Queue.objects.configure("jobs", max_attempts=1)
     message, reports = start(worker), SimpleQueue()
     worker.pool.supervisor.children[0].process.exitcode = -9
 

@@ -252,7 +252,7 @@ def test_process_beyond_max_memory_before_its_first_message_fails(database):
 
 
 def test_message_that_kills_its_children_becomes_a_dead_letter(database):
-    database.queue("jobs", lock_duration=LEASE, max_delivery_count=2, backoff_base=0)
+    database.queue("jobs", lock_duration=LEASE, max_attempts=2, backoff_base=0)
     message = database.enqueue("jobs", {"kill": True})
 
     worker = database.start(*TWO)
@@ -267,7 +267,7 @@ def test_message_that_kills_its_children_becomes_a_dead_letter(database):
 
 
 def test_burst_in_which_a_child_is_killed_fails(database):
-    database.queue("jobs", lock_duration=LEASE, max_delivery_count=1)
+    database.queue("jobs", lock_duration=LEASE, max_attempts=1)
     for _ in range(2):
         database.enqueue("jobs", {"kill": True})
     healthy = database.enqueue("jobs")

@@ -27,7 +27,7 @@ ASYNC = ("async", "async task")
 
 @pytest.fixture
 def jobs(make_queue):
-    return make_queue("jobs", max_delivery_count=1, retain_completed=3_600)
+    return make_queue("jobs", max_attempts=1, retain_completed=3_600)
 
 
 def for_flavour(flavour, act):
@@ -169,7 +169,7 @@ def connected(signal, receiver, **options):
 )
 def test_receiver_that_raises_fails_no_delivery(jobs, error, signal):
     bad, good = enqueue_many("jobs", ["bad", "good"])
-    twice = enqueue("jobs", "twice", max_delivery_count=2)
+    twice = enqueue("jobs", "twice", max_attempts=2)
     receiver = raising(error)
 
     def handle(message):
@@ -382,7 +382,7 @@ def test_delivery_that_returns_what_has_not_run_fails(jobs, make, flavour):
 
 @pytest.mark.parametrize("name", ["return_a_generator", "return_a_coroutine"])
 def test_task_that_returns_what_has_not_run_fails(make_queue, name):
-    make_queue("default", max_delivery_count=1)
+    make_queue("default", max_attempts=1)
     result = getattr(calls, name).enqueue()
 
     work()

@@ -40,7 +40,7 @@ each_parallel_flavour = pytest.mark.parametrize("flavour", PARALLEL_FLAVOURS)
 @pytest.fixture
 def jobs(make_queue):
     make_queue("others")
-    return make_queue("jobs", max_delivery_count=1)
+    return make_queue("jobs", max_attempts=1)
 
 
 def message_id() -> int:
