@@ -31,7 +31,12 @@ class AccessKey(GuardedModel):
         db_table = "mqlite_access_keys"
         verbose_name = _("access key")
         verbose_name_plural = _("access keys")
-        permissions = [("revoke_accesskey", "Can revoke access keys")]
+        default_permissions = ()
+        permissions = [
+            ("view_accesskey", "Can view access key"),
+            ("add_accesskey", "Can add access key"),
+            ("revoke_accesskey", "Can revoke access keys"),
+        ]
 
     def __str__(self) -> str:
         return self.name

@@ -18,6 +18,7 @@ class MetaEntry(models.Model):
 
     class Meta:
         db_table = "mqlite_meta"
+        default_permissions = ()
 
     def __str__(self) -> str:
         return self.key
@@ -32,9 +33,14 @@ class Schedule(MetaEntry):
         proxy = True
         verbose_name = _("recurring schedule")
         verbose_name_plural = _("recurring schedules")
+        default_permissions = ()
         permissions = [
-            ("pause_schedule", "Can pause and resume recurring schedules"),
-            ("run_schedule", "Can run recurring schedules now"),
+            ("view_schedule", "Can view schedules"),
+            ("add_schedule", "Can add schedules"),
+            ("change_schedule", "Can change schedules"),
+            ("delete_schedule", "Can delete schedules"),
+            ("pause_schedule", "Can pause and resume schedules"),
+            ("run_schedule", "Can run schedules now"),
         ]
 
     def __str__(self) -> str:
@@ -59,8 +65,11 @@ class Task(MetaEntry):
         proxy = True
         verbose_name = _("task")
         verbose_name_plural = _("tasks")
-        default_permissions = ["view"]
-        permissions = [("run_task", "Can run tasks with any arguments")]
+        default_permissions = ()
+        permissions = [
+            ("view_task", "Can view statistics"),
+            ("run_task", "Can run tasks with any arguments"),
+        ]
 
     def __str__(self) -> str:
         return self.key.removeprefix("task:")

@@ -80,7 +80,12 @@ class Queue(GuardedModel):
         db_table = "mqlite_queues"
         verbose_name = _("queue")
         verbose_name_plural = _("queues")
-        permissions = [("pause_queue", "Can pause and resume queues")]
+        default_permissions = ()
+        permissions = [
+            ("view_queue", "Can view the overview and queues"),
+            ("change_queue", "Can change the options of queues"),
+            ("pause_queue", "Can pause and resume queues"),
+        ]
 
     def __str__(self) -> str:
         return self.name
@@ -140,6 +145,12 @@ class Subscription(GuardedModel):
         db_table = "mqlite_subscriptions"
         verbose_name = _("subscription")
         verbose_name_plural = _("subscriptions")
+        default_permissions = ()
+        permissions = [
+            ("view_subscription", "Can view subscription"),
+            ("add_subscription", "Can add subscription"),
+            ("change_subscription", "Can change subscription"),
+        ]
 
     def __str__(self) -> str:
         return f"{self.subscription} of {self.topic}"

@@ -17,6 +17,7 @@ class Dedup(models.Model):
 
     class Meta:
         db_table = "mqlite_dedup"
+        default_permissions = ()
 
     def __str__(self) -> str:
         return self.key
@@ -35,6 +36,7 @@ class SettlementReceipt(models.Model):
 
     class Meta:
         db_table = "mqlite_settlement_receipts"
+        default_permissions = ()
 
     def __str__(self) -> str:
         return f"{self.verb} #{self.message}"
@@ -52,6 +54,7 @@ class ReceiveAttempt(models.Model):
 
     class Meta:
         db_table = "mqlite_receive_attempts"
+        default_permissions = ()
 
     def __str__(self) -> str:
         return self.attempt_id

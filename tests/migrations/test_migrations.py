@@ -69,9 +69,10 @@ def test_each_migration_takes_all_locks_in_one_repeatable_operation(label):
     for migration in package_migrations(label):
         (operation,) = migration.operations
         is_proxy = getattr(operation, "options", {}).get("proxy")
+        changes_no_table = is_proxy or migration.name == "0011_permissions"
 
         assert migration.atomic
-        assert isinstance(operation, RunVendorSQL | UpgradeFormat1) or is_proxy, migration
+        assert isinstance(operation, RunVendorSQL | UpgradeFormat1) or changes_no_table, migration
 
 
 @pytest.mark.django_db
@@ -79,7 +80,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0010_replicated_ids")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0011_permissions")]
 
 
 @COMMITTED

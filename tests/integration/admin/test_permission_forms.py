@@ -1,20 +1,16 @@
-"""The permissions in Django's forms for groups and users, and their names after migrate."""
+"""The permissions in Django's forms for groups and users."""
 
 import re
 import sys
 
 import pytest
-from django.apps import apps
-from django.contrib.auth.management import create_permissions
 from django.contrib.auth.models import Group, Permission, User
-from django.core.management import call_command
-from django.core.management.sql import emit_post_migrate_signal
 from django.urls import get_resolver, reverse
 
 from django_mqlite.models import AccessKey, DeadLetter, Message, Schedule, Subscription
-from django_mqlite.models.permissions import NAMES
 from tests.support.operations import dead_letter
 from tests.support.schedulable import REPORT, SETTINGS
+from tests.support.source import ROOT
 
 from .conftest import client_of
 from .pages import MAKERS, action_of, confirm, page_of, text_of
@@ -23,6 +19,11 @@ ADD_GROUP = reverse("admin:auth_group_add")
 BROKER = re.compile(
     r"dead.?letter|redriv|\blease|deliver|claim|consum|message|settle", re.IGNORECASE
 )
+PAGE = (ROOT / "docs" / "reference/admin.md").read_text(encoding="utf-8")
+NAMES = {
+    code: name for name, code in re.findall(r"^\| (Can .*) \| `(\w+)` \|$", PAGE, re.MULTILINE)
+}
+"""The name of each permission in the manual, by codename."""
 VIEWER = [
     "Can view the overview and queues",
     "Can view calls",
@@ -44,43 +45,13 @@ def offered(response):
     return {row.codename: labels[str(row.pk)] for row in own() if str(row.pk) in labels}
 
 
-def test_forms_name_used_and_unused_permissions(admin_client, admin_user, only_tasks):
+def test_forms_offer_the_permissions_of_the_manual(admin_client, admin_user, only_tasks):
     for url in (ADD_GROUP, reverse("admin:auth_user_change", args=[admin_user.pk])):
         labels = offered(admin_client.get(url))
 
-        assert {name for name in labels if "Unused permission" not in labels[name]} == NAMES.keys()
-        assert labels["delete_deadletter"].endswith("failed task | Unused permission (delete)")
+        assert {code: label.rpartition(" | ")[2] for code, label in labels.items()} == NAMES
         assert labels["redrive_message"] == "Task queue | call | Can retry failed tasks"
         assert not [name for name in NAMES if BROKER.search(labels[name])]
-
-
-def test_saved_form_keeps_the_grant_of_an_unused_permission(admin_client):
-    group, held = Group.objects.create(name="old"), own().get(codename="delete_deadletter")
-    group.permissions.add(held)
-    url = reverse("admin:auth_group_change", args=[group.pk])
-    selected = re.findall(r'<option value="(\d+)" selected', text_of(admin_client.get(url)))
-
-    admin_client.post(url, {"name": "new", "permissions": selected})
-
-    assert list(Group.objects.get(name="new").permissions.all()) == [held]
-
-
-def test_migrate_changes_only_names_that_django_created(db, only_tasks):
-    current = dict(own().values_list("codename", "name"))
-    own().delete()
-    create_permissions(apps.get_app_config("django_mqlite"), verbosity=0)
-    old = own().get(codename="delete_deadletter")
-    Permission.objects.create(codename="audit", name="Ours", content_type=old.content_type)
-    ours = dict.fromkeys(["audit", "add_queue", "purge_message"], "Ours")
-    own().filter(codename__in=ours).update(name="Ours")
-    keys = set(own().values_list("pk", "codename", "content_type"))
-
-    emit_post_migrate_signal(0, False, "default")
-
-    assert len(current) == 55
-    assert dict(own().values_list("codename", "name")) == current | ours
-    assert set(own().values_list("pk", "codename", "content_type")) == keys
-    call_command("makemigrations", "auth", "django_mqlite", check=True, verbosity=0)
 
 
 @pytest.mark.parametrize("names", [VIEWER, SUPPORT], ids=["viewer", "support"])
@@ -107,7 +78,7 @@ def url_of(name, *args):
     return reverse(f"admin:django_mqlite_{name}", args=args)
 
 
-def test_each_offered_permission_adds_a_control_and_no_other_does(make_staff, queue, settings):
+def test_each_permission_adds_a_control(make_staff, queue, settings):
     settings.MQLITE = SETTINGS
     Schedule.objects.create_schedule("s", every=60, task=REPORT, args=[1])
     Subscription.objects.subscribe("orders", "audit")
@@ -135,7 +106,6 @@ def test_each_offered_permission_adds_a_control_and_no_other_does(make_staff, qu
     full = {url: controls(NAMES, url) for url in set(pages.values())}
 
     assert [n for n, url in pages.items() if controls(everything - {n}, url) >= full[url]] == []
-    assert {url: controls(everything, url) for url in full} == full
 
 
 def test_urlconf_may_read_verbose_names(settings, tmp_path, monkeypatch):
@@ -148,12 +118,3 @@ def test_urlconf_may_read_verbose_names(settings, tmp_path, monkeypatch):
     settings.ROOT_URLCONF = "naming_urls"
 
     assert get_resolver().url_patterns == sys.modules.pop("naming_urls").urlpatterns
-
-
-def test_old_name_is_replaced_after_django_clears_its_caches(db, only_tasks):
-    own().filter(codename="view_deadletter").update(name="Can view dead letter")
-    apps.clear_cache()
-
-    emit_post_migrate_signal(0, interactive=False, db="default")
-
-    assert own().get(codename="view_deadletter").name == "Can view failed tasks"
