@@ -51,15 +51,8 @@ CELERYS_HEADERS = {*vars(Context), "argsrepr", "kwargsrepr", "lang", "task"} - {
 UNENCODED = "mqlite_unencoded"
 """The property in which the transport passes on the serializer and the body of an opaque call."""
 
-FOR_OLDER_WORKERS = {
-    "args": None,
-    "kwargs": None,
-    "embed": {"task": "(needs django-mqlite 0.6)", "id": {"invalid": True}, "errbacks": [{}]},
-    "content_type": JSON,
-}
-"""The parts of an opaque envelope that only 0.5.0 and earlier read, so that they leave its work to
-a newer worker. They postpone an unknown task, and they retry an end record with an invalid id, a
-report with an invalid errback, and a join without a body."""
+EMPTY_CALL: dict[str, Any] = {"args": None, "kwargs": None, "embed": {}, "content_type": JSON}
+"""The keys that every envelope has, with their values in an opaque one."""
 
 
 def from_published(published: dict[str, Any], app: Any, limit: int) -> dict[str, Any]:
@@ -102,7 +95,7 @@ def _refuse_unwanted(content_type: str, app: Any) -> None:
 
 
 def _opaque_call(opaque: values.Opaque, outline: dict[str, Any]) -> dict[str, Any]:
-    return {**FOR_OLDER_WORKERS, OPAQUE: opaque, "outline": outline}
+    return {**EMPTY_CALL, OPAQUE: opaque, "outline": outline}
 
 
 def embed_of(envelope: dict[str, Any]) -> Any:

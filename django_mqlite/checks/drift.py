@@ -52,12 +52,9 @@ def check_database(databases: Sequence[str] | None = None, **_: Any) -> list[Che
     alias, is_file = connection.alias, not engine_of(connection).is_remote
     try:
         if needs_migration(connection):  # an error would stop `migrate` itself
-            from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415 - slow to import
-
-            steps = "Stop the workers, run" if is_format_1(connection) else "Run"
             hint = (
-                f"{steps} `manage.py migrate`, and then restart your processes. This warning is "
-                "expected in the output of `migrate` itself."
+                "Stop the workers, run `manage.py migrate`, and then restart your processes. This "
+                "warning is expected in the output of `migrate` itself."
             )
             return [Warning(str(MigrationRequired(alias)), hint=hint, id="mqlite.W020")]
         return [

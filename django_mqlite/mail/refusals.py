@@ -21,7 +21,7 @@ REASONS = {
     ALONE: "the account may be at fault",
     WITH_OTHERS: "the account may be at fault, because other mail was refused too",
 }
-"""The end of the error's text. Releases up to 0.7.0 store and read only that."""
+"""The end of the error's text. Errors that releases up to 0.7.0 have stored lack the key KEPT."""
 
 MAX_ATTEMPTS_ALONE = 8
 """The refusals of one recipient after which its mail fails, if others are not refused too."""

@@ -21,7 +21,7 @@ from .mailers import ROUTING
 from .values import decode, encode, flatten, parts_of
 
 VERSION, REMAINDER_VERSION = 1, 2
-"""A worker of 0.3.0 refuses the second. Through an HTTP API, it would send to everyone again."""
+"""The versions of the stored envelope: of a whole mail, and of one for its remaining recipients."""
 
 ATTRIBUTES = (
     "subject", "body", "from_email", "to", "cc", "bcc", "reply_to", "extra_headers", "attachments",

@@ -4,8 +4,7 @@
 
 `value` is plain JSON, and each note gives the path, the type and a detail of one of its parts,
 innermost first. No tag is mixed into the data, so data cannot be mistaken for one. A document
-without notes is its plain value, unless that has the key TYPES itself. Earlier releases find no
-`args` in a call of this form, so their workers fail the attempt instead of passing strings.
+without notes is its plain value, unless that has the key TYPES itself.
 """
 
 from typing import Any, NamedTuple

@@ -33,8 +33,6 @@ MAX_DEPTH = 99
 def document_of(letter: "Message") -> dict[str, Any]:
     """Return the dead letter as a JSON object; its times are datetimes."""
     columns = {name: getattr(letter, name) for name in COLUMNS}
-    if letter.limit_key is None:  # earlier releases refuse to import an unknown key
-        del columns["limit_key"]
     return columns | _exported_body(bytes(letter.body), letter.content_type)
 
 

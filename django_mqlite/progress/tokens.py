@@ -30,11 +30,8 @@ class ProgressToken(NamedTuple):
         return timing.now_ms() >= self.expires_at
 
     def sign(self) -> str:
-        """Return the token as a part of a URL. It is not encrypted.
-
-        An empty `celery_id` is left out, so that a process of version 0.3 can answer the poll.
-        """
-        return Signer(salt=SALT).sign_object(self if self.celery_id else self[:-1])
+        """Return the token as a part of a URL. It is not encrypted."""
+        return Signer(salt=SALT).sign_object(self)
 
     @classmethod
     def unsign(cls, signed: str) -> Self:

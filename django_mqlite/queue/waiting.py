@@ -1,8 +1,8 @@
 """Wait for tasks to end.
 
 One thread of the process reads for all waiters, so a waiter needs no thread, connection or file
-watch of its own. The notifier wakes that thread. It also polls, because a worker of an earlier
-release does not notify, and neither does one that has had no announcement yet.
+watch of its own. The notifier wakes that thread. It also polls, because a worker notifies only
+after a waiter has announced itself.
 """
 
 import asyncio

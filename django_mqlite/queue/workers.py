@@ -83,7 +83,7 @@ def identity_of(record: WorkerRecord) -> ProcessIdentity:
 FIELD_TYPES: dict[str, Any] = {
     **dict.fromkeys(("host", "boot_id"), str),
     **dict.fromkeys(("pid_namespace", "pid", "slots", "in_flight", "started_at", "reaps"), int),
-    **dict.fromkeys(("supervisor_pid", "memory", "prefetch", "receivers"), int),
+    **dict.fromkeys(("memory", "prefetch", "receivers"), int),
     "queue_slots": dict,
     "succeeded_at": dict,
     "retry_errors": dict,

@@ -18,7 +18,7 @@ from ..transactions import yield_to_other_writers
 from ..types import WorkerRecord
 from ..utils.foreign_code import get_logger
 from ..utils.process_identity import this_process
-from .records import ScheduleLocked, stored_schedules, sync_schedules, update_copies
+from .records import ScheduleLocked, delete_expired_copies, stored_schedules, sync_schedules
 from .runtime_ticks import Project, dispatch_batch
 from .ticks import POSTPONED, dispatch_due
 
@@ -133,7 +133,7 @@ class Dispatcher:
 
     def _start(self) -> None:
         stored = sync_schedules(self._using, self._schedules, complete=self._complete)
-        update_copies(self._using, stored)
+        delete_expired_copies(self._using, stored)
         self._due = stored.due_times(self._schedules)
         self._check_at = time.monotonic() + CHECK_INTERVAL
 
@@ -152,7 +152,7 @@ class Dispatcher:
                 self._using, self._schedules, complete=self._complete, resume=True
             )
             self._log_restored(names, stored.differences(self._schedules, complete=self._complete))
-        update_copies(self._using, stored)
+        delete_expired_copies(self._using, stored)
         due = stored.due_times(self._schedules)
         # The position of a paused or failing schedule stays behind, so it would always be due.
         waiting = {name for name, r in stored.records.items() if r and (r.paused or r.error)}

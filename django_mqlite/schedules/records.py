@@ -53,7 +53,7 @@ class StoredSchedules:
     def differences(self, schedules: Mapping[str, Schedule], *, complete: bool) -> list[str]:
         """Return the names that are new or have other ticks; if `complete`, also removed ones.
 
-        A paused record is never removed: an earlier release would start it again, without its copy.
+        A paused record is never removed, so that its pause outlasts a deployment without it.
         """
         running = {name for name, record in self.records.items() if not (record and record.paused)}
         removed = running - schedules.keys() if complete else set()
@@ -141,28 +141,22 @@ def _start(connection: BaseDatabaseWrapper, schedule: Schedule, *, resume: bool,
     store_record(connection, schedule.name, before, record, now=now)
 
 
-def update_copies(using: str, stored: StoredSchedules) -> None:
-    """Copy the records that an earlier release has written, and delete copies that have expired."""
+def delete_expired_copies(using: str, stored: StoredSchedules) -> None:
+    """Delete the copies of the schedules that were removed more than KEEP_COPY_MS ago."""
     expired_at = timing.now_ms() - KEEP_COPY_MS
-    outdated = [
-        name
-        for name, record in stored.records.items()
-        if record is not None and record != stored.copies.get(name)
-    ]
     expired = [
         name
         for name, copy in stored.copies.items()
         if name not in stored.records
         and not (copy and (copy.paused or copy.position >= expired_at))
     ]
-    for name in (*outdated, *expired):
+    for name in expired:
         with (
             suppress(AnotherProcessWasFaster, ScheduleLocked),
             impatient_transaction(using) as (connection, now),
         ):
-            if name in expired:
-                schedules_store(connection).delete_copy(name)
-            _copy(connection, name, now=now)
+            schedules_store(connection).delete_copy(name)
+            _copy(connection, name, now=now)  # if another process has just restored the record
 
 
 def _copy(connection: BaseDatabaseWrapper, name: str, *, now: int) -> None:

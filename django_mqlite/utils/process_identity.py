@@ -29,7 +29,7 @@ class ProcessIdentity:
     def is_on_other_machine(self, *, seen_at: int) -> bool:
         """Return True if the ids of the machines differ, and a restart does not explain that.
 
-        Earlier releases wrote no boot id on macOS and Windows. For them, the host name decides.
+        If only one of the two systems has a boot id, the host name decides.
         """
         known = [boot for boot in (self.boot_id, boot_id()) if _is_known(boot)]
         if len(known) < 2:
@@ -55,16 +55,6 @@ class ProcessIdentity:
             has_boot_ids and self.boot_id != boot_id() and self.host == socket.gethostname()
         )
         return is_other_boot and seen_at < _earliest_boot_ms()
-
-    def has_parent(self, pid: int) -> bool:
-        """Return True if `pid` runs here and is old enough to have started this process."""
-        if not (self.is_here and pid > 0 and system.pid_exists(pid)):
-            return False
-        try:
-            is_older = system.started_at(pid) <= self.started_at
-            return is_older and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-        except (psutil.Error, OSError):  # hidden from this user, or just ended
-            return True
 
     @property
     def _has_successor(self) -> bool:

@@ -28,6 +28,13 @@ def test_files_have_no_machine_path_or_leftover(pattern):
     assert matches == []
 
 
+def test_package_deprecates_nothing():
+    """A name that goes is removed at once, and the changelog has the upgrade step."""
+    sources = {path: path.read_text(encoding="utf-8") for path in python_files(PACKAGE)}
+
+    assert [path for path in sources if "DeprecationWarning" in sources[path]] == []
+
+
 def test_errors_named_by_path_exist():
     """Failures are stored with the path of their class, which is imported when they are read."""
     named = {

@@ -89,7 +89,7 @@ def test_reason_to_keep_is_read_from_either_form(server, clock, form, count, wor
     run_for_hours(clock, 3)
     mail = Message.objects.order_by("pk").last()
     text = f"SMTP 550; the account may be at fault{words}"
-    assert mail.errors[-1]["message"] == text  # workers of 0.7.0 read it
+    assert mail.errors[-1]["message"] == text
     for error in mail.errors:
         del error["message" if form == "key" else "kept"]
     overwrite(Message.objects.filter(pk=mail.pk), errors=mail.errors)

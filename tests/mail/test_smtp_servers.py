@@ -83,7 +83,7 @@ def test_unknown_address_is_not_retried_with_a_full_mailbox(server):
     assert unsent() == {"waiting": [EVE], "MailRefused": [BOB, "bob@"]}
 
 
-def test_remainder_has_a_version_that_earlier_workers_refuse(server):
+def test_remainder_is_stored_with_its_own_version(server):
     server.replies[BOB] = ["450 Later"] * 2
     send(ANN, BOB)
     assert read_envelope(bytes(Message.objects.get().body))["version"] == 1

@@ -54,7 +54,6 @@ def replacements(repository: str, manual: str) -> list[tuple[str, str, str]]:
         ("docs/index.md", "\ndjango-mqlite is", f"\n[django-mqlite]({repository}) is"),
         ("docs/installation.md", "git+URL@", f"git+{repository}@"),
         ("docs/upgrading.md", "`CHANGELOG.md`", f"[`CHANGELOG.md`]({changelog})"),
-        ("docs/reference/upgrading.md", "`CHANGELOG.md`", f"[`CHANGELOG.md`]({changelog})"),
         ("docs/reference/checks.md", "`schema/`", f"[`schema/`]({repository}/tree/main/schema)"),
     ]
 

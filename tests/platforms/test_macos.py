@@ -137,7 +137,7 @@ def test_name_without_a_boot_id_proves_nothing(mac, seen_by_new_worker, host):
 
 
 @pytest.mark.parametrize(("host", "waits"), [("ada.local", False), ("alan.local", True)])
-def test_worker_of_an_earlier_release_keeps_its_lease(mac, seen_by_new_worker, host, waits):
+def test_worker_without_a_boot_id_keeps_its_lease(mac, seen_by_new_worker, host, waits):
     mac.register(NO_PID, host=host, boot_id=f"boot-of-{host}")
 
     assert seen_by_new_worker() == SimpleNamespace(state="locked", waits=waits)

@@ -5,7 +5,7 @@ from django.core.management import call_command
 
 from django_mqlite.models import Message
 from django_mqlite.types import UNFINISHED
-from tests.releases.releases import FORMAT_1, RELEASES, check_out, manage, restored
+from tests.releases.releases import FORMAT_1, PREVIOUS, RELEASES, check_out, manage, restored
 from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 from tests.support.workers import ALIAS, WorkerRouter
@@ -60,10 +60,10 @@ def upgraded(stored, migrate, clock):
     ],
     ids=" and ".join,
 )
-def codes(request, subprocesses, release, stored, tmp_path):
-    """Migrate, and return the directory of the package for each worker."""
+def codes(request, subprocesses, stored, tmp_path):
+    """Migrate, and return the package's directory for each worker: this release or the previous."""
     assert manage(stored, "migrate").ended_well()
-    return [ROOT if name == "new" else check_out(release, tmp_path) for name in request.param]
+    return [ROOT if name == "new" else check_out(PREVIOUS, tmp_path) for name in request.param]
 
 
 @pytest.fixture

@@ -124,21 +124,6 @@ def test_migrating_another_app_leaves_the_file_in_format_1(format_1):
 
 @pytest.mark.parametrize(
     "worker",
-    [{}, {"seconds_ago": 3_600}, {"pid_namespace": 1, "seconds_ago": 60}],
-    ids=["here", "here but frozen", "in another container"],
-)
-def test_migrate_refuses_while_a_worker_runs(format_1, migrate, clock, worker):
-    register_worker(format_1, **worker)
-    before = snapshot()
-
-    with pytest.raises(CommandError, match=r"still use database 'worker': old:1:ab\. Stop them"):
-        migrate()
-
-    assert snapshot() == before
-
-
-@pytest.mark.parametrize(
-    "worker",
     [{"process_started_at": -9.0}, {"pid_namespace": 1, "seconds_ago": 61}],
     ids=["here", "in another container"],
 )

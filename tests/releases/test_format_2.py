@@ -1,7 +1,6 @@
 """Migrations 0006 and 0007 on a database of format 2: before them, during them and in reverse."""
 
 import io
-import json
 import os
 import signal
 import subprocess
@@ -48,7 +47,7 @@ def test_everything_asks_for_migrate_until_the_last_migration(format_2):
         call_command("mqlite", "stats")
     (warning,) = [m for m in run_checks(tags=["mqlite"], databases=[ALIAS]) if "migrate" in m.msg]
     assert warning.id == "mqlite.W020"
-    assert warning.hint.startswith("Run `manage.py migrate`")  # the workers can keep running
+    assert warning.hint.startswith("Stop the workers, run `manage.py migrate`")
 
 
 @pytest.mark.sqlite_only("PostgreSQL has its own backups")
@@ -92,22 +91,6 @@ def test_reversal_restores_the_schema_and_keeps_waiting_messages(format_2, migra
     clock.advance(1)
     activate_due(ALIAS, limit=100)
     assert claim_ids("keys") == ids[1:]
-
-
-def test_attempt_stores_deleted_rows_as_earlier_releases_read_them(format_2, migrate):
-    migrate()
-    Queue.objects.create_queue("keys", fair=True)
-    enqueue("keys", 1, limit_key="a")
-
-    def repeat():
-        (message,) = Message.objects.claim_and_delete("keys", attempt_id="x")
-        return message.data, message.limit_key
-
-    assert repeat() == repeat() == (1, "a")
-    deleted = format_2.scalar("SELECT deleted FROM mqlite_receive_attempts WHERE queue = 'keys'")
-    assert [len(row) for row in json.loads(deleted)] == [29]
-    format_2.rows("UPDATE mqlite_receive_attempts SET leases = '[]'")  # as they write it
-    assert repeat() == (1, None)
 
 
 @pytest.mark.sqlite_only("PostgreSQL cannot store such rows")

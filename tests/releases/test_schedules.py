@@ -1,4 +1,4 @@
-"""A real worker of an earlier release, with earlier settings, starts beside a current one."""
+"""A real worker of the previous release, with earlier settings, starts beside a current one."""
 
 import json
 
@@ -6,9 +6,7 @@ import pytest
 
 from django_mqlite.models import Message, Schedule
 from tests.releases.releases import (
-    FORMAT_1,
-    FORMAT_2,
-    RELEASES,
+    PREVIOUS,
     check_out,
     environment_for,
     manage,
@@ -24,16 +22,19 @@ NEW = {
 }
 
 
+def stored_names():
+    return map(str, Schedule.objects.filter(key__startswith="schedule:"))
+
+
 def ticks(name):
     properties = Message.objects.filter(queue="ticks").order_by("pk").values_list("properties")
     return [tick["scheduled_for"] for (tick,) in properties if tick["schedule"] == name]
 
 
 @pytest.mark.rule("12.10")
-@pytest.mark.parametrize("commit", [commit for commit in RELEASES if commit != FORMAT_1])
-def test_schedules_are_taken_back_from_a_worker_of_a_release(commit, tmp_path, settings):
+def test_schedules_are_taken_back_from_a_worker_of_the_previous_release(tmp_path, settings):
     settings.MQLITE = {"SCHEDULES": NEW}
-    with restored(commit, tmp_path) as database:
+    with restored(PREVIOUS, tmp_path) as database:
         assert manage(database, "migrate").ended_well()
         Schedule.objects.resume("hourly")
         Schedule.objects.pause("paused")
@@ -41,9 +42,9 @@ def test_schedules_are_taken_back_from_a_worker_of_a_release(commit, tmp_path, s
         new = database.run("runworker", **environment).wait_ready()
         wait_until(lambda: ticks("added"), "the first tick")
 
-        old = manage(database, "runworker", code=check_out(commit, tmp_path)).wait_ready()
-        kept = 1 if commit == FORMAT_2 else 2  # later releases keep the paused schedule
-        wait_until(lambda: Schedule.objects.count() == kept, "the old worker's schedules")
+        old = manage(database, "runworker", code=check_out(PREVIOUS, tmp_path)).wait_ready()
+        kept = ["hourly", "paused"]
+        wait_until(lambda: sorted(stored_names()) == kept, "the old worker's schedules")
         old.stop()
         before = {name: len(ticks(name)) for name in ("hourly", "added")}
         new.wait_said("schedules taken back")

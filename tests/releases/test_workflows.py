@@ -6,13 +6,10 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.workflows import Call, batch
 from tests.releases.project.flows import add_all, report
 from tests.releases.project.tasks import add
-from tests.releases.releases import check_out, environment_for, manage, restored
-from tests.support.source import ROOT
+from tests.releases.releases import FORMAT_2, environment_for, manage, restored
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("subprocesses", "routed")
-
-RELEASE = "51480c5"
 
 
 def manage_with_app(database, *command):
@@ -20,21 +17,17 @@ def manage_with_app(database, *command):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("is_released", [True, False], ids=[RELEASE, "without the app"])
-def test_worker_of_the_old_deployment_runs_no_part_of_a_run(is_released, tmp_path):
-    """The release fails these deliveries, and the current code postpones them."""
-    code = check_out(RELEASE, tmp_path) if is_released else ROOT
-    with restored(RELEASE, tmp_path) as database:
+def test_worker_without_the_app_postpones_every_part_of_a_run(tmp_path):
+    with restored(FORMAT_2, tmp_path) as database:
         assert manage_with_app(database, "migrate").ended_well()
         database.rows("DELETE FROM mqlite_messages")
         Queue.objects.configure("default", max_attempts=1_000)
-        old = manage(database, "runworker", "--queues=default", code=code).wait_ready()
+        old = manage(database, "runworker", "--queues=default").wait_ready()
 
         members = batch([Call(add, 1, 2), Call(add, 3, 4)], then=Call(report))
         empty, run, plain = batch([], then=Call(add, 5, 6)), add_all.enqueue(30), add.enqueue(7, 8)
         assert Message.objects.activate(members.id)  # too early
-        retries = "delivery_count" if is_released else "uncounted_retries"
-        refused = Message.objects.filter(state="scheduled", **{f"{retries}__gt": 0})
+        refused = Message.objects.filter(state="scheduled", uncounted_retries__gt=0)
         wait_until(lambda: refused.count() == 5, "the members, the callbacks and the run to wait")
         assert plain.wait(60).return_value == {"sum": 15}
         assert Message.objects.filter(state="completed").count() == 1
@@ -62,7 +55,7 @@ def test_worker_of_the_old_deployment_runs_no_part_of_a_run(is_released, tmp_pat
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("command", ["runworker", "runreaper"])
 def test_process_with_the_app_does_not_start_before_migrate(command, tmp_path):
-    with restored(RELEASE, tmp_path) as database:
+    with restored(FORMAT_2, tmp_path) as database:
         assert manage(database, "migrate").ended_well()
 
         process = manage_with_app(database, command)
@@ -93,7 +86,7 @@ batch([Call(add, 1, 2)])
 
 @pytest.mark.sqlite_only("imports do not depend on the database")
 def test_project_without_the_app_imports_none_of_it_and_cannot_start_a_batch(tmp_path):
-    with restored(RELEASE, tmp_path) as database:
+    with restored(FORMAT_2, tmp_path) as database:
         process = manage(database, "shell", "-c", WITHOUT_THE_APP)
 
         assert process.exit_code() == 1

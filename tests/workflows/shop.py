@@ -1,7 +1,4 @@
-"""The manual's saga in several shapes and two versions, with providers that fail at random.
-
-It uses only the API of 0.2.0, so that the same test can be run against earlier releases.
-"""
+"""The manual's saga in several shapes and two versions, with providers that fail at random."""
 
 from collections import defaultdict
 from datetime import date

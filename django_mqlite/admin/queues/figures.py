@@ -51,14 +51,14 @@ def _limits_and_rates(overview: QueueOverview, trend: Trend | None) -> Iterator[
         words = {"rate": str(limits.bucket.rate), "tokens": grouped(limits.bucket.tokens)}
         yield gettext("%(rate)s, %(tokens)s left") % words
     yield from format_key_limits(limits.keys, overview.stats.held_by_keys, grouped)
-    if trend and trend.rates and any(trend.rates):
+    if trend and any(trend.rates):
         words = {name: format_per_minute(rate) for name, rate in trend.rates._asdict().items()}
         yield gettext("%(arrived)s/min arrive, %(completed)s/min complete") % words
 
 
 def _backlog_charts(trend: Trend) -> list[Chart]:
     minutes, text = trend.minutes, gettext("%(arrived)s arrived, %(completed)s completed")
-    if len(minutes) < 2 or not any(minute.size or minute.arrived for minute in minutes):
+    if not any(minute.size or minute.arrived for minute in minutes):
         return []
     sizes = [Bar(m.began_ms, m.size, 0, grouped(m.size)) for m in minutes]
     flows = [Bar(m.began_ms, m.completed, 0, text % m._asdict(), m.arrived) for m in minutes]

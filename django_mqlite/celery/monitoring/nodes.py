@@ -213,10 +213,7 @@ def live_nodes() -> dict[str, list[Description]]:
                 for worker in workers
                 if (worker.boot_id, worker.pid_namespace)
                 == (process.boot_id, process.pid_namespace)
-                and (
-                    process.pid in (worker.pid, worker.supervisor_pid)
-                    or worker.worker == description.get("worker")
-                )
+                and (worker.pid == process.pid or worker.worker == description.get("worker"))
             ]
             nodes[description["name"]].append({**description, "key": key, "workers": own})
     return dict(sorted(nodes.items()))

@@ -49,8 +49,7 @@ def _empty_call(serializer: str) -> object:
 def follows_accept_content(app: Any) -> bool:
     """Return whether `accept_content` decides what workers decode. Otherwise, they decode JSON.
 
-    Up to 0.5.0, a leftover "pickle" in that list was harmless, and it must remain so. No project
-    that ran on those versions meets either condition.
+    A leftover "pickle" in that list must not let a project that sends only JSON run pickles.
     """
     return get_settings().follow_accept_content or not is_json(app.conf.task_serializer)
 

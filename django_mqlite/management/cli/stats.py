@@ -98,13 +98,13 @@ def _key_rows(
 
 def _trend_rows(known: Mapping[str, Trend]) -> Iterator[list[object]]:
     for queue, trend in sorted(known.items()):
-        if trend.rates and any(trend.rates):
-            sizes = dict(enumerate(minute.size for minute in reversed(trend.minutes)))
+        if any(trend.rates):
+            sizes = [minute.size for minute in reversed(trend.minutes)]
             yield [
                 queue,
                 trend.size,
-                sizes.get(5),
-                sizes.get(30),
+                sizes[5],
+                sizes[30],
                 format_per_minute(trend.rates.arrived),
                 format_per_minute(trend.rates.completed),
                 _marked(trend.forecast or None, WARNING, bool(trend.growth)),
@@ -114,7 +114,7 @@ def _trend_rows(known: Mapping[str, Trend]) -> Iterator[list[object]]:
 def _trend_document(trend: Trend) -> dict[str, Any]:
     return {
         "size": trend.size,
-        "per_minute": trend.rates and trend.rates._asdict(),
+        "per_minute": trend.rates._asdict(),
         "growth_per_minute": trend.growth,
         "drains_in": trend.drain_ms and trend.drain_ms / 1000,
         "minutes": [

@@ -28,7 +28,6 @@ from .delivery_stats import (
     FAILED,
     FLOW,
     SERIES,
-    TRACED,
     counted_deliveries,
     counts_by_period,
     delivery_totals,
@@ -74,14 +73,13 @@ class Rates(NamedTuple):
 class Trend:
     """The backlog of a queue, which is its ready and running messages, and how it changes.
 
-    `minutes` are those of the last hour that are known, the current one last. `rates` is None if
-    they are not known. `growth` per minute is set if the backlog clearly grows, and `drain_ms` if
-    it clearly shrinks.
+    `minutes` are those of the last hour, the current one last. `growth` per minute is set if the
+    backlog clearly grows, and `drain_ms` if it clearly shrinks.
     """
 
     size: int
     minutes: tuple[BacklogMinute, ...]
-    rates: Rates | None = None
+    rates: Rates
     growth: float | None = None
     drain_ms: int | None = None
 
@@ -138,10 +136,7 @@ def _trend(backlog: Backlog, counters: Counters, *, is_served: bool, now: int) -
     size = backlog.ready + backlog.running
     minutes = tuple(_minutes_backwards(by_minute, size, now=now))[::-1]
     end = (now - UNWRITTEN_MS) // FLOW.period_ms
-    known = end - minutes[0].began_ms // FLOW.period_ms if minutes else 0
-    if known < SPANS[0]:
-        return Trend(size=size, minutes=minutes)
-    rates = _clear_rates(backlog, flow, end=end, known=known)
+    rates = _clear_rates(backlog, flow, end=end)
     if rates and rates.growth > 0 and not 0 < backlog.next_expires_at < now + MINUTE:
         return Trend(size=size, minutes=minutes, rates=rates, growth=rates.growth)
     # Messages that fail leave the backlog too, but most of them return.
@@ -153,14 +148,10 @@ def _trend(backlog: Backlog, counters: Counters, *, is_served: bool, now: int) -
 
 
 def _minutes_backwards(counts: Counts, size: int, *, now: int) -> Iterator[BacklogMinute]:
-    """Stop at a minute in which a worker of an earlier release has not counted the arrivals."""
     for minute in range(now // MINUTE, SERIES["minutes"].oldest(now) - 1, -1):
         arrived, completed = counts[minute, ARRIVED], counts[minute, COMPLETED]
-        ended = completed + counts[minute, FAILED]
-        if ended != counts[minute, TRACED]:
-            return
         yield BacklogMinute(minute * MINUTE, arrived, completed, max(0, size))
-        size += ended - arrived
+        size += completed + counts[minute, FAILED] - arrived
 
 
 def _rates(flow: Counts, span: range) -> Rates:
@@ -168,14 +159,14 @@ def _rates(flow: Counts, span: range) -> Rates:
     return Rates(*(count * PERIODS_PER_MINUTE / len(span) for count in sums))
 
 
-def _clear_rates(backlog: Backlog, flow: Counts, *, end: int, known: int) -> Rates | None:
+def _clear_rates(backlog: Backlog, flow: Counts, *, end: int) -> Rates | None:
     """Return the rates of a span in which the backlog moved the same way as in the span before.
 
     One span would show a single burst as growth for as long as it contains the burst.
     """
     if _ready_before(backlog, end) <= 0:  # the workers keep up
         return None
-    for length in (length for length in SPANS if 2 * length <= known):
+    for length in SPANS:
         earlier, later = range(end - 2 * length, end - length), range(end - length, end)
         if _direction(backlog, flow, earlier) == _direction(backlog, flow, later) != 0:
             return _rates(flow, later)

@@ -23,9 +23,9 @@ from ..store.statistics import statistics_store
 COMPLETED, FAILED = 0, 1
 """The labels of the counts by minute and by half-hour."""
 
-ARRIVED, TRACED = 2, 3
-"""Further labels: a delivery counts as ARRIVED in the period in which its message became due, and
-as TRACED in the minute of its end. Workers of earlier releases count neither."""
+ARRIVED = 2
+"""The label of a delivery in the period in which its message became due. Stored counts can also
+have the label 3, so do not give it a meaning."""
 
 
 class Series(NamedTuple):
@@ -62,7 +62,7 @@ OUTCOMES = ("completed", "retried", "dead_lettered", "deferred")
 """The outcomes of deliveries; the label of a total is the position of its outcome."""
 
 COMPLETED_BY_CLIENTS = -1
-"""The label of a further total. Workers of earlier releases would drop a new series."""
+"""The label of a further total in the series of the outcomes."""
 
 CLASSES_PER_DOUBLING = 4
 """A duration is known to about 9 %, which is enough for a median."""
@@ -105,7 +105,6 @@ class DeliveryCounter:
             outcome = COMPLETED if state == State.COMPLETED else FAILED
             labels += [(name, ended_ms, outcome) for name in ("flow", "minutes", "half_hours")]
             labels += [(name, min(arrived_ms, ended_ms), ARRIVED) for name in ("flow", "minutes")]
-            labels.append(("minutes", ended_ms, TRACED))
         for name, ms, label in labels:
             self._counts[name][queue, ms // SERIES[name].period_ms, label] += count
 

@@ -1,7 +1,6 @@
 """Count a worker's runs by task in memory, and add them to the database with its registration.
 
-Each task has one row per queue, which all workers add to. Workers of earlier releases rewrite the
-rows of delivery_stats.py without the series that they do not know, but never touch these.
+Each task has one row per queue, which all workers add to.
 """
 
 from collections import defaultdict, deque

@@ -8,8 +8,8 @@ lock signals this overflow, and other transactions on that queue then lock the n
 A failed attempt to lock a row takes 1 ms, so after 100 failures a sweep tries only a random sample
 of that queue's names. An unlocked group behind 1,000 locked ones is reached after about ten sweeps.
 
-Release 0.1.0 locks one of 1,024 buckets instead of the name. mqlite_lock() also takes that bucket
-in shared mode, so that old and new processes exclude each other during a deployment.
+For rows that raw SQL writes, the triggers lock one of 1,024 buckets instead of the name.
+mqlite_lock() also takes that bucket in shared mode, so that the two exclude each other.
 """
 
 from collections.abc import Iterable, Sequence

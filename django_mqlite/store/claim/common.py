@@ -16,8 +16,6 @@ from ..base.subject import Subject
 from ..limits import Limits
 from ..turns.common import Turns
 
-FIRST_NEWER_COLUMN = MessageRow._fields.index("limit_key")
-
 
 class Claim(Subject, Protocol):
     limits: Limits
@@ -174,7 +172,7 @@ class Claim(Subject, Protocol):
         known = self.KNOWN_ATTEMPT.one(self.connection, queue=queue, attempt_id=attempt_id, now=now)
         if known is None:
             return None
-        if known[0] is not None:
+        if known[0] is not None:  # up to 0.8.0, the last columns of each row are in `leases`
             parts = zip_longest(*map(json.loads, known), fillvalue=())
             return [_decoded([*first, *rest]) for first, rest in parts]
         rows = self.REPLAY_ATTEMPT.all(self.connection, queue=queue, attempt_id=attempt_id, now=now)
@@ -191,22 +189,14 @@ class Claim(Subject, Protocol):
     def remember_attempt(
         self, queue: str, attempt_id: str, rows: Sequence[MessageRow], *, now: int
     ) -> None:
-        """Record the leases of the attempt, or the messages themselves if it deleted them.
-
-        Earlier releases fail on a deleted row with more columns than they know, so the newer
-        columns take the place of its lease.
-        """
-        leases: list[Sequence[Any]] = [(row.id, row.lock_token) for row in rows]
-        deleted = None
-        if rows[0].lock_token is None:
-            deleted = json.dumps([_encoded(row)[:FIRST_NEWER_COLUMN] for row in rows])
-            leases = [row[FIRST_NEWER_COLUMN:] for row in rows]
+        """Record the leases of the attempt, or the messages themselves if it deleted them."""
+        is_deleted = rows[0].lock_token is None
         self.REMEMBER_ATTEMPT.run(
             self.connection,
             queue=queue,
             attempt_id=attempt_id,
-            leases=json.dumps(leases),
-            deleted=deleted,
+            leases=json.dumps([] if is_deleted else [(row.id, row.lock_token) for row in rows]),
+            deleted=json.dumps(list(map(_encoded, rows))) if is_deleted else None,
             expires_at=now + ATTEMPT_LIFE_MS,
         )
 

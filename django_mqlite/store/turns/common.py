@@ -44,7 +44,7 @@ IS_UNPAUSED = "(SELECT NOT paused FROM mqlite_queues WHERE name = %(queue)s)"
 
 IS_DIRTY_KEY = "key >= 'turn:' AND key < 'turn;'"
 
-# A message is untracked if it is older than the queue's options, or an earlier release stored it.
+# A message is untracked if it is older than the queue's options.
 # No index finds those, so they are backfilled when they reach the front of the usual claim order.
 # The reaper searches for the others while all messages at the front wait for their keys.
 FRONT = """SELECT id FROM mqlite_messages

@@ -117,10 +117,6 @@ MAX_POLL_INTERVAL = 1.0
 WORKER_CHECK_INTERVAL = 0.3
 """Minimum seconds between two checks for dead workers."""
 
-SUPERVISOR_GRACE = 30.0
-"""Seconds that the leases of a dead child of version 0.3 are left to its supervisor, which knows
-which deliveries count and which have timed out. The limit is for a supervisor that hangs."""
-
 HOUSEKEEPING_INTERVAL = 10.0
 """Seconds between two rounds of housekeeping()."""
 
@@ -164,7 +160,6 @@ class Reaper:
         self._check_workers_at = 0.0
         self._workers: list[WorkerRecord] = []
         self._workers_digest: str | None = None
-        self._found_dead_at: dict[str, float] = {}
         self._repair_at = 0.0
         self._repaired_to = OrderingGroup()
 
@@ -259,22 +254,15 @@ class Reaper:
         return swept
 
     def _check_workers(self) -> int:
-        """Release the leases of dead workers, unless their supervisor still has time for that.
+        """Release the leases of dead workers; return the number of messages.
 
-        Returns the number of messages. The register is read only if it may have a dead worker.
+        The register is read only if it may have a dead worker.
         """
         now, digest = time.monotonic(), self._window.events.workers
         if digest is None or digest != self._workers_digest or any(map(may_be_dead, self._workers)):
             self._workers, self._workers_digest = registered_workers(self._using), digest
         self._check_workers_at = now + WORKER_CHECK_INTERVAL * self.query_cost
-        known, self._found_dead_at = self._found_dead_at, {}
-
-        def is_due(worker: str) -> bool:
-            found_at = self._found_dead_at[worker] = known.get(worker, now)
-            return now - found_at >= SUPERVISOR_GRACE
-
-        has_dead = any(map(may_be_dead, self._workers))
-        return release_dead_workers(self._using, is_due) if has_dead else 0
+        return release_dead_workers(self._using) if any(map(may_be_dead, self._workers)) else 0
 
     def run(self, shutdown: Shutdown) -> None:
         """Reap in a separate process until shutdown is requested.

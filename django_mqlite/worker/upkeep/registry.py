@@ -136,22 +136,19 @@ def may_be_dead(record: WorkerRecord) -> bool:
     return is_dead or not is_live(record, now=timing.now_ms())
 
 
-def release_dead_workers(using: str, is_due: Callable[[str], bool] = lambda worker: True) -> int:
+def release_dead_workers(using: str) -> int:
     """Release the leases of dead workers on this machine; return the number of messages.
 
     A process is identified by boot, pid namespace, pid and start time. A reused pid, a process in
     another container and a machine with the same name are therefore never mistaken for a worker.
     Only a database file proves that a worker of an earlier boot ran on this machine.
-    For workers elsewhere, only stale registrations are deleted; their leases expire. Up to version
-    0.3, each child was a worker: it is left to its running supervisor unless `is_due` returns True
-    for its name. Monitoring reports the workers that are removed here for an hour.
+    For workers elsewhere, only stale registrations are deleted; their leases expire.
+    Monitoring reports the workers that are removed here for an hour.
     """
     released_count, now, is_file = 0, timing.now_ms(), database_path(using) is not None
     for record in registered_workers(using):
         identity = identity_of(record)
         if (identity.is_here or is_file) and identity.is_dead(seen_at=record.seen_at):
-            if identity.has_parent(record.supervisor_pid) and not is_due(record.worker):
-                continue
             kill(marked_by(record.worker))
             released_count += release_all(using, record.worker, "its worker process is dead")
             leases = Message.objects.using(using).filter(

@@ -57,7 +57,7 @@ def doubts_of(run: Message) -> list[Doubt]:
     if run.state != State.DEAD_LETTERED or has_parent_moved_on(using, run.pk):
         return []
     rows, state = Step.objects.using(using).filter(run=run.pk), RunState.load(using, run.pk)
-    if not state.compensates and run.dead_letter_reason != "InDoubt":  # from a worker of 0.7.0
+    if not state.compensates and run.dead_letter_reason != "InDoubt":  # 0.7.0 may have stored it
         return []
     recorded = rows.filter(name__in=state.begun, position=0).values_list("name", flat=True)
     if steps := interrupted_steps(state, run, {*state.begun} - {*recorded}):

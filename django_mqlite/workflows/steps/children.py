@@ -10,7 +10,6 @@ from django.db import connections
 
 from ...message import encode_json
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
-from ...message.typed_json import TYPES
 from ...models import Message
 from ...store.base.rows import Stored
 from ...task_backend import Call, MqliteBackend
@@ -35,15 +34,8 @@ def drafts_of(calls: Sequence[Call], role: str, caller: str) -> list[NewMessage]
                 f"{caller} needs tasks of MqliteBackend, but {task.name}() uses the backend "
                 f"{task.backend!r}. In tests, keep MqliteBackend and call drain()."
             )
-    return [_marked(draft, role) for draft in draft_calls(calls)]
-
-
-def _marked(draft: NewMessage, role: str) -> NewMessage:
-    """Set the role. Workers of earlier releases never run a call in the form for typed values."""
-    body, typed = draft.body, f'{{"{TYPES}":'.encode()
-    if not body.startswith(typed):
-        body = b'%b[],"value":%b}' % (typed, body)
-    return draft._replace(body=body, properties=_with_role(draft.properties, role))
+    drafts = draft_calls(calls)
+    return [draft._replace(properties=_with_role(draft.properties, role)) for draft in drafts]
 
 
 @lru_cache(maxsize=64)  # the calls of a task share their properties

@@ -21,8 +21,8 @@ from .signed import CONTENT_TYPE, Scan
 
 ADMIN = "/admin/django_mqlite/"
 SECRET = "hunter2"
-NOISE = re.compile(r"\bgA[SW]V|needs django-mqlite")
-"""The beginning of a pickle in Base64, and the placeholder for older workers."""
+NOISE = re.compile(r"\bgA[SW]V")
+"""The beginning of a pickle in Base64."""
 
 
 def unchanged(text, message, part):

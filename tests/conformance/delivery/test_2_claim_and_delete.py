@@ -29,6 +29,15 @@ def test_claimed_and_deleted_message_has_no_row_and_no_lease(clock, queue):
     assert (message.lease, message.lock_token) == (None, None)
 
 
+def test_repeated_attempt_returns_the_limit_key_of_a_deleted_message(make_queue):
+    make_queue("jobs", fair=True)
+    enqueue("jobs", 1, limit_key="k")
+
+    claims = [Message.objects.claim_and_delete("jobs", attempt_id="a") for _ in range(2)]
+
+    assert [(message.data, message.limit_key) for (message,) in claims] == [(1, "k")] * 2
+
+
 def test_claimed_and_deleted_message_has_the_times_of_a_lease(clock, queue):
     enqueue("jobs", None)
     claimed_at, lock_duration = clock.now, timedelta(milliseconds=queue.lock_duration_ms)

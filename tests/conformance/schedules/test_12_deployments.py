@@ -1,6 +1,5 @@
 """Rule 12.10: two versions of a project dispatch at once, and the live one started last decides."""
 
-import json
 from dataclasses import replace
 from datetime import datetime, timedelta
 from io import StringIO
@@ -58,7 +57,7 @@ def run_old():
 
 
 def delete_records():
-    """Do what a starting worker of an earlier release does if it has no schedules."""
+    """Do what a starting worker does if it has no schedules, but also to those that are paused."""
     Schedule.objects.all().delete()
 
 
@@ -161,19 +160,7 @@ def test_pause_survives_a_process_without_the_schedule(new, clock, old, restarte
 
 
 @pytest.mark.rule("12.10")
-def test_pause_by_an_earlier_release_is_copied(new):
-    record = MetaEntry.objects.filter(key="schedule:added")
-    record.update(value=json.dumps({**json.loads(record.get().value), "paused": True}))
-    new.poll()
-
-    record.delete()
-    check_twice(new)
-
-    assert json.loads(record.get().value)["paused"]
-
-
-@pytest.mark.rule("12.10")
-def test_removed_schedule_stays_paused_for_an_earlier_release(new, settings):
+def test_removed_schedule_keeps_its_record_while_paused(new, settings):
     Schedule.objects.pause("added")
     settings.MQLITE = {}
 

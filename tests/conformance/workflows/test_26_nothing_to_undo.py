@@ -246,7 +246,7 @@ def test_child_workflow_cannot_be_resumed_after_an_ancestor_has_compensated():
     assert (drain(), done) == ([], ["charge", "refund"])
 
 
-def test_doubt_that_an_older_worker_has_raised_can_be_resumed():
+def test_doubt_that_an_earlier_release_has_stored_can_be_resumed():
     run = start(working("child", die))
     drain()
     Step.objects.filter(kind="state").update(value='{"compensates": false}')

@@ -653,7 +653,7 @@ def check(worker):
 def test_only_the_newest_worker_checks_and_an_idle_check_only_reads():
     for started_at, name in enumerate(("old", "new")):
         register("default", record(name, started_at=started_at, alerts=True))
-    register("default", record("earlier release", started_at=9))
+    register("default", record("without alerts", started_at=9))
     register("default", record("restarting", started_at=timing.now_ms(), alerts=True))
     counts = []
     for name in ("old", "new"):

@@ -154,7 +154,7 @@ def test_argument_and_result_are_converted_as_by_django(tasks_queue, finish, nam
     assert repr([result.args, result.return_value]) == repr([[expected], expected])
 
 
-def test_converted_arguments_are_stored_as_earlier_releases_read_them(tasks_queue, message_of):
+def test_converted_arguments_are_stored_as_plain_json(tasks_queue, message_of):
     result = calls.note.enqueue((1, b"a"), key=Status.PAID)
 
     assert message_of(result).data == {"args": [[1, "a"]], "kwargs": {"key": "paid"}}

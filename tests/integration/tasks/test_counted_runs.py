@@ -5,17 +5,13 @@ import signal
 import pytest
 from django.test import override_settings
 
-from django_mqlite.models import Message, Queue
+from django_mqlite.models import Queue
 from django_mqlite.monitoring.statistics.deaths import recent_deaths
 from django_mqlite.monitoring.statistics.task_counter import TaskCounter
 from django_mqlite.monitoring.statistics.task_stats import task_stats
-from tests.releases.releases import check_out, manage
 from tests.support.task_runs import write
 from tests.support.worker_app.tasks import double, double_async
 from tests.support.workers import ALIAS, WorkerRouter
-
-WITHOUT_TASK_COUNTS = "51480c5"
-"""The last release before migration 0004."""
 
 
 def test_processes_add_up_their_runs(database):
@@ -64,20 +60,3 @@ def test_worker_keeps_its_runs_while_another_one_writes(database):
     write(counter, using=ALIAS, is_last=False)
 
     assert not counter
-
-
-@pytest.mark.exhaustive
-def test_counts_survive_the_previous_release(database, tmp_path):
-    previous = {"code": check_out(WITHOUT_TASK_COUNTS, tmp_path)}
-    enqueue = "from tests.releases.project.tasks import add; add.enqueue(1, 2)"
-
-    def run_one_task(**code):
-        assert manage(database, "shell", "-c", enqueue, **code).ended_well()
-        assert manage(database, "runworker", "--burst", "--queues=default", **code).ended_well()
-        assert not Message.objects.using(ALIAS).filter(queue="default").exclude(state="completed")
-        return [task.counts.outcomes[0] for task in task_stats(ALIAS)]
-
-    assert manage(database, "migrate").ended_well()
-    assert run_one_task() == [1]
-    assert run_one_task(**previous) == [1]
-    assert run_one_task() == [2]

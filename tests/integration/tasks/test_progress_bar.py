@@ -7,17 +7,15 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 from django.core.management import call_command
-from django.core.signing import Signer
 from django.db import connection
 from django.template import Context, RequestContext, Template
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
-from django.urls import include, path, resolve
+from django.urls import include, path
 from django.utils import translation
 from django.utils.functional import SimpleLazyObject
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.progress.tokens import SALT
 from django_mqlite.task_backend import Call
 from django_mqlite.testing import drain
 from django_mqlite.workflows import batch, send, workflow
@@ -239,12 +237,6 @@ def test_id_of_no_task_is_unknown(db, id):
 @pytest.mark.parametrize("result", [None, ""])
 def test_missing_value_renders_nothing(result):
     assert render(result).strip() == ""
-
-
-def test_token_of_a_django_task_has_the_six_fields_of_earlier_releases(tasks_queue):
-    signed = resolve(url_of(note.enqueue())).kwargs["signed"]
-
-    assert len(Signer(salt=SALT).unsign_object(signed)) == 6
 
 
 def test_mistakes_are_explained(tasks_queue, settings):

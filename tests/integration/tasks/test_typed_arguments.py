@@ -167,10 +167,6 @@ def test_call_without_typed_values_is_stored_as_plain_json(message_of):
     assert message_of(calls.note.enqueue([1], a={})).data == {"args": [[1]], "kwargs": {"a": {}}}
 
 
-def test_typed_call_has_no_args_for_a_worker_of_an_earlier_release(message_of):
-    assert "args" not in message_of(calls.note.enqueue(DAY)).data
-
-
 def test_typed_call_runs_after_the_option_is_turned_off(set_tasks, run_all):
     calls.note.enqueue_many([Draft(DAY)])
     set_tasks(OPTIONS={})

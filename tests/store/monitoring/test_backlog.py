@@ -17,7 +17,7 @@ from django_mqlite.monitoring.store import calls, explain
 from django_mqlite.queue.workers import register
 from django_mqlite.transactions import write_transaction
 from tests.support.backlogs import Traffic, arrive, mqlite_output
-from tests.support.operations import claim_as_worker, counters, record, register_counted
+from tests.support.operations import claim_as_worker, record
 from tests.support.task_runs import json_call
 
 pytestmark = pytest.mark.usefixtures("db", "queue")
@@ -170,15 +170,6 @@ def test_queue_of_other_consumers_has_no_trend(clock):
     with write_transaction("default") as (writer, now):
         keep_counters(writer, client_counters({"jobs": 1}), now=now)
     assert trend() is None
-
-
-def test_history_begins_after_the_deliveries_of_an_earlier_release(traffic, clock):
-    arrive(100)
-    traffic.run(minutes=3, completions=12)
-
-    register_counted("default", record("old"), counters("jobs", (clock.ms // 60_000 - 2, 5, 0)))
-
-    assert (len(trend().minutes), trend().rates, trend().forecast) == (2, None, "")
 
 
 def test_trend_of_one_queue_reads_a_limited_backlog(traffic, monkeypatch):

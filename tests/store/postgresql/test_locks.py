@@ -19,7 +19,7 @@ LOCK = f"SELECT mqlite_lock({GROUPS}, 'jobs', 'a')"
 TRY_LOCK = f"SELECT mqlite_try_lock({GROUPS}, 'jobs', 'a')"
 LOCK_OF_TRIGGERS = "SELECT mqlite_lock_line('jobs', 'a')"
 
-# The statements of the previous release.
+# The lock that triggers take for raw SQL.
 LOCK_BUCKET = f"SELECT pg_advisory_xact_lock({GROUPS}, mqlite_bucket('jobs', 'a'))"
 TRY_LOCK_BUCKET = f"SELECT pg_try_advisory_xact_lock({GROUPS}, mqlite_bucket('jobs', 'a'))"
 

@@ -114,7 +114,7 @@ def test_large_claim_keeps_the_order_of_the_queues(queue, make_queue, monkeypatc
 
 LOCKS = {
     "group": f"SELECT mqlite_lock({GROUPS}, 'jobs', 'g')",
-    "group in an earlier release": "SELECT mqlite_lock_line('jobs', 'g')",
+    "group in raw SQL": "SELECT mqlite_lock_line('jobs', 'g')",
     "reference to the row": "SELECT FROM mqlite_messages WHERE id = 1 FOR KEY SHARE",
 }
 

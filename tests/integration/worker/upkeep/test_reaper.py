@@ -1,7 +1,5 @@
 """The reaper polls when the next message is due, sweeps, and waits."""
 
-import os
-from dataclasses import replace
 from datetime import timedelta
 from io import StringIO
 from types import SimpleNamespace
@@ -14,7 +12,7 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.extensions import extensions, optional_apps
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
-from django_mqlite.queue.workers import register, registered_workers
+from django_mqlite.queue.workers import registered_workers
 from django_mqlite.utils.process_identity import ProcessIdentity
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
@@ -23,7 +21,6 @@ from django_mqlite.worker.upkeep.reaper import (
     BATCH_PAUSE,
     MAX_POLL_INTERVAL,
     STANDALONE_POLL_INTERVAL,
-    SUPERVISOR_GRACE,
     Reaper,
     core_sweeps,
     housekeeping,
@@ -226,24 +223,13 @@ def test_runreaper_once_reports_its_sweeps(queue, clock):
     assert lines[:2] == ["tasks of lost workers recovered: 2", "schedules activated: 1"]
 
 
-@pytest.mark.parametrize(
-    ("supervised", "states"),
-    [(True, ["locked", "locked", "active"]), (False, ["active"] * 3)],
-    ids=["supervised", "alone"],
-)
-def test_dead_worker_is_left_to_its_supervisor_for_a_while(queue, monkeypatch, supervised, states):
+def test_lease_of_a_dead_worker_is_released_by_the_next_poll(queue, monkeypatch):
     options = WorkerOptions(using="default", queues=("jobs",))
     WorkerEntry(options).refresh(in_flight=1)
-    if supervised:  # as the child of a worker of version 0.3
-        register("default", replace(registered_workers("default")[0], supervisor_pid=os.getppid()))
     Message.objects.enqueue("jobs", None)
     Message.objects.claim("jobs", worker=options.name)
     monkeypatch.setattr(ProcessIdentity, "is_dead", lambda identity, seen_at: True)
-    reaper = Reaper("default")
 
-    def state_after(seconds):
-        monkeypatch.setattr(reaper_module.time, "monotonic", lambda: 1_000.0 + seconds)
-        reaper.poll()
-        return Message.objects.get().state
+    Reaper("default").poll()
 
-    assert list(map(state_after, [0, SUPERVISOR_GRACE - 1, SUPERVISOR_GRACE])) == states
+    assert Message.objects.get().state == "active"

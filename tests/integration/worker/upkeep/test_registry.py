@@ -193,26 +193,6 @@ def test_leases_of_dead_workers_only_are_released(queue, facts, state):
 
 
 @pytest.mark.django_db
-@pytest.mark.parametrize(
-    ("facts", "state"),
-    [
-        ({"supervisor_pid": PARENT}, "locked"),
-        ({"supervisor_pid": PARENT, "process_started_at": -1.0}, "active"),
-        ({"supervisor_pid": NO_PID}, "active"),
-        ({}, "active"),
-    ],
-    ids=["running", "its pid was reused", "dead", "none"],
-)
-def test_dead_worker_is_left_to_a_running_supervisor_only(queue, facts, state):
-    register("default", record(pid=NO_PID, **facts))
-    message = held(queue, worker="w2")
-
-    release_dead_workers("default", is_due=lambda worker: False)
-
-    assert state_of(message) == state
-
-
-@pytest.mark.django_db
 def test_stale_entry_of_another_machine_is_removed_its_leases_expire(queue, clock):
     register("default", record(**ELSEWHERE))
     message = held(queue, worker="w2", lock_duration=3_600)
