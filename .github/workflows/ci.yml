@@ -82,7 +82,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the code of earlier releases comes from the history
+          fetch-depth: 0 # the code of the previous release comes from the history
       - uses: ./.github/actions/setup
       - uses: mamba-org/setup-micromamba@v3
       - run: sudo apt-get update && sudo apt-get install -y redis-server
