@@ -101,6 +101,15 @@ def test_body_survives_byte_for_byte(queue, load, body, content_type, key):
     assert (bytes(letter.body), letter.content_type) == (body, content_type)
 
 
+def test_exports_with_and_without_a_limit_key_have_the_same_keys(queue):
+    for key in (None, "a"):
+        dead_letter("jobs", None, limit_key=key)
+
+    lines = mqlite("export", "jobs").splitlines()
+
+    assert [json.loads(line)["limit_key"] for line in lines] == [None, "a"]
+
+
 def test_redriven_import_keeps_the_limit_of_its_key(make_queue, load):
     make_queue("keys", max_in_flight_per_key=1)
     for key in "aab":
