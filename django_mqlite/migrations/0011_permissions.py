@@ -4,7 +4,6 @@ from typing import Any
 
 from django.db import migrations, router
 from django.db.migrations.state import ProjectState
-from django.db.models import ManyToOneRel, QuerySet
 
 PERMISSIONS = {
     "accesskey": [
@@ -106,25 +105,26 @@ def _given_names(opts: Any, codename: str) -> set[str]:
 
 
 def _delete(connection: Any, model: Any, ids: set[int]) -> None:
-    """Delete the permissions and their grants, but none that a project's own model refers to.
+    """Delete the permissions and their grants, but none that another table refers to.
 
-    delete() would cascade to such models, and query tables that are in another database.
+    delete() would cascade to a project's rows, and query tables that are in another database.
     """
-    tables, grants = connection.introspection.table_names(), []
-    for relation in model._meta.get_fields(include_hidden=True):
-        if isinstance(relation, ManyToOneRel) and relation.field.model._meta.db_table in tables:
-            owner, column = relation.field.model, relation.field.attname
-            rows = QuerySet[Any](owner, using=connection.alias)
-            if owner._meta.auto_created:
-                grants.append((rows, column))
-            else:
-                ids = ids.difference(rows.values_list(column, flat=True).distinct())
-    table = connection.ops.quote_name(model._meta.db_table)
+    own, quote = model._meta.db_table, connection.ops.quote_name
+    tables = connection.introspection.table_names()
+    grants = [
+        (relation.field.model._meta.db_table, relation.field.column)
+        for relation in model._meta.get_fields(include_hidden=True)
+        if relation.one_to_many and relation.field.model._meta.auto_created
+    ]
     with connection.cursor() as cursor:
-        for id in ids:
-            for rows, column in grants:
-                rows.filter(**{column: id}).delete()
-            cursor.execute(f"DELETE FROM {table} WHERE id = %s", [id])  # noqa: S608 - quoted
+        for table in tables:  # an uninstalled app can leave a table without a model
+            for column, target in connection.introspection.get_relations(cursor, table).items():
+                if target[1] == own and (table, column) not in grants:
+                    cursor.execute(f"SELECT DISTINCT {quote(column)} FROM {quote(table)}")  # noqa: S608
+                    ids = ids - {id for (id,) in cursor.fetchall()}
+        for table, column in (*grants, (own, "id")):
+            for id in ids if table in tables else ():
+                cursor.execute(f"DELETE FROM {quote(table)} WHERE {quote(column)} = %s", [id])  # noqa: S608
 
 
 class Migration(migrations.Migration):

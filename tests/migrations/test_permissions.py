@@ -9,6 +9,7 @@ from django.contrib.auth.models import Group, Permission, User
 from django.core.management import call_command
 from django.db import connection
 from django.db.migrations.loader import MigrationLoader
+from django.test import modify_settings
 
 from tests.support.engines import execute
 
@@ -26,6 +27,7 @@ class Migration(migrations.Migration):
         migrations.CreateModel("MenuItem", [
             ("id", models.AutoField(primary_key=True)),
             ("permission", models.ForeignKey("auth.Permission", models.CASCADE)),
+            ("also", models.ManyToManyField("auth.Permission", related_name="+")),
         ]),
     ]
 """
@@ -119,12 +121,14 @@ def test_permission_that_the_project_has_named_stays(current):
     assert user.has_perm("django_mqlite.add_queue")
 
 
-def test_permission_stays_if_a_row_of_the_project_refers_to_it(current, menus):
+@pytest.mark.parametrize("is_installed", [True, False], ids=["installed", "uninstalled"])
+def test_permission_stays_if_a_row_of_the_project_refers_to_it(current, menus, is_installed):
     migrate("menus")
     pk = own().get(codename="view_dedup").pk
     execute(connection, "INSERT INTO menus_menuitem (permission_id) VALUES (%s)", [pk])
 
-    migrate()
+    with modify_settings(INSTALLED_APPS={"remove": [] if is_installed else ["menus"]}):
+        migrate()
 
     assert names().keys() == {*current, "view_dedup"}
     assert execute(connection, "SELECT permission_id FROM menus_menuitem") == [(pk,)]
