@@ -22,7 +22,7 @@ OPTION_NAMES = {
     "dlq_max_count": "failed_max_count",
     "dlq_max_bytes": "failed_max_bytes",
 }
-"""The option for each of mqlite's names, which the columns and the HTTP protocol have."""
+"""The options whose column and HTTP field have another name, by that name."""
 
 
 def checked_text(

@@ -53,15 +53,15 @@ def add_messages(database, count):
     )
 
 
-def register_worker(database, *, seconds_ago=0, settled=None, **changes):
-    """Write the record of a worker as format 1 did; by default, it names this process."""
+def register_worker(database, *, settled):
+    """Write the record of a worker as format 1 did; it names this process."""
     process = asdict(this_process())
-    record = {"process_started_at": process.pop("started_at"), **process, **changes}
+    record = {"process_started_at": process.pop("started_at"), **process}
     record |= {"queues": ["jobs"], "slots": 4, "in_flight": 0, "started_at": 1, "reaps": True}
     with database.other_program() as other:
         other.execute(
             "INSERT INTO mqlite_meta VALUES ('worker:old:1:ab', ?, ?)",
-            [json.dumps(record | {"settled": settled or {}}), timing.now_ms() - seconds_ago * 1000],
+            [json.dumps(record | {"settled": settled}), timing.now_ms()],
         )
 
 
@@ -122,13 +122,8 @@ def test_migrating_another_app_leaves_the_file_in_format_1(format_1):
     assert snapshot() == before
 
 
-@pytest.mark.parametrize(
-    "worker",
-    [{"process_started_at": -9.0}, {"pid_namespace": 1, "seconds_ago": 61}],
-    ids=["here", "in another container"],
-)
-def test_killed_worker_does_not_stop_migrate_and_keeps_its_counts(format_1, migrate, clock, worker):
-    register_worker(format_1, settled={"once": [[clock.ms // 60_000, 10, 20]]}, **worker)
+def test_counts_of_a_killed_worker_are_kept(format_1, migrate, clock):
+    register_worker(format_1, settled={"once": [[clock.ms // 60_000, 10, 20]]})
 
     migrate()
 

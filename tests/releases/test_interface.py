@@ -152,19 +152,22 @@ def unannounced(lines: Iterable[str], text: str) -> list[str]:
 
 
 def name_of(line: str) -> str:
-    """Return the name of an item. A module or class that is gone stands for its members."""
+    """Return the name of an item, with `()` if only its parameters have changed.
+
+    A module or class that is gone stands for its members.
+    """
     kind, _, item = line.partition(" ")
     if kind in ("name", "call", "attribute"):
         path = item.partition("(")[0]
         while not record.exists(owner := path.rpartition(".")[0]):
             path = owner
-        return path
+        return f"{path}()" if kind == "call" and record.exists(path) else path
     return item.split()[-1] if kind == "setting" else re.sub(r" (VALUE|requires \d+)$", "", item)
 
 
 def ending_of(name: str) -> str:
     """Return a name with its class or module, such as `Lease.lost`."""
-    return ".".join(name.removesuffix("()").split(".")[-2:])
+    return ".".join(name.split(".")[-2:])
 
 
 def test_recorded_interface_exists_unless_the_changelog_removes_it():
@@ -186,7 +189,7 @@ def test_recorded_signals_logs_and_json_keys_still_exist(transactional_db, setti
 CHANGELOG = """# Changelog
 ## [2.0.0]
 ### Removed
-| `Lease.lost`, `django_mqlite.gone`, `handlers.handler()` | `Lease.id` |
+| `Lease.lost`, `django_mqlite.gone`, `handlers.handler()`, `types.Gone()` | `Lease.id` |
 | `CORS`, `runreaper --once`, `add_queue` | `TOKENS` |
 ### Fixed
 | `LISTEN` | |
@@ -207,6 +210,7 @@ CHANGELOG = """# Changelog
         ("permission add_queue", True),
         ("attribute django_mqlite.types.LostLease.lost", False),
         ("attribute django_mqlite.types.Lease.id", False),
+        ("call django_mqlite.types.Gone(queue)", False),
         ("flag runworker --once", False),
         ("setting MQLITE TOKENS", False),
         ("setting MQLITE LISTEN", False),

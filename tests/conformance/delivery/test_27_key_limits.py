@@ -410,11 +410,11 @@ def test_option_that_contradicts_the_ordering_mode_is_refused(make_queue, mode, 
 
 
 @pytest.mark.rule("27.7")
-def test_reaper_finds_an_old_senders_message_behind_a_saturated_key(make_queue, clock):
+def test_reaper_finds_a_message_without_a_turn_behind_a_saturated_key(make_queue, clock):
     make_queue("limited", max_in_flight_per_key=1)
     Message.objects.enqueue_many("limited", range(120), limit_key="busy")
     Message.objects.claim("limited")
-    hidden = Message.objects.enqueue("limited", "from an earlier release")
+    hidden = Message.objects.enqueue("limited", "without a turn")
     overwrite(Message.objects.filter(pk=hidden.pk), turn=None)
     assert Message.objects.claim("limited") == []
 

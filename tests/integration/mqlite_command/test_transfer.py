@@ -101,7 +101,8 @@ def test_body_survives_byte_for_byte(queue, load, body, content_type, key):
     assert (bytes(letter.body), letter.content_type) == (body, content_type)
 
 
-def test_exports_with_and_without_a_limit_key_have_the_same_keys(queue):
+def test_exports_with_and_without_a_limit_key_have_the_same_keys(make_queue):
+    make_queue("jobs", fair=True)
     for key in (None, "a"):
         dead_letter("jobs", None, limit_key=key)
 
