@@ -14,6 +14,7 @@ from django_mqlite.models import AccessKey, Message, MetaEntry, Queue, Schedule,
 from django_mqlite.task_backend import Call
 from django_mqlite.task_backend import Draft as TaskDraft
 from django_mqlite.testing import drain
+from tests.support.backlogs import mqlite_output
 
 QUEUE_OPTIONS = {
     "max_delivery_count": "max_attempts",
@@ -108,6 +109,14 @@ def test_schedule_stores_max_attempts_under_the_name_of_the_column(queue):
     assert stored() == timing
 
 
+def test_command_shows_a_queue_with_the_names_of_its_options(queue):
+    labels = {
+        line.partition(":")[0].strip() for line in mqlite_output("queues", "jobs").split("\n")
+    }
+
+    assert labels >= {option.replace("_", " ") for option in QUEUE_OPTIONS.values()}
+
+
 def test_context_suggests_should_stop(make_queue):
     make_queue("default")
     reads_lease_lost.enqueue()
@@ -154,6 +163,7 @@ def parse(line):
     [
         ("runworker --queue mail", "--queues"),
         ("runworker --pr=2", "--prefetch or --processes"),
+        ("rundev --norel", "--noreload"),
         ("runreaper --on", "--once"),
         ("runbroker --tok tokens.txt", "--tokens-file"),
         ("mqlite worker --thr 2", "--threads"),

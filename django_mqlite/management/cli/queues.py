@@ -12,6 +12,7 @@ from django_mqlite.conf import get_settings
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import QueueConfig, State
 from django_mqlite.utils.formatting import format_exact_duration, format_limits
+from django_mqlite.utils.validation import OPTION_NAMES
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import NO_QUEUES, WARNING, Marked, Output, cell, plural, require_terminal
@@ -47,7 +48,7 @@ def _queues(options: Options, output: Output) -> None:
         queue = queues.named(options["queue"])
         configuration = _configuration(queue)
         limits = queues.limits(queue.name)
-        lines = [f"{_label(name, output)}: {_shown(queue, name)}" for name in configuration]
+        lines = [f"{_label(name)}: {_shown(queue, name)}" for name in configuration]
         lines += [f"now: {text}" for text in format_limits(limits, now=timing.now_ms())]
         text = "\n  ".join((queue.name, *lines))
         output.answer({"queue": queue.name, **configuration, "limits": limits.facts}, text)
@@ -77,9 +78,9 @@ def _value(queue: Queue, name: str) -> object:
             return _shown(queue, name)
 
 
-def _label(name: str, output: Output) -> str:
-    name = output.worded(name.replace("dlq", "failed").replace("dead_letter", "fail"), name)
-    return name.removesuffix("_ms").replace("delivery_count", "attempts").replace("_", " ")
+def _label(column: str) -> str:
+    name = column.removesuffix("_ms")
+    return OPTION_NAMES.get(name, name).replace("_", " ")
 
 
 def _shown(queue: Queue, name: str) -> str:

@@ -10,7 +10,7 @@ from django.utils import autoreload
 
 from django_mqlite.management.development.processes import run_together
 from django_mqlite.management.terminal.arguments import Options
-from django_mqlite.management.terminal.shell_command import ShellCommand
+from django_mqlite.management.terminal.shell_command import ShellCommand, refuse_abbreviations
 from django_mqlite.management.worker_command import check_worker_options
 from django_mqlite.routers import queue_alias
 
@@ -37,6 +37,7 @@ class Command(ShellCommand):
         """Return the parser of runserver, to which staticfiles and other apps add options."""
         server = load_command_class(get_commands()["runserver"], "runserver")
         parser = server.create_parser(prog_name, subcommand, **options)
+        refuse_abbreviations(parser)
         parser.called_from_command_line = self._is_command_line
         parser.description = self.help
         parser.usage = "%(prog)s [runserver options] [addrport] [-- runworker options]"
