@@ -53,7 +53,7 @@ def check_reused_sessions():
     """Tasks of both tenants take turns on one session, and each sees only its own orders."""
     results = []
     with transaction.atomic():
-        for name in [*ORDERS] * 20:
+        for name in [*ORDERS, "south"] * 14:  # two threads could split a strict alternation
             with schema_context(name):
                 results.append((name, session.enqueue()))
     wait_for_worker()
