@@ -1,7 +1,6 @@
 """The facts about mail that alerts and checks need without importing the mail backend."""
 
 from collections.abc import Mapping
-from inspect import getattr_static
 from typing import Any
 
 import django
@@ -30,18 +29,20 @@ def uses_mail() -> bool:
     return is_set and settings.EMAIL_BACKEND == MAIL_BACKEND
 
 
-def has_failed_silently(backend: object, count: int | None) -> bool:
+def is_post_office(backend: object) -> bool:
+    """Return whether the email backend is django-post-office's, which stores each mail itself."""
+    return any(kind.__module__ == "post_office.backends" for kind in type(backend).__mro__)
+
+
+def has_sent_nothing(backend: object, count: int | None) -> bool:
     """Return whether this result of an email backend's send_messages() means a failure.
 
-    Unless it is set to fail silently, a backend raises. django-post-office returns 0 for a mail
-    that it has stored for later; with the priority "now", it sends at once and hides any error.
+    django-post-office also returns 0 for a mail that it has stored for later. With the priority
+    "now", it sends at once and hides any error.
     """
-    if count != 0:
-        return False
-    if any(kind.__module__ == "post_office.backends" for kind in type(backend).__mro__):
+    if count == 0 and is_post_office(backend):
         return bool(getattr(settings, "POST_OFFICE", {}).get("DEFAULT_PRIORITY") == "now")
-    # Django 6.1 warns if the option is read, and keeps it under another name.
-    return any(getattr_static(backend, name, False) for name in ("fail_silently", "_fail_silently"))
+    return count == 0
 
 
 def register_mail() -> None:

@@ -7,7 +7,7 @@ from email.utils import parseaddr
 from smtplib import SMTP, SMTPRecipientsRefused
 from typing import Any
 
-from ..extensions.mail import has_failed_silently
+from ..extensions.mail import has_sent_nothing, is_post_office
 from . import smtp
 from .failures import (
     Failure,
@@ -47,7 +47,7 @@ class Attempt:
     """An error that was raised after the mail had been sent, for example by a signal receiver."""
     provider_id: str = ""
     is_pending: bool = False
-    """True if the backend has taken the mail, but has not counted it as sent."""
+    """True if django-post-office has stored the mail, and will send it later."""
     is_limited: bool = False
     """True if the server takes only some of the recipients at a time."""
     transactions: int = 0
@@ -171,10 +171,12 @@ def _plain_attempt(
 ) -> Attempt:
     if error is not None:
         return Attempt(failure=failure_of(error))
-    if not has_failed_silently(backend, count):
+    if not has_sent_nothing(backend, count):
         return Attempt(sent=dict.fromkeys(email.recipients(), ""), is_pending=count == 0)
     text = "the real backend sent nothing and raised no error"
-    return Attempt(failure=Failure(Verdict.REFUSED, NotAccepted(text), text))
+    # django-post-office keeps a mail that has failed, and may retry it too.
+    verdict = Verdict.REFUSED if is_post_office(backend) else Verdict.UNAVAILABLE
+    return Attempt(failure=Failure(verdict, NotAccepted(text), text))
 
 
 def _as_written(attempt: Attempt, recipients: Sequence[str]) -> Attempt:

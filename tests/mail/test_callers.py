@@ -258,19 +258,35 @@ class Looping(BaseEmailBackend):
         return EmailBackend().send_messages(emails)
 
 
-class Storing(BaseEmailBackend):
+class Counting(locmem.EmailBackend):
+    """A backend that returns 0 while its provider is down."""
+
+    is_down = True
+
     def send_messages(self, emails):
-        return 0
+        return 0 if self.is_down else super().send_messages(emails)
 
 
-class Silent(Storing):
-    def open(self):
-        self.fail_silently = True
+class PostOffice(Counting):
+    __module__ = "post_office.backends"
 
 
-def test_mail_that_the_real_backend_stores_for_later_is_finished(use_backend, caplog):
+def test_mails_for_which_the_backend_returns_0_arrive_later(use_backend, monkeypatch, clock):
+    use_backend(f"{__name__}.Counting")
+    for _ in range(6):
+        send()
+    assert {message.state for message in drain(retries=False)} == {"scheduled"}
+
+    monkeypatch.setattr(Counting, "is_down", False)
+    clock.advance(3_600)
+    drain()
+
+    assert len(mail.outbox) == 6
+
+
+def test_mail_that_post_office_stores_for_later_is_finished(use_backend, caplog):
     caplog.set_level("INFO", "django_mqlite")
-    use_backend(f"{__name__}.Storing")
+    use_backend(f"{__name__}.PostOffice")
     send()
 
     assert [message.state for message in drain()] == ["completed"]
@@ -278,8 +294,11 @@ def test_mail_that_the_real_backend_stores_for_later_is_finished(use_backend, ca
     assert "was sent" not in caplog.text
 
 
-@pytest.mark.parametrize(("name", "state"), [("Looping", "scheduled"), ("Silent", "dead_lettered")])
-def test_mail_is_kept_if_the_real_backend_does_not_send(use_backend, name, state):
+@pytest.mark.parametrize(
+    ("name", "state"), [("Looping", "scheduled"), ("PostOffice", "dead_lettered")]
+)
+def test_mail_is_kept_if_the_real_backend_does_not_send(use_backend, settings, name, state):
+    settings.POST_OFFICE = {"DEFAULT_PRIORITY": "now"}
     use_backend(f"{__name__}.{name}")
     send()
 

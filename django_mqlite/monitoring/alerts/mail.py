@@ -11,7 +11,7 @@ from django.core import mail
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
-from ...extensions.mail import has_failed_silently
+from ...extensions.mail import has_sent_nothing
 from ..health.project import mail_handlers
 
 HANDOVER_TIMEOUT = 2.0
@@ -115,7 +115,7 @@ def mail_admins(handler: Any, subject: str, text: str, html: str | None) -> None
     email = mail.EmailMultiAlternatives(subject, text, settings.SERVER_EMAIL, to)
     if html:
         email.attach_alternative(html, "text/html")
-    if to and has_failed_silently(backend := _backend_of(handler), backend.send_messages([email])):
+    if to and has_sent_nothing(backend := _backend_of(handler), backend.send_messages([email])):
         raise RuntimeError("the email backend has sent nothing")
 
 

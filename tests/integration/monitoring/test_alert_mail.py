@@ -94,8 +94,9 @@ def test_refused_alert_is_logged_and_arrives_once(
     assert [line.levelname for line in caplog.records].count("ERROR") == 1
 
 
-def test_alert_that_the_backend_stores_for_later_is_not_repeated(inbox, check_after, monkeypatch):
+def test_alert_that_post_office_stores_for_later_is_not_repeated(inbox, check_after, monkeypatch):
     stored = []
+    monkeypatch.setattr(f"{SMTP}.__module__", "post_office.backends")
     monkeypatch.setattr(f"{SMTP}.send_messages", lambda backend, emails: stored.extend(emails) or 0)
 
     check_after(61, 15, 15, 4_000)
@@ -104,12 +105,8 @@ def test_alert_that_the_backend_stores_for_later_is_not_repeated(inbox, check_af
 
 
 def test_alert_that_the_backend_does_not_send_is_repeated(inbox, check_after, monkeypatch, caplog):
-    def fail_silently(backend, emails):
-        backend.fail_silently = True
-        return 0
-
     with monkeypatch.context() as patch:
-        patch.setattr(f"{SMTP}.send_messages", fail_silently)
+        patch.setattr(f"{SMTP}.send_messages", lambda backend, emails: 0)
         check_after(61)
     assert "was not mailed: RuntimeError('the email backend has sent nothing')" in caplog.text
 
