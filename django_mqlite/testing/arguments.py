@@ -37,10 +37,9 @@ def has_arguments(
         return False
     else:
         expected.update(kwargs.items())
-        leading = takewhile(lambda key: key not in expected, by_position)
+        ordered = [*by_position, *(_keyed(parameters) if kwargs else ())]
+        leading = takewhile(lambda key: key not in expected, ordered)
         ignored = set(leading) if args is ANYTHING else set()
-    if expected.keys().isdisjoint({*by_position, *by_name}):
-        return False  # defaults alone would match nearly every call
     compared = {*by_position, *by_name, *expected} - ignored
     defaults = {key: p.default for key, p in _keyed(parameters).items() if p.default is not p.empty}
     actual, expected = defaults | by_position | by_name, defaults | expected

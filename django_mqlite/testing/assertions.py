@@ -50,12 +50,12 @@ def assert_enqueued(
 ) -> list[Message]:
     """Fail unless calls of a task, or messages of a queue, are waiting; return them, oldest first.
 
-    Pass a task, a workflow or the name of a queue first. The queue defaults to the task's. `count`
+    Pass a task, a workflow or the name of a queue first. Without a queue, all are searched. `count`
     is the exact number of matches and may be 0; by default at least one must match.
 
     `args` and `kwargs` match values that the call has by position, by name or as defaults. Together
     they describe the whole call. `args` alone ignores the call's other keyword arguments, and
-    `kwargs` alone ignores the positional arguments before those that it names. Without a task, they
+    `kwargs` alone ignores the parameters before those that it names. Without a task, they
     match a call of any task. `data` is compared with the data of a message.
 
     Active and scheduled messages wait, and so do suspended workflows and the callbacks of batches;
@@ -65,12 +65,8 @@ def assert_enqueued(
     if queue is None and task is None:
         raise TypeError("assert_enqueued() needs a queue or a task")
     _check_call(task, args, kwargs)
-    if queue is None:
-        queue = str(
-            task.queue_name if hasattr(task, "module_path") else get_known_tasks()[task.name].queue
-        )
-    # count=0 would always hold for a misspelled name.
-    Queue.objects.db_manager(using).named(queue)
+    if queue is not None:  # count=0 would always hold for a misspelled name
+        Queue.objects.db_manager(using).named(queue)
     waiting = _waiting(queue, using)
     matching = waiting
     if data is not ANYTHING:
@@ -86,9 +82,9 @@ def assert_enqueued(
     expected = "at least 1" if count is None else f"{count}"
     is_plain = data is not ANYTHING or not all(map(is_call, waiting))
     noun = "calls" if task is not None else "messages" if is_plain else worded("calls", "messages")
+    place = "The queues have" if queue is None else f"Queue {queue!r} has"
     raise AssertionError(
-        f"Queue {queue!r} has {len(matching)} matching {noun}, expected {expected}. "
-        f"{_listing(waiting, noun)}"
+        f"{place} {len(matching)} matching {noun}, expected {expected}. {_listing(waiting, noun)}"
     )
 
 
@@ -105,12 +101,14 @@ def _check_call(task: Any, args: object, kwargs: object) -> None:
         raise TypeError(f"kwargs must be a dict, not {safe_repr(kwargs)}")
 
 
-def _waiting(queue: str, using: str | None) -> list[Message]:
+def _waiting(queue: str | None, using: str | None) -> list[Message]:
     messages = Message.objects.using(using or Message.objects.database)
+    if queue is not None:
+        messages = messages.filter(queue=queue)
     states = [State.ACTIVE, State.SCHEDULED, State.DEFERRED]
     return [
         message
-        for message in messages.filter(queue=queue, state__in=states).order_by("pk")
+        for message in messages.filter(state__in=states).order_by("pk")
         if message.state != State.DEFERRED or WORKFLOW_ROLE in (message.properties or {})
     ]
 

@@ -66,7 +66,8 @@ def test_task_is_matched_by_arguments_and_queue(make_queue, assert_enqueued):
         (1, {"task": note, "args": (1,)}),
         (0, {"task": note, "args": [2]}),
         (0, {"task": note, "kwargs": {}}),
-        (1, {"task": echo}),
+        (2, {"task": echo}),
+        (1, {"task": echo, "queue": "default"}),
     ):
         assert_enqueued(**arguments, count=count)
     assert_enqueued("default", count=2)
@@ -162,11 +163,23 @@ def test_arguments_match_every_spelling_of_a_call(make_queue, assert_enqueued):
         (4, {"kwargs": {"photo_id": 1}}),
         (4, {"args": [], "kwargs": {"photo_id": 1, "size": "small", "crop": (0, 0)}}),
         (0, {"kwargs": {"photo_id": 2}}),
-        (1, {"kwargs": {"crop": (0, 0)}}),
+        (4, {"kwargs": {"crop": (0, 0)}}),
+        (4, {"kwargs": {"size": "small"}}),
+        (0, {"kwargs": {"size": "large"}}),
         (0, {"args": [1, "large"]}),
         (0, {"args": [2], "kwargs": {"photo_id": 1}}),
     ):
         assert_enqueued(thumbnail, **arguments, count=count)
+
+
+@pytest.mark.parametrize("arguments", [{}, {"kwargs": {"size": "small"}}])
+def test_count_of_zero_fails_for_a_call_in_another_queue(make_queue, assert_enqueued, arguments):
+    make_queue("default")
+    make_queue("mails")
+    thumbnail.using(queue_name="mails").enqueue(1)
+
+    with pytest.raises(AssertionError, match="The queues have 1 matching calls, expected 0"):
+        assert_enqueued(thumbnail, **arguments, count=0)
 
 
 def test_misspelled_parameter_is_refused(make_queue, assert_enqueued):
@@ -187,7 +200,8 @@ def test_part_of_the_arguments_does_not_match(make_queue, assert_enqueued):
         (0, {"kwargs": {"photo_id": ANY}}),
         (0, {"args": [2], "kwargs": {}}),
         (1, {"args": [2]}),
-        (1, {"kwargs": {"size": "large"}}),
+        (2, {"kwargs": {"size": "large"}}),
+        (0, {"kwargs": {"size": "small"}}),
         (2, {"args": [ANY], "kwargs": {"size": "large"}}),
     ):
         assert_enqueued(task=thumbnail, **arguments, count=count)
