@@ -2,7 +2,11 @@
 
 import json
 import re
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Any
+
+from django.utils.datastructures import MultiValueDict
 
 from ..utils.expansion import MAX_STORABLE, check_size, json_parts, once_per_object
 from ..utils.foreign_code import safe_repr
@@ -52,12 +56,33 @@ def hint_for(value: object) -> str:
     return next((f"; {HINTS[name]}" for name in names if name in HINTS), "")
 
 
+def check_form(value: object, name: str, path: Sequence[object]) -> None:
+    """Raise TypeError for a QueryDict that would lose values: as a dict, it has only the last."""
+    for key, values in value.lists() if isinstance(value, MultiValueDict) else ():
+        if len(values) > 1:
+            raise TypeError(
+                f"{path_text(name, path)} has {len(values)} values for {safe_repr(key)}, and only "
+                "the last would be stored: pass dict(request.POST.lists()), which has a list for "
+                "each key."
+            )
+
+
+class _FormFound(Exception):
+    """The size check has met such a QueryDict. Ordinary data is not searched a second time."""
+
+
+def _parts(default: Callable[[Any], Any], value: object) -> Iterable[Any]:
+    if isinstance(value, MultiValueDict) and any(len(values) > 1 for _, values in value.lists()):
+        raise _FormFound
+    return json_parts(default, value)
+
+
 def _strict(encoder: Encoder) -> json.JSONEncoder:
     return encoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 _PLAIN = _strict(json.JSONEncoder)
-_PLAIN_PARTS = partial(json_parts, _PLAIN.default)
+_PLAIN_PARTS = partial(_parts, _PLAIN.default)
 
 CONVERTED_KEY = re.compile(r'"(?:-?[0-9][0-9.e+-]*|true|false|null)":')
 """A key that may have been a number, a bool or None before it was encoded."""
@@ -74,9 +99,13 @@ def encode_json(
     if encoder is not None:
         instance = _strict(encoder)
         vars(instance)["default"] = once_per_object(instance.default)
-        parts_of = partial(json_parts, instance.default)
+        parts_of = partial(_parts, instance.default)
     if limit is not None:
-        check_size(value, name, limit, parts_of)
+        try:
+            check_size(value, name, limit, parts_of)
+        except _FormFound:
+            for path, item in walk(value, once=True):
+                check_form(item, name, path)
     try:
         text = instance.encode(value)
         text.encode()

@@ -22,7 +22,7 @@ from django.utils.translation import gettext_lazy
 from hypothesis import given
 from hypothesis import strategies as st
 
-from django_mqlite import MessageTooLarge
+from django_mqlite import MessageTooLarge, enqueue
 from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.models import Message
 from django_mqlite.task_backend import catalog
@@ -99,7 +99,7 @@ UNSUPPORTED = {
     "choice": (Status.PAID, r"pass \.value"),
     "ordered": (OrderedDict(a=1), "change or reject <class"),
     "default": (defaultdict(list), "change or reject <class"),
-    "query": (QueryDict("a=1&a=2"), r"pass \.dict\(\)"),
+    "query": (QueryDict("a=1"), r"pass \.dict\(\)"),
     "object": (object(), "change or reject <class"),
     "function": (print, "change or reject <class"),
 }
@@ -132,7 +132,7 @@ CONVERTED = {
     "sequences": ([range(2), deque("a"), bytearray(b"a")], [[0, 1], ["a"], [97]]),
     "bytes": ("é".encode(), "é"),
     "mappings": ([OrderedDict(a=1), MappingProxyType({"b": ()})], [{"a": 1}, {"b": []}]),
-    "query": (QueryDict("a=1&a=2"), {"a": "2"}),
+    "query": (QueryDict("a=1&b=2"), {"a": "1", "b": "2"}),
     "choices": ({Status.PAID: Level.HIGH, b"k": Status.PAID}, {"paid": 1, "k": "paid"}),
     "lazy object": (SimpleLazyObject(lambda: "text"), "text"),
     "keys": ({1: "a", "1": "b", None: (), 1.5: 0}, {1: "a", "1": "b", None: [], 1.5: 0}),
@@ -154,6 +154,28 @@ def test_argument_and_result_are_converted_as_by_django(tasks_queue, finish, nam
     assert repr([result.args, result.return_value]) == repr([[expected], expected])
 
 
+FORM = QueryDict("size=m&color=red&color=blue")
+
+
+@pytest.mark.parametrize("options", [{}, {"TYPED_ARGUMENTS": True}, {"STRICT_ARGUMENTS": True}])
+def test_form_with_several_values_for_a_key_is_refused(tasks_queue, set_tasks, options):
+    set_tasks(OPTIONS=options)
+    advice = r"has 2 values for 'color', .* pass dict\(request\.POST\.lists\(\)\)"
+
+    with pytest.raises(TypeError, match=rf"^args\[0\] {advice}"):
+        calls.note.enqueue(FORM)
+    with pytest.raises(TypeError, match=rf"^argument 'forms'\[0\] {advice}"):
+        calls.note.enqueue(forms=[FORM])
+    with pytest.raises(TypeError, match=rf"^data\['form'\] {advice}"):
+        enqueue("default", {"form": FORM})
+
+    assert not Message.objects.exists()
+    assert calls.note.enqueue(dict(FORM.lists())).args == [
+        {"size": ["m"], "color": ["red", "blue"]}
+    ]
+    assert enqueue("default", QueryDict("size=m")).data == {"size": "m"}
+
+
 def test_converted_arguments_are_stored_as_plain_json(tasks_queue, message_of):
     result = calls.note.enqueue((1, b"a"), key=Status.PAID)
 
@@ -170,10 +192,10 @@ def test_error_for_a_typed_value_names_the_option(tasks_queue, value):
         calls.note.enqueue((value,))
 
 
-def test_unique_format_gives_the_key_of_earlier_releases(tasks_queue, message_of):
+def test_unique_format_gives_the_text_of_earlier_releases(tasks_queue, message_of):
     result = calls.note.using(unique="{0} {args}").enqueue([1])
 
-    assert message_of(result).unique_key == "[1] ([1],)"
+    assert message_of(result).unique_key == f"{calls.note.module_path}: [1] ([1],)"
 
 
 def test_annotation_may_need_a_name_that_only_type_checkers_import(tasks_queue, monkeypatch):
