@@ -5,7 +5,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..timing import MAX_DURATION_MS
+from ..types import NewMessage
 from .body_encoding import CELERY, TASK
+from .former_names import original_path
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -29,6 +31,19 @@ CELERY_OWN = ("celery:join", "celery:report")
 """The `reply_to` of the Celery app's messages that end a chord or report a failure."""
 
 MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
+
+
+def key_of_task(path: str, key: str) -> str:
+    """Return the unique key of a call for which the task's format string gives `key`."""
+    return f"{original_path(path)}: {key}"
+
+
+def key_without_task(message: NewMessage) -> str | None:
+    """Return the key that a call had up to version 0.8.0, if key_of_task() has changed it."""
+    if message.unique_key is None or message.content_type != TASK:
+        return None
+    prefix = key_of_task(message.subject or "", "")
+    return message.unique_key[len(prefix) :] if message.unique_key.startswith(prefix) else None
 
 
 def key_with_models(key: str, labels: Sequence[str]) -> str:

@@ -23,7 +23,7 @@ from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import TASK, encode_json, new_message
-from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
+from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
 from ..timing import milliseconds
@@ -52,6 +52,7 @@ from .keys import check_pattern, formatted_key, hashed_keys, is_pattern
 from .options import (
     MqliteTask,
     TaskOptions,
+    as_of_now,
     check_consistent,
     checked_options,
     encode_options,
@@ -216,6 +217,7 @@ class MqliteBackend(BaseTaskBackend):
         that names the argument, or an error of Message.objects.enqueue(), each before anything is
         written.
         """
+        task = as_of_now(task)
         new = self.drafter(task)(args, kwargs)
         manager = message_manager()
         check_dedup_window(manager, task)
@@ -226,6 +228,7 @@ class MqliteBackend(BaseTaskBackend):
 
     def prepare(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
+        task = as_of_now(task)
         new = self.drafter(task)(args, kwargs)
 
         def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> "Message":
@@ -243,6 +246,7 @@ class MqliteBackend(BaseTaskBackend):
 
     def enqueue_many(self, task: AnyTask, drafts: Iterable[Draft]) -> list[MqliteTaskResult]:
         """Enqueue all calls or none, in one statement, and return their TaskResults in order."""
+        task = as_of_now(task)
         manager, draft_of = message_manager(), self.drafter(task)
         if options_of(task).message_id is not None:
             raise InvalidTask(
@@ -392,6 +396,7 @@ def _message_of_call(
             key, keys["former_keys"] = hashed_keys(task, (args, kwargs), conversion)
         else:
             key = formatted_key(task, option, pattern, (args, kwargs), conversion)
+            key = key_of_task(task.module_path, key) if option == "unique" else key
         field = KEY_FIELDS.get(option, option)
         keys[field] = checked_text(key, field)
     return message._replace(**keys) if keys else message

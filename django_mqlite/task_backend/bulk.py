@@ -24,6 +24,7 @@ from .calls import Call
 from .compat import Task, is_observed, send_signal
 from .eager import run_when_committed
 from .from_messages import new_result
+from .options import as_of_now
 from .results import MqliteTaskResult
 
 if TYPE_CHECKING:
@@ -163,7 +164,7 @@ def _backends_of(calls: Sequence[Call]) -> dict[str, MqliteBackend]:
 
 
 def checked_calls(calls: object, caller: str) -> list[Call]:
-    """Return the calls as a list. Raises TypeError unless each is a Call."""
+    """Return the calls as a list, with delays from now. Raises TypeError unless each is a Call."""
     if not isinstance(calls, Iterable):
         raise TypeError(f"{caller} takes a list of Call objects, not {safe_repr(calls)}")
     checked = list(calls)
@@ -177,4 +178,11 @@ def checked_calls(calls: object, caller: str) -> list[Call]:
             raise TypeError(
                 f"{caller} takes objects of django_mqlite.task_backend.Call, not {safe_repr(call)}"
             )
-    return checked
+    tasks = {id(call.task): call.task for call in checked}
+    delayed = {key: new for key, task in tasks.items() if (new := as_of_now(task)) is not task}
+    return [
+        Call(delayed[id(call.task)], *call.args, **call.kwargs)
+        if id(call.task) in delayed
+        else call
+        for call in checked
+    ]

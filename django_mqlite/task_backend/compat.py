@@ -38,6 +38,7 @@ class ReturnValueRefused(Reject, TypeError):
 if TYPE_CHECKING or django.VERSION >= (6, 0):
     from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, task, task_backends
     from django.tasks.backends.base import BaseTaskBackend
+    from django.tasks.backends.immediate import ImmediateBackend
     from django.tasks.base import TASK_REFRESH_ATTRS, Task, TaskError
     from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
     from django.utils.json import normalize_json
@@ -53,6 +54,7 @@ else:
             task_backends,
         )
         from django_tasks.backends.base import BaseTaskBackend
+        from django_tasks.backends.immediate import ImmediateBackend
         from django_tasks.base import TASK_REFRESH_ATTRS, Task, TaskError
         from django_tasks.exceptions import TaskResultDoesNotExist, TaskResultMismatch
         from django_tasks.utils import normalize_json
@@ -159,6 +161,7 @@ __all__ = [
     "AnyTask",
     "BaseTaskBackend",
     "FrameworkInvalidTask",
+    "ImmediateBackend",
     "InvalidTask",
     "P",
     "R_co",

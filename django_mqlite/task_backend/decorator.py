@@ -85,8 +85,8 @@ def task(
 def task(function: Any = None, **options: Any) -> Any:
     """Define a Django task, with the options of Django's `@task` and of task_options().
 
-    Backends of other packages ignore the options of task_options(). Raises TypeError for an unknown
-    option, and InvalidTask for an invalid one.
+    Other backends ignore the options of task_options(), but the immediate one applies `atomic`.
+    Raises TypeError for an unknown option, and InvalidTask for an invalid one.
     """
     known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS}
     for name in options.keys() - known:

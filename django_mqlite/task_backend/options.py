@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import FrozenInstanceError, dataclass, fields, replace
+from dataclasses import FrozenInstanceError, dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from inspect import ismethod
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, get_args
@@ -19,6 +19,7 @@ from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text
 from .calls import CallOptions, Draft, TypedTask
 from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
+from .immediate import patch_call
 from .results import MqliteTaskResult, astored_result, stored_result
 from .spellings import TASK_METHODS, option_advice, refuses_foreign_options
 
@@ -112,8 +113,9 @@ def task_options(  # noqa: PLR0913 - the options of a task
     `former_names`: the earlier paths of a renamed or moved task, the oldest first. A name without a
     dot is in the task's module. Stored calls and schedules with these names run this task.
 
-    Works on every version of Django; other backends ignore it. A `message_id` identifies one call,
-    so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid option.
+    Other backends ignore these options, but the immediate one applies `atomic`. A `message_id`
+    identifies one call, so it is set by `.using(message_id=…)`. Raises InvalidTask for an invalid
+    option.
     """
     max_attempts = integer_from_text(max_attempts)
     given = {name: value for name, value in locals().items() if name in TaskOptions.__annotations__}
@@ -126,11 +128,17 @@ def task_options(  # noqa: PLR0913 - the options of a task
         if ismethod(function):
             raise method_error(function)
         setattr(function, _ATTRIBUTE, options)
+        if options.atomic:
+            patch_call(_is_atomic)
         if options.former_names:
             _register(function, options.former_names)
         return function
 
     return set_options
+
+
+def _is_atomic(task: AnyTask) -> bool:
+    return bool(options_of(task).atomic)
 
 
 def method_error(method: Callable[..., Any]) -> Exception:
@@ -144,7 +152,7 @@ def method_error(method: Callable[..., Any]) -> Exception:
 def add_options(function: Callable[..., Any], options: Mapping[str, Any]) -> None:
     """Apply task_options() to the function, and keep the other options that it already has."""
     earlier = getattr(function, _ATTRIBUTE, NO_OPTIONS)
-    kept = {field.name: getattr(earlier, field.name) for field in fields(TaskOptions)}
+    kept = {f.name: getattr(earlier, f.name) for f in fields(TaskOptions)}
     del kept["message_id"]
     task_options(**{**kept, **options})(function)
 
@@ -179,6 +187,8 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     limit_key: str | Literal[False] | None = None
     debounce: Duration | None = None
     debounce_max: Duration | None = None
+    _delay_ms: int | None = field(default=None, compare=False, repr=False)
+    """The duration that using() got as `run_after`; the field itself must be a datetime."""
 
     def __post_init__(self) -> None:
         if callable(self.backoff):
@@ -198,27 +208,27 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     def using(self, **changes: Unpack[CallOptions]) -> Self:
         """Return a copy with these options changed. None leaves an option unchanged.
 
-        `run_after` is a datetime, or a duration from now, such as 60 or "1h30m". `unique=False`
-        also turns off `debounce`.
+        `run_after` is a datetime, or a duration from each enqueue, such as 60 or "1h30m".
+        `unique=False` also turns off `debounce`.
         """
         options: Any = {name: value for name, value in changes.items() if value is not None}
-        known = {field.name for field in fields(self)} - {"func", "takes_context"}
+        known = {f.name for f in fields(self)} - {"func", "takes_context", "_delay_ms"}
         for name in options.keys() - known:
             raise TypeError(f"using() has no option {name!r}{option_advice(name, known)}")
         if "run_after" in options:
-            options["run_after"] = _run_after(options["run_after"])
+            options |= _run_after(options["run_after"])
         return replace(self, **_overrides(options))
 
     # Positional-only, so that a task may have an argument named `self`.
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Enqueue the task in the caller's transaction and return its TaskResult."""
         backend: Any = self.get_backend()
-        return cast("MqliteTaskResult[R_co]", backend.enqueue(self, args, kwargs))
+        return cast("MqliteTaskResult[R_co]", backend.enqueue(as_of_now(self), args, kwargs))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
         """Call enqueue() from async code."""
         backend: Any = self.get_backend()
-        return cast("MqliteTaskResult[R_co]", await backend.aenqueue(self, args, kwargs))
+        return cast("MqliteTaskResult[R_co]", await backend.aenqueue(as_of_now(self), args, kwargs))
 
     if TYPE_CHECKING:
 
@@ -261,7 +271,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
         backend: Any = self.get_backend()
         if hasattr(backend, "enqueue_many"):
             return backend.enqueue_many(self, drafts)  # type: ignore[no-any-return]
-        return [backend.enqueue(self, draft.args, draft.kwargs) for draft in drafts]
+        return [backend.enqueue(as_of_now(self), draft.args, draft.kwargs) for draft in drafts]
 
     async def aenqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
         """Call enqueue_many() from async code."""
@@ -294,15 +304,28 @@ def _is_duration(name: str, value: object) -> bool:
     return name in DURATIONS and value is not None and not (name == "timeout" and value is False)
 
 
-def _run_after(value: datetime | Duration) -> datetime | None:
+def _run_after(value: datetime | Duration) -> dict[str, Any]:
     if isinstance(value, datetime):
-        return value
+        return {"run_after": value, "_delay_ms": None}
     if isinstance(value, int | float) and value >= FIRST_TIMESTAMP:
         raise ValueError(
             f"run_after={safe_repr(value)} looks like a timestamp, but a number means seconds from "
             "now: pass a datetime"
         )
-    return project_time(moment(timing.now_ms() + milliseconds(value, "run_after")))
+    delay_ms = milliseconds(value, "run_after")
+    return {"run_after": _time_after(delay_ms), "_delay_ms": delay_ms}
+
+
+def _time_after(delay_ms: int) -> datetime | None:
+    return project_time(moment(timing.now_ms() + delay_ms))
+
+
+def as_of_now(task: AnyTask) -> Any:
+    """Return the task for an enqueue at this moment: a duration as `run_after` starts now."""
+    if (delay_ms := getattr(task, "_delay_ms", None)) is None:
+        return task
+    changes: dict[str, Any] = {"run_after": _time_after(delay_ms), "_delay_ms": None}
+    return replace(task, **changes)
 
 
 def options_of(task: AnyTask) -> TaskOptions:

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import date, timedelta
 from functools import partial
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -170,7 +171,11 @@ def test_options_of_the_task_and_the_delay_apply(call, clock):
 
     message = Message.objects.get()
     assert first == second
-    assert (message.state, message.priority, message.unique_key) == ("scheduled", 3, "order-17")
+    assert (message.state, message.priority, message.unique_key) == (
+        "scheduled",
+        3,
+        f"{SHIP}: order-17",
+    )
     assert message.visible_at - message.enqueued_at == timedelta(minutes=1)
     assert message.expires_at - message.visible_at == timedelta(hours=1)
     assert message.properties["origin"] == "http"
@@ -347,7 +352,10 @@ def test_key_cannot_tell_whether_other_tasks_and_results_exist(call, get):
 
 
 def test_unique_key_does_not_reveal_the_result_of_another_task(call):
-    holder = tasks.ship.enqueue(17)
+    with patch(
+        "django_mqlite.task_backend.backend.key_of_task", lambda _, key: f"{RECEIPT}: {key}"
+    ):
+        holder = tasks.ship.enqueue(17)
     repeat = partial(call, key=key_with(call=[RECEIPT]), task=RECEIPT, args=[17])
 
     refused = repeat(idempotency_key="a")

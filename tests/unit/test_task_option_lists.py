@@ -44,7 +44,7 @@ def test_using_takes_every_option_of_a_call():
 def test_task_has_a_field_for_every_option_of_a_call():
     types = {field.name: field.type for field in fields(MqliteTask)}
 
-    assert without(OF_FRAMEWORK, types) == PER_CALL
+    assert without({*OF_FRAMEWORK, "_delay_ms"}, types) == PER_CALL
 
 
 def test_durations_are_derived_from_the_types():

@@ -47,7 +47,7 @@ class Enqueue(Subject, Protocol):
     ) -> Stored | None:
         """Store the message, or return None if it is rejected (see check_rules()) or a duplicate.
 
-        `deduplicated` is True if the deduplication window has been checked.
+        `deduplicated` is True if the deduplication window and former unique keys have been checked.
         """
 
     def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> SenderRules:

@@ -10,11 +10,12 @@ from collections.abc import Sequence
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from ...message.task_properties import key_without_task
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.postgresql import PostgreSQL
 from ..base.postgresql_locks import GROUPS, LISTENERS, QUEUE_LOCK, QUEUES
 from ..base.rows import Stored
-from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS
+from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
 from ..base.statement import Statement
 from . import common
 from .common import INSERT_MESSAGES
@@ -75,7 +76,10 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         is_tried = is_new and _is_plain(message) and message.queue not in _function_queues
         if is_tried and (stored := self._insert_plain(params)):
             return stored
-        ((result,),) = self.ENQUEUE.rows(self.connection, params)
+        statement = self.ENQUEUE
+        if not deduplicated and (shared_key := key_without_task(message)) is not None:
+            statement, params["shared_key"] = self.ENQUEUE_UNLESS_SHARED, shared_key
+        ((result,),) = statement.rows(self.connection, params)
         if is_tried and result is not None:  # otherwise the queue may not exist yet
             _function_queues.append(message.queue)
         if is_new:
@@ -83,6 +87,14 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         return None if result is None else Stored._make(json.loads(result))
 
     ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
+
+    # A waiting call may have the unique key that all tasks shared up to version 0.8.0.
+    ENQUEUE_UNLESS_SHARED = Statement(f"""
+        SELECT CASE WHEN NOT EXISTS (
+                   SELECT FROM mqlite_messages
+                    WHERE queue = %(queue)s AND unique_key = %(shared_key)s AND {UNFINISHED})
+               THEN mqlite_enqueue({ARGUMENTS}) END
+    """)
 
     # Does what mqlite_enqueue() does for a plain message in a queue without rules for senders:
     # the queue lock, the queue's row, the time, the insert, and the check for listeners. Otherwise

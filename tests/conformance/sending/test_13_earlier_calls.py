@@ -6,7 +6,7 @@ import pytest
 
 from django_mqlite import DuplicateConflict, QueueNotFound, enqueue, enqueue_many
 from django_mqlite.message import TASK
-from django_mqlite.message.task_properties import key_with_models
+from django_mqlite.message.task_properties import key_of_task, key_with_models
 from django_mqlite.models import Message
 from django_mqlite.queue.sending.enqueue import new_messages_of
 from django_mqlite.queue.sending.idempotency import enqueue_once
@@ -24,7 +24,7 @@ def request(key="k", data="a", queue="jobs"):
 
 
 def call(key, body=b"{}", content_type=TASK, **fields):
-    return NewMessage("jobs", body, content_type, unique_key=key, **fields)
+    return NewMessage("jobs", body, content_type, subject="task", unique_key=key, **fields)
 
 
 @pytest.fixture(params=["alone", "in bulk"])
@@ -85,7 +85,7 @@ def test_key_without_models_matches_a_call_with_the_same_models(
 ):
     send(call("k", b'["shop.order"]'))
 
-    new = send(call(key_with_models("k", [model]), content_type=content_type))
+    new = send(call(key_of_task("task", key_with_models("k", [model])), content_type=content_type))
 
     assert new.duplicate is is_duplicate
 
@@ -101,7 +101,7 @@ def test_key_without_models_matches_a_call_with_the_same_models(
     ids=str,
 )
 def test_debounced_call_replaces_only_the_same_task(fields, is_replaced):
-    first = call("k", subject="task", **DEBOUNCED)
+    first = call("k", **DEBOUNCED)
     enqueue("jobs", first)
 
     assert enqueue("jobs", first._replace(**fields)).replaced is is_replaced

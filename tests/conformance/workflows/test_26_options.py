@@ -43,7 +43,7 @@ def test_table_has_every_option():
 
     options = {field.name for kind in (TaskOptions, MqliteTask) for field in fields(kind)}
 
-    assert options - {"func", "enqueue_on_commit"} <= set(documented)
+    assert options - {"func", "enqueue_on_commit", "_delay_ms"} <= set(documented)
 
 
 def test_queue_priority_and_backend_are_not_inherited(settings, make_queue):

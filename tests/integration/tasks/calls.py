@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import wraps
 from typing import Any
+from unittest.mock import patch
 
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
@@ -96,6 +97,11 @@ def twice():
 
 failures: list[Exception] = []
 """The exceptions that the tasks below raise, one for each attempt."""
+
+
+def with_shared_keys():
+    """Enqueue as version 0.8.0 did: the key of a format string does not name the task."""
+    return patch("django_mqlite.task_backend.backend.key_of_task", lambda path, key: key)
 
 
 def act(name):

@@ -439,7 +439,8 @@ def test_unique_key_separates_models_and_databases(group_and_user):
 @pytest.mark.parametrize("debounce", [None, 5])
 @pytest.mark.parametrize("in_bulk", [False, True])
 def test_key_of_version_0_2_holds_only_for_its_model(group_and_user, in_bulk, debounce):
-    waiting = plain.using(unique="index-7", debounce=debounce).enqueue(group_and_user[0])
+    with calls.with_shared_keys():
+        waiting = plain.using(unique="index-7", debounce=debounce).enqueue(group_and_user[0])
     index = plain.using(unique="index-{value}", debounce=debounce)
 
     if in_bulk:

@@ -4,13 +4,14 @@ from datetime import UTC, datetime, timedelta
 
 import django
 import pytest
+from asgiref.sync import async_to_sync
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import DuplicateConflict, enqueue
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep import sweeps
-from django_mqlite.task_backend import Draft, task_options
+from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
 from django_mqlite.task_backend.compat import (
     InvalidTask,
     Task,
@@ -75,6 +76,48 @@ def test_run_after_may_be_seconds_or_text(tasks_queue, clock, run_after):
     calls.note.using(run_after=run_after).enqueue()
 
     assert Message.objects.get().visible_at == clock.now + timedelta(minutes=1)
+
+
+ENQUEUES = {
+    "enqueue": lambda task: task.enqueue(),
+    "aenqueue": lambda task: async_to_sync(task.aenqueue)(),
+    "backend": lambda task: task.get_backend().enqueue(task, [], {}),
+    "enqueue_many": lambda task: task.enqueue_many([Draft()])[0],
+    "enqueue_tasks": lambda task: enqueue_tasks([Call(task)])[0],
+    "using": lambda task: task.using(priority=5).enqueue(),
+}
+
+
+@pytest.mark.parametrize("way", ENQUEUES)
+def test_duration_as_run_after_counts_from_each_enqueue(tasks_queue, run_all, clock, way):
+    later = calls.note.using(run_after="1h")
+    for _ in range(2):
+        clock.advance(7_200)
+
+        result = ENQUEUES[way](later)
+
+        assert result.task.run_after == clock.now + timedelta(hours=1)
+        assert result.task == calls.note.get_result(result.id).task
+        clock.advance(3_599)
+        assert run_all() == 0
+        clock.advance(1)
+        assert run_all() == 1
+
+
+def test_datetime_as_run_after_replaces_a_duration(tasks_queue):
+    calls.note.using(run_after="1h").using(run_after=LATER).enqueue()
+
+    assert Message.objects.get().visible_at == LATER
+
+
+@pytest.mark.parametrize("way", ["enqueue", "aenqueue", "enqueue_many", "enqueue_tasks"])
+def test_other_backend_gets_the_time_of_each_enqueue(clock, set_tasks, way):
+    framework = Task.__module__.removesuffix(".base")
+    set_tasks({"dummy": {"BACKEND": f"{framework}.backends.dummy.DummyBackend"}})
+    later = calls.note.using(run_after=60, backend="dummy")
+    clock.advance(7_200)
+
+    assert ENQUEUES[way](later).task.run_after == clock.now + timedelta(minutes=1)
 
 
 def test_timestamp_as_run_after_is_refused(tasks_queue):

@@ -359,7 +359,8 @@ def test_unique_format_uses_the_key_of_an_instance(message_of):
 
     result = calls.note.using(unique="{0}-{0.name}-{day:%Y}").enqueue(group, day=DAY)
 
-    assert message_of(result).unique_key == f"{group.pk}-staff-2026 (models: auth.Group)"
+    key = f"{calls.note.module_path}: {group.pk}-staff-2026 (models: auth.Group)"
+    assert message_of(result).unique_key == key
 
 
 @task()

@@ -94,20 +94,44 @@ def test_unique_true_ignores_the_order_of_keys(tasks_queue):
 def test_format_string_names_the_unique_key(tasks_queue, unique, key):
     calls.report.using(unique=unique).enqueue(customer=7)
 
-    assert Message.objects.get().unique_key == key
+    assert Message.objects.get().unique_key == f"{calls.report.module_path}: {key}"
 
 
 @pytest.mark.rule("13.9")
-def test_equal_format_strings_are_one_key_for_tasks_and_messages(tasks_queue):
-    first = calls.report.using(unique="report-{0}").enqueue(7)
+@pytest.mark.sample
+@pytest.mark.parametrize("debounce", [None, 5])
+def test_equal_format_strings_of_two_tasks_are_two_keys(tasks_queue, run_all, clock, debounce):
+    invoice, ship = (t.using(unique="{0}", debounce=debounce) for t in (calls.echo, calls.note))
 
-    assert calls.report_async.enqueue(7).id == first.id
-    assert enqueue("default", None, unique_key="report-7").message_id == first.id
+    results = [task.enqueue(7) for task in (invoice, ship, invoice, ship)]
+    clock.advance(5)
+
+    assert results[:2] == results[2:]
+    assert (run_all(), calls.seen) == (2, [((7,), {})])
+    assert not enqueue("default", None, unique_key="7").duplicate
+
+
+@pytest.mark.rule("13.9")
+@pytest.mark.sample
+@pytest.mark.parametrize("debounce", [None, 5])
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_call_of_0_8_0_holds_its_key_only_for_its_task(tasks_queue, debounce, in_bulk):
+    invoice, ship = (t.using(unique="{0}", debounce=debounce) for t in (calls.echo, calls.note))
+    with calls.with_shared_keys():
+        waiting = invoice.enqueue("7\n")
+
+    def send(task):
+        return task.enqueue_many([Draft("7\n")] * 2)[1] if in_bulk else task.enqueue("7\n")
+
+    ids = [send(task).id for task in (ship, invoice, ship)]
+
+    assert ids[0] == ids[2] != ids[1] == waiting.id
+    assert Message.objects.count() == 2
 
 
 @pytest.mark.rule("13.9")
 def test_unique_call_refuses_a_holder_that_is_not_a_task(tasks_queue):
-    enqueue("default", None, unique_key="report-7")
+    enqueue("default", None, unique_key=f"{calls.report_async.module_path}: report-7")
 
     with transaction.atomic(), pytest.raises(NotATask, match="is not a task"):
         calls.report_async.enqueue(7)
@@ -233,7 +257,8 @@ def test_unique_key_that_is_too_long_stores_nothing(tasks_queue):
 def test_unique_tasks_and_messages_share_a_batch(tasks_queue):
     """Another program of the project may enqueue a task's messages by hand."""
     first = calls.report_async.enqueue(7)
-    drafts = [MessageDraft(n, unique_key=f"report-{n}") for n in (6, 7)]
+    path = calls.report_async.module_path
+    drafts = [MessageDraft(n, unique_key=f"{path}: report-{n}") for n in (6, 7)]
 
     messages = enqueue_many("default", drafts)
 

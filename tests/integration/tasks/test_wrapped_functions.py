@@ -25,6 +25,8 @@ from django_mqlite.task_backend import Draft, catalog, compat, task_options
 from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.workflows import workflow
 
+from .calls import with_shared_keys
+
 pytestmark = pytest.mark.usefixtures("tasks_queue")
 
 
@@ -167,7 +169,7 @@ def test_key_is_never_guessed_from_an_ambiguous_position(define):
         ship.enqueue(7, "urgent")
     ship.enqueue(order_id=7, note="urgent")
 
-    assert stored("unique_key") == ["order-7"]
+    assert stored("unique_key") == [f"{ship.module_path}: order-7"]
 
 
 def test_argument_that_a_wrapper_may_remove_does_not_become_the_key(define):
@@ -177,7 +179,7 @@ def test_argument_that_a_wrapper_may_remove_does_not_become_the_key(define):
         ship.enqueue("acme", 7)
     ship.enqueue("acme", order_id=7)
 
-    assert stored("unique_key") == ["order-7"]
+    assert stored("unique_key") == [f"{ship.module_path}: order-7"]
 
 
 def test_different_calls_below_a_shifting_wrapper_are_both_stored(define):
@@ -201,13 +203,14 @@ def test_pattern_may_name_the_parameters_of_the_wrapper(define):
 
     ship.enqueue(7, note="a")
 
-    assert stored("unique_key") == ["7-a"]
+    assert stored("unique_key") == [f"{ship.module_path}: 7-a"]
 
 
 def enqueue_as_0_5_0(ship, *args, **kwargs):
     """Enqueue a call with a hash of its arguments as they were passed."""
     digest = sha256(json.dumps([args, kwargs], sort_keys=True).encode()).hexdigest()
-    return ship.using(unique=f"{ship.module_path}:{digest}").enqueue(*args, **kwargs)
+    with with_shared_keys():
+        return ship.using(unique=f"{ship.module_path}:{digest}").enqueue(*args, **kwargs)
 
 
 class Language:
