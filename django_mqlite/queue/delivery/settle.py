@@ -437,10 +437,15 @@ def _description(settlement: Settlement) -> str:
 class SettleOperations(LeaseOperations[MessageT]):
     @operation(retries=True, deletes=True)
     def settle(
-        self, message: "Message", outcome: Outcome, *, error: BaseException | str | None = None
+        self,
+        message: "Message",
+        outcome: Outcome,
+        *,
+        error: BaseException | str | None = None,
+        details: ErrorDetails | None = None,
     ) -> bool:
         """Settle the message's lease by `outcome`; return False and write nothing if it is lost."""
-        settlement = Settlement(message=message, outcome=outcome, error=error)
+        settlement = Settlement(message=message, outcome=outcome, error=error, details=details)
         may_hold_rows = would_hold_rows(self.database)
         with restoring_states([settlement]), write_transaction(self.database) as (connection, now):
             if may_hold_rows and isinstance(outcome, Completion | Rejection):

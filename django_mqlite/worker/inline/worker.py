@@ -166,7 +166,9 @@ def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
 def _settle(result: DeliveryResult, using: str) -> None:
     message, messages = result.message, Message.objects.db_manager(using)
     sync_state_from_database(message)
-    if not result.settled and not messages.settle(message, result.outcome, error=result.error):
+    if not result.settled and not messages.settle(
+        message, result.outcome, error=result.error, details=result.details
+    ):
         # The lease has ended: the message was discarded or released, for example.
         states = messages.using(using).filter(pk=message.pk).values_list("state", flat=True)
         message.state = states.first() or message.state

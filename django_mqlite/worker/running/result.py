@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from ... import timing
 from ...extensions import workflow_extensions
 from ...handlers import Handler
-from ...handlers.retries import DEFAULT_POLICY, RetryPolicy, outcome_of
+from ...handlers.retries import DEFAULT_POLICY, IS_RETRIED, NOT_RETRIED, RetryPolicy, outcome_of
 from ...models import Message
 from ...queue.delivery.settle import ContextValues, NotStarted, Settlement
-from ...types import Abandonment, Completion, HandlerResult, Outcome, State
+from ...types import Abandonment, Completion, HandlerResult, Outcome, Rejection, State
 from ...utils.error_text import ErrorDetails, describe_error
 
 COMPLETION = Completion()
@@ -40,10 +40,20 @@ class DeliveryResult:
             kind = Abandonment if workflow_extensions(self.message) else NotStarted
             self.outcome = kind(delay_ms=delay_ms, counts=False)
         else:
+            policy = self.retries._replace(decision=self.message.delivery.ending.decision)
             self.outcome = self.returned or outcome_of(
-                self.error, self.retries, attempt=self.message.delivery_count, message=self.message
+                self.error, policy, attempt=self.message.delivery_count, message=self.message
             )
         self.details = describe_error(self.error)
+        if self.retries.handles_timeouts and self.message.delivery.timer.is_overdue:
+            self._leave_timeout_to_handler(self.details)
+
+    def _leave_timeout_to_handler(self, details: ErrorDetails) -> None:
+        """Store the decision with the error, and deliver again even if it is not retried."""
+        gives_up = isinstance(self.outcome, Rejection) and self.outcome.reason == NOT_RETRIED
+        self.details = details._replace(facts={IS_RETRIED: not gives_up})
+        if gives_up:
+            self.outcome = Abandonment(delay_ms=0)
 
     @property
     def settled(self) -> bool:

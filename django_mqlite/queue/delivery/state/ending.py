@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ....types import Completion
+from ....types import Completion, Outcome
 
 if TYPE_CHECKING:
     from ....models import Message
@@ -28,6 +28,10 @@ class Ending:
     """Set if another message retries the work, so that completing this one is no success. It is the
     name of the exception, or "" if there was none."""
 
+    decision: Outcome | None = None
+    """The outcome that a workflow has derived from the backoff function for the error that it
+    raises. The function is not called again, because it might give another answer."""
+
     on_completed: OnCompleted | None = None
     """The call of the project's receivers. It runs in the process that ran the handler."""
 
@@ -48,6 +52,9 @@ class Ending:
 
     def mark_retried(self, cause: str) -> None:
         self.retry_cause = cause
+
+    def keep_decision(self, outcome: Outcome | None) -> None:
+        self.decision = outcome
 
     def signal_with(self, callback: OnCompleted | None) -> None:
         self.on_completed = callback
