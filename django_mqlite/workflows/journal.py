@@ -24,7 +24,7 @@ from ..task_backend.runner import policy_of
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..transactions.notifier import notify_after_commit
-from ..types import Abandonment, Lease, State
+from ..types import Abandonment, Lease, Outcome, State
 from .exceptions import Cancelled
 from .replaying.run_state import UNKNOWN_STEP, RunState
 from .steps.inbox import oldest_event, renew_first_events
@@ -67,6 +67,8 @@ class Journal:
         self._compensates = compensates
         self.state = RunState()
         self._knows_cancel = False
+        self._decisions: dict[int, tuple[BaseException, Outcome]] = {}
+        """The errors that the backoff function has judged, by id(), with their outcomes."""
         self._lease = Lease(message.queue, message.pk, message.claimed_token or "")
         self.run: int = message.pk
         self.using = str(message._state.db)
@@ -170,11 +172,27 @@ class Journal:
 
     def retry_for(self, error: BaseException) -> Abandonment | None:
         """Return the retry that the run's options grant for this error, or None."""
-        policy = policy_of(options_of(named_task(self.message)))
-        if not retries.takes_exception(policy.backoff):  # only such a function can give up
-            policy = policy._replace(backoff=None)
-        outcome = retries.outcome_of(error, policy, message=self.message)
+        outcome = self._decision_for(error) or self._decide(error)
         return outcome if isinstance(outcome, Abandonment) else None
+
+    def _decide(self, error: BaseException) -> Outcome:
+        message, policy = self.message, policy_of(options_of(named_task(self.message)))
+        if not retries.takes_exception(policy.backoff):  # only such a function can give up
+            return retries.outcome_of(error, policy._replace(backoff=None), message=message)
+        outcome = retries.outcome_of(error, policy, attempt=message.delivery_count, message=message)
+        self._decisions[id(error)] = error, outcome
+        return outcome
+
+    def _decision_for(self, error: BaseException) -> Outcome | None:
+        return self._decisions.get(id(error), (error, None))[1]
+
+    def forget_decision(self, error: BaseException) -> None:
+        """End a failure, so that it is a new one if a later step raises the same exception."""
+        self._decisions.pop(id(error), None)
+
+    def pass_on_decision(self, error: BaseException) -> None:
+        """Give the worker the backoff function's answer to the error that ends the delivery."""
+        self.message.delivery.ending.keep_decision(self._decision_for(error))
 
     @repeatable
     def attempts_left(self) -> int:

@@ -75,7 +75,11 @@ def workflow(function: Any = None, /, *, compensates: bool = True, **options: An
         if not is_run(context.message):
             journal.mark_as_run()
         replay = Replay(journal)
-        value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
+        try:
+            value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
+        except BaseException as error:
+            journal.pass_on_decision(error)
+            raise
         accept_late_return(context.message)
         return value
 

@@ -9,6 +9,7 @@ from django.db import transaction
 
 from ...exceptions import NothingHasRun
 from ...handlers import check_has_run
+from ...handlers.retries import IS_RETRIED
 from ...logs import queue_and_task
 from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.delivery.under_lease import run_atomically
@@ -66,11 +67,17 @@ class Attempts:
             text = last.get("message") or ""
             is_extra = left < 0 and journal.state.own_limit is not None
             is_timeout = name == "TimeoutError" and TIMED_OUT in text
-            if is_extra or (is_timeout and not journal.retry_for(TimeoutError(text))):
+            if is_extra or (is_timeout and not self._is_retried(last)):
                 return self._record_failure(step, json.dumps({"class": name, "message": text}))
         if left <= 0:
             journal.allow_extra_delivery()
         return None
+
+    def _is_retried(self, timeout: Mapping[str, Any]) -> bool:
+        """Return the decision that a worker has stored with a timeout, or else make one."""
+        if IS_RETRIED in timeout:
+            return bool(timeout[IS_RETRIED])
+        return self._journal.retry_for(TimeoutError(timeout["message"])) is not None
 
     def _attempt(self, step: Row, function: Callable[[], object], *, atomic: bool) -> Row:
         attempt = self._message.delivery_count
@@ -103,6 +110,7 @@ class Attempts:
             raise error
         if step.name in self._earlier and self._journal.state.compensates:
             raise InDoubt(step.name) from error
+        self._journal.forget_decision(error)
         return self._record_failure(step, error_as_json(error), error)
 
     def _record_failure(self, step: Row, value: str, error: BaseException | None = None) -> Row:
