@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ..message.task_properties import WORKFLOW_ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from .base import Extension, TickDispatcher
 
 if TYPE_CHECKING:
@@ -35,6 +35,14 @@ def workflow_extensions(message: "Message") -> list[Extension]:
     """Return all extensions if the message has the property WORKFLOW_ROLE, and otherwise none."""
     has_workflow_role = isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
     return list(extensions.values()) if has_workflow_role else []
+
+
+def discard_stopped(using: str, claimed: Sequence["Message"]) -> list["Message"]:
+    """Discard and return the claimed children that must not start, because a run has stopped."""
+    if children := [m for m in claimed if m.reply_to and m.reply_to.startswith(REPLY_TO)]:
+        ids = {id for app in extensions.values() for id in app.discard_stopped(using, children)}
+        return [child for child in children if child.pk in ids]
+    return []
 
 
 def new_observer(using: str) -> "Observer":

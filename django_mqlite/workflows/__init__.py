@@ -8,7 +8,9 @@ A run is the message of a task, and `mqlite_steps` records its steps.
 2. A child's `reply_to` names its run. However the child ends, a trigger copies the outcome to the
    child's own row of `mqlite_steps` and marks that row as `unseen`. send() and cancel() in
    `events.py` mark a row too.
-3. `sweep.py` runs after that commit and in the reaper, and wakes the runs that can go on.
+3. `sweep.py` runs after that commit and in the reaper, and wakes the runs that can go on. It also
+   discards the children of stopped runs, and `recovery/claimed_children.py` those that a worker
+   has claimed first.
 
 Triggers never touch the run. On PostgreSQL, two children that end together would each see the other
 as open, and locking the run first would deadlock. `store/postgresql.py` has the lock order, and

@@ -4,7 +4,7 @@ from . import batches, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import retry_advice
-from .recovery import redrives
+from .recovery import claimed_children, redrives
 from .steps.shutdown import serving
 from .sweep import StepsExtension
 
@@ -13,6 +13,7 @@ class WorkflowsExtension(StepsExtension):
     admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
 
     wrap_handler = staticmethod(runs.extended)
+    discard_stopped = staticmethod(claimed_children.discard_stopped)
     serving = staticmethod(serving)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)

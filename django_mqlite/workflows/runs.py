@@ -30,7 +30,7 @@ from .models import Step
 from .replaying.replay import Replay
 from .replaying.timeouts import accept_late_return
 from .replaying.try_blocks import source_of
-from .steps.child_delivery import as_member, may_retry
+from .steps.child_delivery import as_member, prepare_retry
 from .store import steps_of
 from .validation import require_app
 
@@ -153,7 +153,7 @@ def extended(message: Message, handler: Handler) -> Handler:
     if message.properties[WORKFLOW_ROLE] == "batch":
         return as_callback(handler, message) if is_run(message) else handler
     if message.properties[WORKFLOW_ROLE] == "child" and message.errors:
-        handler = replace(handler, precondition=partial(may_retry, message))
+        handler = replace(handler, precondition=partial(prepare_retry, message))
     return as_member(handler) if (message.reply_to or "").startswith(REPLY_TO) else handler
 
 

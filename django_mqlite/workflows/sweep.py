@@ -67,10 +67,7 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
     for request in steps.requests(unseen):
         run = unseen[request]
         count += discard_unstarted(using, run, limit=max(limit - count, 0))
-        # The request stays unseen while it may have further children to discard. That delays the
-        # run's delivery, which only child workflows need: it passes the request on to them.
-        awaits_tasks = steps.last_attempts(run) and not steps.started_runs(run, again=False)
-        if awaits_tasks or steps.unstarted(run, limit=1):
+        if _may_discard_more(steps, run):
             handled.remove(request)
     if steps.wake(handled, now=now):
         notify_after_commit(connections[using])
@@ -82,6 +79,17 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
         children = steps.lock_open_children(stopping, limit=limit)
         count += Message.objects.db_manager(using).discard_many(children)
     return count
+
+
+def _may_discard_more(steps: Steps, run: int) -> bool:
+    """Return whether a request to cancel has to stay unseen.
+
+    That delays the run's delivery, which only child workflows need: it passes the request on to
+    them. The last two queries may read every open child, so they wait until none is unstarted.
+    """
+    if steps.unstarted(run, limit=1):
+        return True
+    return steps.has_last_attempt(run) and not steps.started_runs(run, again=False)
 
 
 def discard_unstarted(using: str, run: int, *, limit: int) -> int:

@@ -10,6 +10,7 @@ from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
+from django_mqlite.worker.inline.worker import claim
 from django_mqlite.workflows import Call, Cancelled, batch, cancel, send, workflow
 from django_mqlite.workflows.store import BATCH, steps_of
 from django_mqlite.workflows.store.postgresql import PostgreSQLSteps
@@ -83,6 +84,9 @@ def use_statements():
     runs = [everything.using(unique=key).enqueue() for key in "ab"]
     restarting.enqueue()
     drain()
+    late = batch([Call(member)])
+    late.discard()
+    assert claim("default", "default", worker="test") == []  # ahead of the sweep
     assert all([send(runs[0], "event"), cancel(runs[1]), cancel(waiting[0])])
     assert not send(runs[0], "event")
     assert send(runs[0], "event", append=True)
@@ -91,7 +95,7 @@ def use_statements():
     drain()
     assert DeadLetter.objects.redrive([runs[0].id]) == 1
     drain()
-    assert DeadLetter.objects.purge(DeadLetter.objects.values_list("pk", flat=True)) == 12
+    assert DeadLetter.objects.purge(DeadLetter.objects.values_list("pk", flat=True)) == 14
 
 
 def add_large_run(size, state="done"):

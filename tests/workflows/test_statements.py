@@ -26,7 +26,7 @@ def test_statements_of_a_call(make_worker, earlier_steps):  # noqa: F811
     worker = make_worker("default")
     call_once()
 
-    with counted_statements(sqlite=34, postgresql=18):
+    with counted_statements(sqlite=35, postgresql=19):
         call_once()
 
     assert done == ["a", "b"]

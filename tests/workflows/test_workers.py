@@ -5,7 +5,7 @@ from django.core.management import call_command
 from django.test import override_settings
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.workflows import Call, batch, resume, send
+from django_mqlite.workflows import Call, batch, cancel, resume, send
 from tests.support import workers
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.worker_app.tasks import double
@@ -13,6 +13,8 @@ from tests.support.worker_app.tasks import double
 from .worker_flows import (
     compensate,
     long_steps,
+    many_children,
+    member,
     one_slow_step,
     order,
     refuse,
@@ -104,6 +106,39 @@ def test_events_and_children_wake_a_run_that_holds_no_thread(
     assert compensate.enqueue().wait(PATIENCE).return_value == "undone"
     worker.terminate()
     assert worker.exit_code() == 0
+
+
+@pytest.mark.rule("26.44")
+@pytest.mark.parametrize(
+    ("kind", "how", "options"),
+    [
+        ("batch", "cancel", ["--threads=2", "--prefetch=8"]),
+        ("gather", "discard", ["--threads=2"]),
+        pytest.param("gather", "cancel", ["--threads=2"], marks=pytest.mark.exhaustive),
+        pytest.param(
+            "batch", "discard", ["--pool=processes", "--processes=2"], marks=pytest.mark.exhaustive
+        ),
+    ],
+)
+def test_no_member_starts_after_its_run_has_stopped(database, kind, how, options):
+    directory, count = str(database.beside), 600
+    (database.beside / "steps").touch()
+    if kind == "batch":
+        run = batch([Call(member, directory)] * count)
+    else:
+        run = many_children.enqueue(directory, count)
+    for _ in range(2):
+        database.start("--no-reaper", *options)  # so that the sweep never wins the race
+    wait_until(lambda: len(effects(database)) == 4, "all slots to be busy")
+
+    assert cancel(run) if how == "cancel" else run.discard()
+    database.go_on()
+
+    wait_state(run, "dead_lettered")
+    unfinished = Message.objects.filter(state__in=["active", "locked"])
+    wait_until(lambda: not unfinished.exists(), "all members to end")
+    assert len(effects(database)) == 4
+    assert DeadLetter.objects.filter(delivery_count=0, reply_to__isnull=False).count() == count - 4
 
 
 def test_stopping_worker_ends_the_step_and_leaves_the_next(database):

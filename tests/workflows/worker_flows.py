@@ -118,6 +118,17 @@ def saga(flow, directory, how, end):
     flow.step("mail", append, f"{directory}/steps", "mail")
 
 
+@task
+def member(directory):
+    append(f"{directory}/steps", "member")
+    wait_for(Path(directory, "go-on"))
+
+
+@workflow
+def many_children(flow, directory, count):
+    flow.gather("all", [Call(member, directory)] * count)
+
+
 def take_turn(directory, number):
     append(f"{directory}/steps", number)
     Path(directory, f"started.{number}").touch()

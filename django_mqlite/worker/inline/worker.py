@@ -6,6 +6,7 @@ from datetime import timedelta
 from django.db.models import Q
 
 from ...exceptions import TransactionLeftOpen
+from ...extensions import discard_stopped
 from ...extensions.tasks import handler_of
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
@@ -128,7 +129,10 @@ class InlineWorker:
 def claim(queue: str, using: str, *, worker: str) -> list[Message]:
     """Claim a message with a lease that outlasts its delivery, because nobody renews it."""
     lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
-    return Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
+    while True:
+        claimed = Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
+        if not discard_stopped(using, claimed):
+            return claimed
 
 
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:

@@ -9,7 +9,6 @@ from typing import Any, Self, cast
 from asgiref.sync import sync_to_async
 from django.db import connections
 
-from ...exceptions import Reject
 from ...handlers import Handler
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
@@ -20,7 +19,7 @@ from ...task_backend.runner import Role
 from ...types import Completion, HandlerResult, State
 from ..batches import Batch
 from ..exceptions import WorkflowError
-from ..journal import Journal, retrying_database_errors
+from ..journal import retrying_database_errors
 from ..recovery.doubts import record_interruption
 from ..replaying.timeouts import accept_late_return
 from ..store import steps_of
@@ -55,16 +54,9 @@ class Member(Batch):
         self.siblings.append(Children(calls, "batch.add()", beside=sum(map(len, self.siblings))))
 
 
-def may_retry(child: Message) -> bool:
-    """Prepare a later attempt of a child. Raises Reject if a cancellation has dropped its retries.
-
-    The sweep discards a child that waits for its retry, but after a crash there is no wait.
-    """
+def prepare_retry(child: Message) -> bool:
+    """Record an interruption before a later attempt of the child. It is a precondition."""
     record_interruption(child)
-    journal = Journal(child)
-    parent = journal.retrying(lambda: journal.steps.parent(child.pk))
-    if parent and child.pk in journal.retrying(lambda: journal.steps.last_attempts(parent[0])):
-        raise Reject("Cancelled", f"not retried, because #{parent[0]} was cancelled")
     return True
 
 

@@ -3,7 +3,7 @@
 from ...store import FeatureStore
 from .common import Steps
 from .postgresql import PostgreSQLSteps
-from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, INTERRUPTION, STATE, Counts, Row
+from .rows import BATCH, CANCEL, EVENT, IN_DOUBT, INTERRUPTION, STATE, Counts, Row, RunStatus
 from .sqlite import SQLiteSteps
 
 __all__ = [
@@ -15,6 +15,7 @@ __all__ = [
     "STATE",
     "Counts",
     "Row",
+    "RunStatus",
     "Steps",
     "steps_of",
 ]

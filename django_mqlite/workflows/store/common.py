@@ -8,7 +8,7 @@ from ...store import for_connection
 from ...store.base.fence import FENCE, HAS_LEASE
 from ...store.base.statement import Connection, Statement
 from ...types import Lease, RunProgress
-from .rows import BATCH, CANCEL, EVENT, Counts, Row
+from .rows import BATCH, CANCEL, EVENT, Counts, Row, RunStatus
 from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
 
 
@@ -25,7 +25,9 @@ class Steps(Protocol):
     SEND: Statement
     ADD_EVENT: Statement
     UNSTARTED: Statement
-    LAST_ATTEMPTS: Statement
+    RUN_STATUS: Statement
+    STOPPED: Statement
+    LAST_ATTEMPT: Statement
     STARTED_RUNS: Statement
     REQUESTS: Statement
     REQUEST_CANCEL: Statement
@@ -270,9 +272,19 @@ class Steps(Protocol):
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         """Lock and return those children, except the ones in use."""
 
-    def last_attempts(self, run: int) -> list[int]:
-        """Return the running tasks that a request to cancel the run discards if they fail."""
-        return self._column(self.LAST_ATTEMPTS, run=run)
+    def statuses(self, runs: Iterable[int]) -> dict[int, RunStatus]:
+        """Return the status of each of these runs that exists."""
+        rows = self.RUN_STATUS.all(self.connection, runs=self._array(runs))
+        return {run: RunStatus(parent, *map(bool, flags)) for run, parent, *flags in rows}
+
+    def stopped(self, claimed: Iterable[int], *, discarding: Iterable[int]) -> set[int]:
+        """Return the claimed children that are cancelled, or belong to one of those runs."""
+        ids, runs = self._array(claimed), self._array(discarding)
+        return set(self._column(self.STOPPED, ids=ids, runs=runs))
+
+    def has_last_attempt(self, run: int) -> bool:
+        """Return whether a request to cancel the run discards a running task if that fails."""
+        return self.LAST_ATTEMPT.one(self.connection, run=run) is not None
 
     def started_runs(self, run: int, *, again: bool) -> list[int]:
         """Return the child workflows to pass the request on to; with `again`, also a second one."""

@@ -115,13 +115,20 @@ class PostgreSQLSteps(common.Steps):
     LOCK_UNSTARTED = Statement(f"""
         SELECT c.child {FROM_OPEN} AND {sql.TO_STOP}
            AND ({LOCK_IF_FREE} c.child AND {sql.IS_UNSTARTED} {SKIP})
-         {sql.IN_ORDER} LIMIT %(limit)s
+         {sql.LAST_FIRST} LIMIT %(limit)s
     """)
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self._column(self.LOCK_UNSTARTED, run=run, limit=limit)
 
-    LAST_ATTEMPTS = Statement(sql.LAST_ATTEMPTS)
+    RUN_STATUS = Statement(f"{sql.RUN_STATUS} FROM mqlite_messages AS m WHERE id = {RUNS}")
+
+    STOPPED = Statement(f"""
+        SELECT c.child FROM mqlite_steps AS c
+         WHERE c.child = {IDS} AND {sql.must_not_start(f"c.run = {RUNS}")}
+    """)
+
+    LAST_ATTEMPT = Statement(sql.LAST_ATTEMPT)
 
     STARTED_RUNS = Statement(sql.STARTED_RUNS)
 

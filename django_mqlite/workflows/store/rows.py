@@ -46,6 +46,20 @@ class Row(NamedTuple):
     redriven: bool = False
 
 
+class RunStatus(NamedTuple):
+    """The facts about a run that decide whether its children may start.
+
+    `parent`: the run that waits for this one, or None.
+    `is_stopped`: it was discarded, or has an open request to cancel.
+    `is_discarding`: it was discarded, and the sweep has not finished with it. After that, an
+    operator may retry one of its children.
+    """
+
+    parent: int | None
+    is_stopped: bool
+    is_discarding: bool
+
+
 class Counts(NamedTuple):
     """The number of a step's children by state."""
 

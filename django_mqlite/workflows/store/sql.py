@@ -68,23 +68,52 @@ LOSES_RETRIES = f"""(c.name = '{BATCH}' OR (
 """The condition that a cancellation drops the retries of the child `c`, because no compensation
 depends on its outcome."""
 
+
+def _is_first_or_dropped(claims: int) -> str:
+    """Return the condition that `e` has only this many deliveries, or loses its retries."""
+    return f"""CASE WHEN {IS_RUN} THEN e.delivery_count = {claims} AND e.errors IS NULL
+                    ELSE {LOSES_RETRIES} OR e.delivery_count + e.uncounted_retries = {claims}
+                                            AND e.error_class IS NULL END"""
+
+
 IS_UNSTARTED = f"""(e.state || '' IN ('active', 'deferred', 'scheduled')
-           AND CASE WHEN {IS_RUN} THEN e.delivery_count = 0 AND e.errors IS NULL
-                    ELSE {LOSES_RETRIES} OR e.delivery_count + e.uncounted_retries = 0
-                                            AND e.error_class IS NULL END)"""
+           AND {_is_first_or_dropped(0)})"""
 """The condition that a cancellation discards the message `e` of the child `c`."""
+
+RUN_STATUS = f"""SELECT m.id,
+               CASE WHEN reply_to IS NOT NULL THEN (
+                    SELECT b.run FROM mqlite_steps AS b
+                     WHERE b.child = m.id AND b.state || '' = 'open' ORDER BY b.child LIMIT 1) END,
+               dead_letter_reason = 'Discarded' OR {IS_CANCELLED.replace("s.run", "m.id")},
+               CASE dead_letter_reason WHEN 'Discarded' THEN (
+                    SELECT true FROM mqlite_steps WHERE unseen AND run + 0 BETWEEN m.id AND m.id
+                     ORDER BY run + 0 LIMIT 1) END"""
+"""The id of the run `m`, followed by the fields of its RunStatus."""
+
+_IS_CANCELLED_CLAIM = f"{STOPS_CHILDREN} AND {_is_first_or_dropped(1)}".replace("%(run)s", "c.run")
+
+
+def must_not_start(is_discarding: str) -> str:
+    """Return the condition that the sweep would discard the claimed child `c`, or just has."""
+    return f"""(SELECT e.state || '' = 'dead_lettered'
+                       OR c.state || '' = 'open' AND ({is_discarding} OR {_IS_CANCELLED_CLAIM})
+                  FROM mqlite_messages AS e WHERE e.id = c.child)"""
+
 
 TO_STOP = f"c.run + 0 = %(run)s AND {STOPS_CHILDREN}"
 IN_ORDER = "ORDER BY c.name || '', c.position"
 
+# Children start roughly in order. Reading forwards, each batch would pass all that have started.
+LAST_FIRST = "ORDER BY c.name || '' DESC, c.position DESC"
+
 UNSTARTED = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
            AND (SELECT {IS_UNSTARTED} FROM mqlite_messages AS e WHERE e.id = c.child)
-         {IN_ORDER} LIMIT %(limit)s"""
+         {LAST_FIRST} LIMIT %(limit)s"""
 
-LAST_ATTEMPTS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP} AND {LOSES_RETRIES}
+LAST_ATTEMPT = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP} AND {LOSES_RETRIES}
            AND (SELECT e.state || '' = 'locked' AND NOT {IS_RUN}
                   FROM mqlite_messages AS e WHERE e.id = c.child)
-         {IN_ORDER}"""
+         {IN_ORDER} LIMIT 1"""
 
 STARTED_RUNS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
            AND (SELECT {IS_RUN} AND NOT {IS_UNSTARTED}

@@ -99,7 +99,17 @@ class SQLiteSteps(common.Steps):
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
 
-    LAST_ATTEMPTS = Statement(_indexed(sql.LAST_ATTEMPTS))
+    RUN_STATUS = Statement(f"""
+        {sql.RUN_STATUS} FROM json_each(%(runs)s) AS given
+         CROSS JOIN mqlite_messages AS m NOT INDEXED WHERE m.id = given.value
+    """)
+
+    STOPPED = Statement(f"""
+        SELECT c.child FROM mqlite_steps AS c INDEXED BY mqlite_steps_child
+         WHERE c.child IN {IDS} AND {sql.must_not_start(f"c.run IN {RUNS}")}
+    """)
+
+    LAST_ATTEMPT = Statement(_indexed(sql.LAST_ATTEMPT))
 
     STARTED_RUNS = Statement(STARTED_RUNS)
 

@@ -175,6 +175,17 @@ class Reference:
     def must_discard(self, node: Node) -> bool:
         return node.is_doomed and self.may_discard(node)
 
+    def may_not_start(self, node: Node) -> bool:
+        return self.may_discard(node) or self.has_discarded_ancestor(node)
+
+    def must_not_start(self, node: Node) -> bool:
+        is_cancelled = node.is_awaited and node.parent.is_cancelling and node.is_unstarted
+        return is_cancelled or self.must_discard(node)
+
+    def has_discarded_ancestor(self, node: Node) -> bool:
+        parent = node.parent
+        return node.is_awaited and (parent.is_discarded or self.has_discarded_ancestor(parent))
+
     def must_release(self, node: Node) -> bool:
         return node.state == "locked" and node.locked_until <= self.now
 
@@ -200,9 +211,6 @@ class Reference:
 
     def deliver(self, node: Node) -> None:
         node.was_retried |= node.was_interrupted and not node.is_workflow
-        if node.last_error and node.is_in_last_attempt:
-            self.reject(node, "Cancelled")
-            return
         flow = ModelFlow(self, node)
         try:
             value = flow.play()

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from django_mqlite import enqueue
+from django_mqlite.extensions import discard_stopped
 from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing.fake_clock import START_MS, FakeClock
@@ -204,11 +205,20 @@ class RunMachine(RuleBasedStateMachine):
             assert [node.label for node in model.nodes.values() if is_due(node)] == [], is_due
 
     def claim(self, most: int = 3) -> None:
-        for message in Message.objects.claim("default", limit=self.random.randint(1, most)):
+        claimed = Message.objects.claim("default", limit=self.random.randint(1, most))
+        stopped, discarded = discard_stopped("default", claimed), []
+        for message in claimed:
             node = self.model.nodes[label_of(message)]
             if self.model.may_wake(node):
                 self.model.wake(node)
-            self.held.append((message, node, self.model.claim(node)))
+            if message in stopped:
+                assert self.model.may_not_start(node), node.label
+                discarded.append(node)
+            else:
+                assert not self.model.must_not_start(node), node.label
+                self.held.append((message, node, self.model.claim(node)))
+        for node in discarded:
+            self.model.discard(node)
         self.compare()
 
     def deliver(self, index: int | None = None) -> None:
