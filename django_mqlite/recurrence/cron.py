@@ -22,9 +22,9 @@ NARROWEST_WINDOW_MS = 600_000
 class Cron:
     """The ticks of a cron expression of five or six fields in a time zone.
 
-    With five fields, daylight-saving changes are treated as in Debian's cron: if minute and hour
-    are fixed, a time that the clock skips runs right after the gap, and a time that it repeats runs
-    once. Otherwise, and always with six fields, ticks follow local time.
+    Daylight-saving changes are treated as in Debian's cron: if minute and hour are fixed, a time
+    that the clock skips runs right after the gap, and a time that it repeats runs once. Otherwise,
+    ticks follow local time.
     """
 
     expression: str
@@ -79,15 +79,18 @@ class Cron:
         """Yield the ticks after `ms`, in order, each once.
 
         In the hour that the clock repeats, cronsim starts before `ms`; in the one that it skips,
-        two times of the expression can become the same tick.
+        two times of the expression can become the same tick. It follows Debian's rules only for
+        five fields, so the seconds are added here.
         """
-        at = moment(ms) or EPOCH
+        fields = self.expression.split()
+        seconds = sorted(CronSim(self.expression, EPOCH).seconds)
+        at = max(moment(ms - seconds[-1] * 1000) or EPOCH, FIRST)
         previous = ms
-        for found in CronSim(self.expression, max(at, FIRST).astimezone(ZoneInfo(self.timezone))):
-            tick = epoch_ms(found)
-            if tick > previous:
-                previous = tick
-                yield tick
+        for minute in CronSim(" ".join(fields[-5:]), at.astimezone(ZoneInfo(self.timezone))):
+            for second in seconds:
+                if (tick := epoch_ms(minute) + second * 1000) > previous:
+                    previous = tick
+                    yield tick
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,14 +51,18 @@ def minutes(start, end, matches, zone):
 
 @pytest.mark.rule("12.1")
 @pytest.mark.parametrize("zone", ZONES)
-def test_daily_tick_runs_once_on_each_day_of_a_change(zone):
-    ticks = cron("30 2 * * *", zone)
+@pytest.mark.parametrize(
+    ("first", "seconds"), [("", [0]), ("0", [0]), ("59", [59]), ("*/20", [0, 20, 40])]
+)
+def test_daily_tick_runs_once_on_each_day_of_a_change(zone, first, seconds):
+    ticks = cron(f"{first} 30 2 * * *", zone)
 
     found = []
     for start in CHANGES[zone]:
         found += forward(ticks, start, start + timedelta(days=3))
 
-    assert found == [epoch_ms(datetime.fromisoformat(at + "+00:00")) for at in DAILY[zone]]
+    days = [epoch_ms(datetime.fromisoformat(at + "+00:00")) for at in DAILY[zone]]
+    assert found == [at + second * 1_000 for at in days for second in seconds]
 
 
 @pytest.mark.rule("12.1")
@@ -69,7 +73,7 @@ def test_daily_tick_runs_once_on_each_day_of_a_change(zone):
         ("0 * * * *", lambda at: at.minute == 0),
         ("*/15 * * * *", lambda at: at.minute % 15 == 0),
         ("* * * * *", lambda at: True),
-        ("0 30 2 * * *", lambda at: (at.hour, at.minute) == (2, 30)),
+        ("0 30 * * * *", lambda at: at.minute == 30),
     ],
 )
 def test_frequent_ticks_follow_the_wall_clock_through_each_change(zone, expression, matches):
@@ -89,7 +93,8 @@ def test_frequent_ticks_follow_the_wall_clock_through_each_change(zone, expressi
     ],
 )
 @pytest.mark.parametrize(
-    "expression", ["30 2 * * *", "0,30 1-3 * * *", "0 * * * *", "*/15 * * * *", "0 2 1,31 * *"]
+    "expression",
+    ["30 2 * * *", "0,30 1-3 * * *", "0 * * * *", "*/15 * * * *", "0 2 1,31 * *", "9 0 2 * * *"],
 )
 def test_last_ticks_are_those_that_came_one_after_the_other(zone, expression):
     ticks = cron(expression, zone)
