@@ -28,10 +28,23 @@ SHAPE = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rate:
-    """At most `count` deliveries in a burst, and on average `count` in each period."""
+    """At most `count` deliveries in any period.
+
+    A period can have a whole burst and its own refill, so the two share the count.
+    """
 
     count: int
     period_ms: int
+
+    @property
+    def burst(self) -> int:
+        """The number of deliveries that can start at once: a tenth of the count, rounded up."""
+        return -(-self.count // 10)
+
+    @property
+    def refill(self) -> int:
+        """The tokens that a period adds. The last one comes when the next period has begun."""
+        return self.count if self.burst == 1 else self.count - self.count // 10
 
     def __str__(self) -> str:
         """Return the rate as it is written, such as 100/min or 1/30s."""
@@ -59,7 +72,7 @@ def read_rate(value: Any, name: str) -> Rate:
 def _parsed_rate(text: str, name: str) -> Rate:
     """Return the rate. A fraction becomes a whole count in another period: 0.5/s is 1/2s.
 
-    The result is never faster than the text, and its burst is not larger, but at least 1.
+    The result is never faster than the text.
     """
     match = RATE_TEXT.fullmatch(text.strip())
     seconds = match and seconds_in(f"1{match[2]}" if match[2].isalpha() else match[2])
@@ -84,9 +97,9 @@ def _checked_rate(count: int, period_ms: int, name: str) -> Rate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bucket:
-    """A token bucket: it holds at most `rate.count` tokens, and refills evenly.
+    """A token bucket: it holds at most `rate.burst` tokens, and refills evenly.
 
-    A token is `rate.period_ms` units of `level`, so each millisecond adds exactly `rate.count`
+    A token is `rate.period_ms` units of `level`, so each millisecond adds exactly `rate.refill`
     units and no fraction is lost. `updated_at` is in epoch milliseconds.
     """
 
@@ -105,7 +118,7 @@ class Bucket:
         elapsed = min(max(0, now - self.updated_at), self.rate.period_ms)
         return replace(
             self,
-            level=min(self.level + elapsed * self.rate.count, self._full),
+            level=min(self.level + elapsed * self.rate.refill, self._full),
             updated_at=now,
             is_restarted=now < self.updated_at,
         )
@@ -121,20 +134,20 @@ class Bucket:
         if self.level >= self._full:
             return None
         missing = self.rate.period_ms - self.level % self.rate.period_ms
-        return self.updated_at + -(-missing // self.rate.count)
+        return self.updated_at + -(-missing // self.rate.refill)
 
     def take(self, count: int) -> Self:
         """Return the bucket without `count` tokens."""
         return replace(self, level=self.level - count * self.rate.period_ms)
 
     def with_rate(self, rate: Rate) -> Self:
-        """Return a bucket of the new rate with the same number of tokens, at most its count."""
+        """Return a bucket of the new rate with the same number of tokens, at most its burst."""
         level = self.level * rate.period_ms // self.rate.period_ms
-        return replace(self, rate=rate, level=min(level, rate.count * rate.period_ms))
+        return replace(self, rate=rate, level=min(level, rate.burst * rate.period_ms))
 
     @property
     def _full(self) -> int:
-        return self.rate.count * self.rate.period_ms
+        return self.rate.burst * self.rate.period_ms
 
 
 NO_LIMIT: Final = 2**63 - 1

@@ -310,7 +310,7 @@ def _key_limits(config: QueueConfig) -> tuple[int, Rate | None]:
 def _keep_tokens(
     connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int
 ) -> None:
-    """Keep the tokens of a rate that changes, at most the new count. A first rate starts full."""
+    """Keep the tokens of a rate that changes, at most the new burst. A first rate starts full."""
     store = for_connection(connection)
     limits = store.limits.limits_for_claim(name, now=now)  # waits for claims
     bucket = limits.bucket if limits else None

@@ -171,11 +171,11 @@ def format_in_flight(limits: QueueLimits) -> str:
 
 
 def format_rate(bucket: Bucket, *, now: int) -> str:
-    """Return the tokens of a rate, such as `rate 100/min: 7 of 100 tokens`."""
+    """Return the tokens of a rate, such as `rate 100/min: 7 of 10 tokens`."""
     rate = bucket.rate
     if bucket.tokens or bucket.next_token_at is None:
         text = _("rate %(rate)s: %(tokens)d of %(count)d tokens")
-        return text % {"rate": rate, "tokens": bucket.tokens, "count": rate.count}
+        return text % {"rate": rate, "tokens": bucket.tokens, "count": rate.burst}
     time = format_duration(bucket.next_token_at - now)
     return _("rate %(rate)s: next token in %(time)s") % {"rate": rate, "time": time}
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from django_mqlite.models import Message
-from tests.concurrency.test_limits import IS_CLAIM, LEASE, MACHINES, exceeds
+from tests.concurrency.test_limits import IS_CLAIM, IS_GIVEN_BACK, LEASE, MACHINES, exceeds
 from tests.support.files import running
 from tests.support.subsets import short_and_long
 from tests.support.waiting import wait_until
@@ -41,16 +41,23 @@ RECORD = """
           WHERE queue = NEW.queue AND limit_key = NEW.limit_key
             AND state = 'locked' AND locked_until > NEW.locked_at));
 """
+GIVE_BACK = "UPDATE claimed SET at = NULL WHERE message = NEW.id AND at = OLD.locked_at;"
 TABLE = "CREATE TABLE claimed (message BIGINT, queue TEXT, key TEXT, at BIGINT, live INTEGER)"
 SQLITE = [
     f"""CREATE TRIGGER record_claim AFTER UPDATE OF state ON mqlite_messages
         WHEN {IS_CLAIM} BEGIN {RECORD} END""",
+    f"""CREATE TRIGGER record_return AFTER UPDATE OF state ON mqlite_messages
+        WHEN {IS_GIVEN_BACK} BEGIN {GIVE_BACK} END""",
 ]
 POSTGRESQL = [
     f"""CREATE FUNCTION record_claim() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN {RECORD} RETURN NULL; END $$""",
     f"""CREATE TRIGGER record_claim AFTER UPDATE OF state ON mqlite_messages
         FOR EACH ROW WHEN ({IS_CLAIM}) EXECUTE FUNCTION record_claim()""",
+    f"""CREATE FUNCTION record_return() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN {GIVE_BACK} RETURN NULL; END $$""",
+    f"""CREATE TRIGGER record_return AFTER UPDATE OF state ON mqlite_messages
+        FOR EACH ROW WHEN ({IS_GIVEN_BACK}) EXECUTE FUNCTION record_return()""",
 ]
 
 
@@ -85,7 +92,7 @@ def most_leases(database):
 
 
 def rated_times(database):
-    sql = "SELECT at FROM claimed WHERE queue = 'rated' AND key = '{}' ORDER BY at"
+    sql = "SELECT at FROM claimed WHERE queue = 'rated' AND key = '{}' AND at > 0 ORDER BY at"
     return [[at for (at,) in database.rows(sql.format(key))] for key in KEYS]
 
 

@@ -126,9 +126,9 @@ def test_documented_rate_lets_through_what_the_page_says(throttled, mqlite_clock
     for number in range(150):
         throttled.send.enqueue(number)
 
-    assert len(mqlite_drain(retries=False)) == 100
-    mqlite_clock.advance(6)
     assert len(mqlite_drain(retries=False)) == 10
+    mqlite_clock.advance(6)
+    assert len(mqlite_drain(retries=False)) == 9
     assert Message.objects.filter(state="scheduled", uncounted_retries=1).count() == 1
 
 

@@ -10,7 +10,7 @@ from fractions import Fraction
 from typing import Any
 
 from django_mqlite.types import Lease
-from tests.model.values import Key, New, Options, Record
+from tests.model.values import Key, New, Options, Record, bucket_of
 
 UNFINISHED = {"active", "scheduled", "locked", "deferred"}
 TABLES = (
@@ -169,9 +169,9 @@ class Book:
 
     def rate_tokens(self, queue: str) -> Fraction:
         """Return what the bucket has now; a bucket without an entry is full."""
-        count, period = self.queues[queue].rate or (0, 1)
-        tokens, at = self.buckets.get(queue, (Fraction(count), self.now))
-        return min(Fraction(count), tokens + Fraction(max(0, self.now - at) * count, period))
+        capacity, refill = bucket_of(self.queues[queue].rate or (0, 1))
+        tokens, at = self.buckets.get(queue, (capacity, self.now))
+        return min(capacity, tokens + max(0, self.now - at) * refill)
 
     def room(self, queue: str) -> int:
         options = self.queues[queue]
@@ -195,17 +195,16 @@ class Book:
             kept = self.rate_tokens(queue)
             self.buckets.pop(queue, None)
             if options.rate and rate:
-                count, period = rate
-                kept = Fraction(int(kept * period), period)
-                self.buckets[queue] = min(Fraction(count), kept), self.now
+                kept = Fraction(int(kept * rate[1]), rate[1])
+                self.buckets[queue] = min(bucket_of(rate)[0], kept), self.now
         options.max_in_flight, options.rate = max_in_flight, rate
 
     def next_tokens(self) -> set[int]:
         """Return the times of the next token of every bucket that is not full."""
         return {
-            at + math.ceil((1 - tokens % 1) * rate[1] / rate[0])
+            at + math.ceil((1 - tokens % 1) / bucket_of(rate)[1])
             for queue, (tokens, at) in self.buckets.items()
-            if (rate := self.queues[queue].rate) and tokens < rate[0]
+            if (rate := self.queues[queue].rate) and tokens < bucket_of(rate)[0]
         }
 
     def over(self, record: Record) -> bool:

@@ -136,6 +136,7 @@ class DeadLetters(Settling):
         def expected() -> int:
             interval = 500 if rate else 0
             ids, count, first = self.dead_ids(queue, None, age), 0, 0
+            ids = [id for id in ids if self.model.messages[id].reason != "Discarded"]
             while batch := ids[first : None if limit is None else first + limit - count]:
                 # A dead letter that is skipped does not count towards the limit.
                 moved = self.model.redrive(batch, into=into, interval=interval, first=first)

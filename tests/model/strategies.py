@@ -41,7 +41,7 @@ news = st.builds(
 )
 
 in_flights = st.sampled_from([0, 0, 0, 1, 2])
-rates = st.sampled_from([None, None, None, (3, 7_000), (1, 20_000)])
+rates = st.sampled_from([None, None, None, (30, 70_000), (3, 7_000), (1, 20_000)])
 
 options = st.builds(
     Options,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from fractions import Fraction
 
 from tests.model.book import Book
-from tests.model.values import Key, Rate, Record
+from tests.model.values import Key, Rate, Record, bucket_of
 
 
 class Turns(Book):
@@ -34,27 +34,24 @@ class Turns(Book):
     # Rules 27.1 and 27.8: the upper bounds
 
     def check_limits(self, key: Key) -> None:
-        """Check that one more delivery exceeds neither the limit, nor the rate in any span."""
+        """Check that one more delivery exceeds neither the limit, nor the rate in any period."""
         limit, rate = self.limits(key)
         live = [m for m in self.holders(key) if m.locked_until > self.now]
         assert not 0 < limit <= len(live), f"{key} exceeds its limit"
         if rate:
             count, period = rate
-            times = [*self.delivery_times.get(key, []), self.elapsed]
-            for deliveries, start in enumerate(reversed(times), start=1):
-                allowed = count + Fraction((self.elapsed - start) * count, period)
-                assert deliveries <= allowed, f"{key} exceeds its rate"
+            recent = [at for at in self.delivery_times.get(key, []) if at > self.elapsed - period]
+            assert len(recent) < count, f"{key} exceeds its rate"
 
     # Rules 27.2, 27.3 and 27.8: the lower bounds
 
     def least_tokens(self, key: Key, rate: Rate) -> tuple[Fraction, int]:
         """Return the tokens that the key has at least, and the time from which they grow."""
-        count, period = rate
+        capacity, refill = bucket_of(rate)
         changed_at = self.rate_changed_at.get(key.queue)
-        unused = (Fraction(count), self.now) if changed_at is None else (Fraction(0), changed_at)
+        unused = (capacity, self.now) if changed_at is None else (Fraction(0), changed_at)
         tokens, at = self.key_buckets.get(key, unused)
-        refill = Fraction(max(0, self.now - at) * count, period)
-        return min(Fraction(count), tokens + refill), max(at, self.now)
+        return min(capacity, tokens + max(0, self.now - at) * refill), max(at, self.now)
 
     def has_room(self, key: Key) -> bool:
         rate = self.limits(key)[1]
@@ -161,7 +158,7 @@ class Turns(Book):
         assert rate, f"#{record.id} is scheduled without a rate"
         tokens, at = self.least_tokens(record.key, rate)
         assert tokens < 1, f"#{record.id} waits although its key has a token"
-        assert self.now < until <= at + math.ceil((1 - tokens) * rate[1] / rate[0])
+        assert self.now < until <= at + math.ceil((1 - tokens) / bucket_of(rate)[1])
         record.state, record.visible_at, record.awaits_token = "scheduled", until, True
         self.reached["token wait"] += 1
 

@@ -3,13 +3,22 @@
 Times are epoch milliseconds, lengths milliseconds; 0 is "none".
 """
 
+import math
 from dataclasses import dataclass, fields
+from fractions import Fraction
 from typing import NamedTuple
 
 from django_mqlite.types import Lease
 
 Rate = tuple[int, int]
 """Deliveries, and milliseconds."""
+
+
+def bucket_of(rate: Rate) -> tuple[Fraction, Fraction]:
+    """Return the capacity of the rate's bucket, and the tokens that a millisecond adds (17.3)."""
+    count, period = rate
+    refill = count if count <= 10 else math.ceil(Fraction(9 * count, 10))
+    return Fraction(math.ceil(Fraction(count, 10))), Fraction(refill, period)
 
 
 class Terse:

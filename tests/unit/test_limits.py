@@ -15,7 +15,7 @@ def rate(count, period_ms):
 
 
 def full(count, period_ms, *, at=0):
-    return Bucket(rate=rate(count, period_ms), level=count * period_ms, updated_at=at)
+    return Bucket(rate=rate(count, period_ms), level=-(-count // 10) * period_ms, updated_at=at)
 
 
 @pytest.mark.parametrize(
@@ -71,8 +71,8 @@ def test_invalid_rate_is_refused_with_the_valid_shape(value, error):
 
 
 def test_bucket_refills_evenly_without_losing_fractions():
-    """Seven in a second are one each 142.857 ms."""
-    empty = full(7, 1_000).take(7)
+    """63 in nine seconds are one each 142.857 ms."""
+    empty = full(70, 9_000).take(7)
     bucket, times = empty, []
     for now in range(1, 2_001):
         bucket = bucket.at(now)
@@ -83,15 +83,16 @@ def test_bucket_refills_evenly_without_losing_fractions():
     assert times == [-(-1_000 * number // 7) for number in range(1, 15)]
 
 
-def test_bucket_holds_at_most_its_count():
-    bucket = full(3, MINUTE).at(10**15)
+def test_bucket_holds_at_most_its_burst():
+    bucket = full(21, MINUTE).at(10**15)
 
     assert (bucket.tokens, bucket.next_token_at) == (3, None)
 
 
 @pytest.mark.parametrize("count", [1, 7, 100, 999])
 def test_next_token_is_there_at_its_time_and_not_before(count):
-    bucket = full(count, MINUTE).take(count).at(17)
+    bucket = full(count, MINUTE)
+    bucket = bucket.take(bucket.tokens).at(17)
     due = bucket.next_token_at
 
     assert due is not None
@@ -100,7 +101,7 @@ def test_next_token_is_there_at_its_time_and_not_before(count):
 
 @pytest.mark.rule("17.6")
 def test_clock_that_steps_back_adds_no_tokens_and_the_bucket_refills_from_there():
-    bucket = full(60, MINUTE, at=10**6).take(60)
+    bucket = full(600, 9 * MINUTE, at=10**6).take(60)
 
     back = bucket.at(10)
 
@@ -108,16 +109,16 @@ def test_clock_that_steps_back_adds_no_tokens_and_the_bucket_refills_from_there(
     assert (back.at(1_009).tokens, back.at(1_010).tokens) == (0, 1)
 
 
-def test_changed_rate_keeps_the_tokens_up_to_the_new_count():
-    bucket = full(100, MINUTE).take(70)
+def test_changed_rate_keeps_the_tokens_up_to_the_new_burst():
+    bucket = full(1_000, MINUTE).take(70)
 
-    assert bucket.with_rate(rate(50, 1_000)).tokens == 30
-    assert bucket.with_rate(rate(20, 1_000)).tokens == 20
+    assert bucket.with_rate(rate(500, 1_000)).tokens == 30
+    assert bucket.with_rate(rate(200, 1_000)).tokens == 20
     assert bucket.with_rate(rate(1_000_000, 366 * 24 * 60 * MINUTE)).tokens == 30
 
 
 def test_room_is_the_smaller_of_both_limits():
-    tokens = full(5, MINUTE)
+    tokens = full(50, MINUTE)
 
     assert QueueLimits(max_in_flight=3, in_flight=1, bucket=tokens).room == 2
     assert QueueLimits(max_in_flight=9, in_flight=1, bucket=tokens).room == 5

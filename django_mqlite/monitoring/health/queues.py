@@ -73,14 +73,19 @@ class Slots(NamedTuple):
 def waiting_queues(survey: Survey) -> Iterator[tuple[str, DueQueue, Slots]]:
     """Yield the queues with work that has been claimable for longer than the maximum age."""
     for name, queue in survey.queues.items():
-        if survey.is_old(queue.claimable_since, name):
+        if survey.is_old(queue.due_since, name):
             claiming = [worker for worker in survey.serving(name) if not worker.is_stopping]
             workers, total = claiming or survey.serving(name), slots_for(name, claiming)
             held = {held.lease.id for held in leases_in_slots(survey.using, name, workers)}
             calls = [call for call in survey.running if call.id in held]
             discarded = [c for c in survey.discarded if any(w.worker == c.worker for w in workers)]
             free = max(0, total - len(held) - len(discarded))
-            yield name, queue, Slots(total, free, calls, discarded)
+            # Each claim empties a small bucket, even if it is the slots that set the pace.
+            is_short_of_slots = total and not free and survey.misses_rate(name)
+            since = queue.due_since if is_short_of_slots else queue.claimable_since
+            if survey.is_old(since, name):
+                slots = Slots(total, free, calls, discarded)
+                yield name, queue._replace(claimable_since=since), slots
 
 
 def unclaimed(survey: Survey) -> Iterator[Symptom]:
@@ -130,9 +135,8 @@ def is_busy(survey: Survey, queue: str, expired_at: int) -> bool:
     return is_active or bool(leases_in_slots(survey.using, queue, workers))
 
 
-def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
+def _backlog_since(survey: Survey, name: str, queue: DueQueue, slots: Slots) -> int:
     """Return the start of the wait, without the time in which limits or groups set the pace."""
-    queue = survey.queues[name]
     in_flight = queue.limits.max_in_flight or queue.max_in_flight_per_key
     is_limited = in_flight or queue.limits.bucket or queue.oldest_blocked
     is_paced = in_flight if slots.free else 0 < queue.limits.max_in_flight < slots.total
@@ -148,7 +152,7 @@ def _backlog_since(survey: Survey, name: str, slots: Slots) -> int:
 
 def backlog(survey: Survey) -> Iterator[Symptom]:
     for name, queue, slots in waiting_queues(survey):
-        since, limits, calls = _backlog_since(survey, name, slots), queue.limits, slots.calls
+        since, limits, calls = _backlog_since(survey, name, queue, slots), queue.limits, slots.calls
         cause = _("it is not processed fast enough")
         advice = _("Add workers or slots, or give slow work its own queue.")
         if not survey.has_consumer(name):

@@ -76,6 +76,10 @@ class Schedules:
         return bool((latest := self.stored.latest(name)) and latest.paused)
 
 
+MIN_ALLOWED = 10
+"""With fewer deliveries than this, one slow call would look like a queue below its rate."""
+
+
 class Survey:
     """The state of the queues that are not paused, at one time. Reads only."""
 
@@ -185,11 +189,21 @@ class Survey:
 
         The tokens of a short period do not show that, because one busy second refills them.
         """
+        return 0 < self._allowed(queue) <= 2 * self._settled(queue)
+
+    def misses_rate(self, queue: str) -> bool:
+        """Return whether it has moved at less than half of a rate that is high enough to tell."""
+        return self._allowed(queue) >= MIN_ALLOWED and not self.keeps_rate(queue)
+
+    def _allowed(self, queue: str) -> float:
+        """Return the deliveries that a rate allows in the maximum age; 0 for a longer period."""
         bucket = self.queues[queue].limits.bucket
         if bucket is None or bucket.rate.period_ms > self._max_age:
-            return False
-        settled = sum(settles.number for settles in self._settles_of(queue))
-        return 2 * settled * bucket.rate.period_ms >= bucket.rate.count * self._max_age
+            return 0
+        return bucket.rate.count * self._max_age / bucket.rate.period_ms
+
+    def _settled(self, queue: str) -> int:
+        return sum(settles.number for settles in self._settles_of(queue))
 
     def _settles_of(self, queue: str) -> list[Settles]:
         """Return the recent settles of other programs, and those of workers."""

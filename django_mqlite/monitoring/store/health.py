@@ -77,6 +77,7 @@ class DueQueue(NamedTuple):
     """The times since which a queue's messages wait for a claim or the reaper; now if none does."""
 
     claimable_since: int
+    due_since: int
     unswept_since: int
     ready: int
     discarded: int
@@ -160,12 +161,12 @@ class Health(MetaRows, Protocol):
         _held, since = due_behind_keys(self.connection, name, limits, ready, since)
         # A wait starts over when the queue is resumed, or its limits change.
         changed_at = changed_at if changed_at <= now else 0  # the clock may have been set back
-        allowed_at = max(_first_token_at(limits, level, taken_at), changed_at)
-        since = now if since is None else max(since, allowed_at)
+        due = now if since is None else max(since, changed_at)
+        since = now if since is None else max(due, _first_token_at(limits, level, taken_at))
         unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
         has_leases = first_expiry is not None
         return DueQueue(
-            since, unswept, ready, discarded, blocked, is_subscription, has_leases, limits
+            since, due, unswept, ready, discarded, blocked, is_subscription, has_leases, limits
         )
 
     # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
@@ -246,9 +247,9 @@ def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
     if limits.bucket is None or limits.bucket.is_restarted or not taken_at:
         return 0
     rate = limits.bucket.rate
-    if 2 * (level // rate.period_ms) >= rate.count:
+    if 2 * (level // rate.period_ms) >= rate.burst:
         return 0
-    return taken_at + max(0, rate.period_ms - level) // rate.count
+    return taken_at + max(0, rate.period_ms - level) // rate.refill
 
 
 SQLITE_FAILURES = failures_text(

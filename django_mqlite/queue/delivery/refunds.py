@@ -51,5 +51,5 @@ def refunded(bucket: Bucket, taken_at: Iterable[int]) -> Bucket:
     rate, refund = bucket.rate, 0
     times = sorted(at for at in taken_at if at <= bucket.updated_at)  # unless the clock went back
     for start, end in pairwise([*times, bucket.updated_at]):
-        refund = max(0, refund + rate.period_ms - (end - start) * rate.count)
+        refund = max(0, refund + rate.period_ms - (end - start) * rate.refill)
     return replace(bucket, level=bucket.level + refund).at(bucket.updated_at)

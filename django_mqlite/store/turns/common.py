@@ -219,7 +219,7 @@ class Turns(Subject, Protocol):
 
     def buckets(self, queue: str, keys: Collection[str], rate: Rate, now: int) -> dict[str, Bucket]:
         """Return the token bucket of each limit key at `now`. Without a row, it is full."""
-        full = Bucket(rate=rate, level=rate.count * rate.period_ms, updated_at=now)
+        full = Bucket(rate=rate, level=rate.burst * rate.period_ms, updated_at=now)
         stored = self.stored_buckets(queue, keys, rate, now)
         return {key: stored.get(key, full).at(now) for key in keys}
 

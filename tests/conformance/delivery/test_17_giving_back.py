@@ -1,7 +1,6 @@
 """17.4 Giving back a message that has not started undoes its claim."""
 
 import random
-from itertools import combinations
 
 import pytest
 
@@ -56,11 +55,11 @@ def test_message_is_stored_as_before_its_claim(backlog):
 @pytest.mark.parametrize(
     "options",
     [
-        {"rate": "3/h"},
-        {"rate_per_key": "3/h"},
+        {"rate": "30/9h"},
+        {"rate_per_key": "30/9h"},
         {"max_in_flight": 3},
         {"max_in_flight_per_key": 3},
-        {"rate": "3/h", "rate_per_key": "3/h", "max_in_flight_per_key": 3, "fair": True},
+        {"rate": "30/9h", "rate_per_key": "30/9h", "max_in_flight_per_key": 3, "fair": True},
     ],
     ids=" ".join,
 )
@@ -81,7 +80,7 @@ def test_limits_have_room_for_the_returned_messages(backlog, clock, options, out
 
 @each_rate
 def test_tokens_of_several_claims_are_refunded(backlog, clock, option):
-    backlog(**{option: "3/h"})
+    backlog(**{option: "30/9h"})
     claimed = []
     for _ in range(3):
         claimed += claim_as_worker("jobs")
@@ -108,7 +107,7 @@ def test_token_is_refunded_during_a_pause(backlog, clock, option):
 @each_rate
 def test_each_queue_gets_its_own_tokens(backlog, option):
     for name in ("plain", "second", "third"):
-        backlog(name, **({} if name == "plain" else {option: "3/h"}))
+        backlog(name, **({} if name == "plain" else {option: "30/9h"}))
     plain, second, third = (claim_as_worker(name, 3) for name in ("plain", "second", "third"))
 
     give_back(*plain, *second[:1], *third[:2])
@@ -153,7 +152,7 @@ def test_message_keeps_its_turn(make_queue, key):
 @each_rate
 @each_outcome
 def test_token_is_refunded_once(backlog, option, outcome):
-    backlog(**{option: "3/h"})
+    backlog(**{option: "30/9h"})
     message, *_ = claim_as_worker("jobs", 3)
 
     give_back(message, message, outcome=outcome)
@@ -165,7 +164,7 @@ def test_token_is_refunded_once(backlog, option, outcome):
 @each_outcome
 @pytest.mark.parametrize("is_claimed_again", [False, True])
 def test_lost_lease_gets_no_refund(backlog, clock, outcome, is_claimed_again):
-    backlog(rate="9/h", rate_per_key="9/h")
+    backlog(rate="90/9h", rate_per_key="90/9h")
     lost = claim_one("jobs", lock_duration=1)
     clock.advance(1)
     if is_claimed_again:
@@ -181,7 +180,7 @@ def test_lost_lease_gets_no_refund(backlog, clock, outcome, is_claimed_again):
 @each_rate
 @pytest.mark.parametrize("seconds", [30, 60, 600])
 def test_late_refund_causes_no_burst(backlog, clock, option, seconds):
-    backlog(**{option: "2/min"})
+    backlog(**{option: "20/9min"})
     (late,) = claim_as_worker("jobs")
     clock.advance(seconds)
     assert len(claim_ids("jobs")) == 2
@@ -199,7 +198,7 @@ def test_claim_from_before_the_rate_gets_no_refund(backlog, clock, option):
     backlog(fair=True)
     free = claim_as_worker("jobs", 3)
     clock.advance(1)
-    Queue.objects.configure("jobs", **{option: "2/h"})
+    Queue.objects.configure("jobs", **{option: "20/9h"})
     assert len(claim_ids("jobs")) == 2
 
     give_back(*free)
@@ -213,9 +212,9 @@ def test_claim_from_before_the_clock_went_back_gets_no_refund():
     assert refunded(bucket, [501]) == bucket
 
 
-@pytest.mark.parametrize("count", [1, 2, 5])
+@pytest.mark.parametrize("count", [1, 2, 11, 20, 50])
 def test_random_refunds_never_let_the_starts_exceed_the_rate(count):
-    chance, rate = random.Random(count), Rate(count=count, period_ms=100)
+    chance, rate = random.Random(count), Rate(count=count, period_ms=100 * count)
     bucket, now, claims = Bucket(rate=rate, level=0, updated_at=0), 0, []
 
     for _ in range(2_000):
@@ -227,8 +226,7 @@ def test_random_refunds_never_let_the_starts_exceed_the_rate(count):
             bucket = bucket.at(now).take(1)
             claims.append(now)
 
-        for (i, start), (j, end) in combinations(enumerate(claims[-10:]), 2):
-            assert (j - i + 1 - count) * rate.period_ms <= (end - start) * count
+        assert len(claims) <= count or claims[-1] - claims[-1 - count] >= rate.period_ms
 
 
 @pytest.mark.parametrize("reason", ["no handler", "poison candidate"])

@@ -27,9 +27,9 @@ def two_at_once(clock, make_queue):
 
 
 @pytest.fixture
-def three_a_minute(clock, make_queue):
-    """A queue with three deliveries a minute, one each 20 s, and twenty messages."""
-    queue = make_queue("jobs", rate="3/min")
+def three_tokens(clock, make_queue):
+    """A queue whose bucket holds three tokens and gains one each 20 s, with twenty messages."""
+    queue = make_queue("jobs", rate="30/9min")
     Message.objects.enqueue_many("jobs", range(20))
     return queue
 
@@ -191,7 +191,7 @@ def test_limit_is_that_of_its_queue_only(two_at_once, make_queue):
 
 
 @pytest.mark.rule("17.3")
-def test_bucket_holds_its_count_and_refills_evenly(three_a_minute, clock):
+def test_bucket_holds_a_tenth_of_the_count_and_refills_evenly(three_tokens, clock):
     assert len(claim_ids("jobs", limit=10)) == 3
     for _ in range(3):
         clock.advance(19.999)
@@ -204,24 +204,7 @@ def test_bucket_holds_its_count_and_refills_evenly(three_a_minute, clock):
 
 
 @pytest.mark.rule("17.3")
-@pytest.mark.parametrize("rate", ["7/s", "100/min", "1/30s"])
-def test_no_window_has_more_deliveries_than_the_rate(clock, make_queue, rate):
-    queue = make_queue("jobs", rate=rate)
-    Message.objects.enqueue_many("jobs", range(200))
-    times = []
-    for step in [0, 1, 0, 142, 1, 57, 600, 3, 999, 5_000, 143, 143, 30_000, 1] * 5:
-        clock.advance(step / 1_000)
-        times += [clock.now_ms()] * len(claim_ids("jobs", limit=9))
-
-    count, period_ms = queue.rate.count, queue.rate.period_ms
-    assert len(times) > count
-    for first, start in enumerate(times):
-        for last, end in enumerate(times[first:], start=first):
-            assert (last - first + 1 - count) * period_ms <= count * (end - start)
-
-
-@pytest.mark.rule("17.3")
-def test_every_way_to_claim_takes_tokens(three_a_minute):
+def test_every_way_to_claim_takes_tokens(three_tokens):
     claim_one("jobs").defer()
     (again,) = Message.objects.claim_deferred("jobs", Message.objects.values_list("pk", flat=True))
     _, messages = Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="w")
@@ -231,7 +214,7 @@ def test_every_way_to_claim_takes_tokens(three_a_minute):
 
 
 @pytest.mark.rule("17.3")
-def test_rolled_back_claim_takes_no_token(three_a_minute):
+def test_rolled_back_claim_takes_no_token(three_tokens):
     with transaction.atomic():
         assert len(Message.objects.claim_and_delete("jobs", limit=9)) == 3
         transaction.set_rollback(True)
@@ -241,7 +224,7 @@ def test_rolled_back_claim_takes_no_token(three_a_minute):
 
 @pytest.mark.rule("17.3")
 def test_claim_of_nothing_takes_no_token(clock, make_queue):
-    make_queue("jobs", rate="3/min")
+    make_queue("jobs", rate="30/9min")
 
     assert claim_ids("jobs") == []
 
@@ -250,7 +233,7 @@ def test_claim_of_nothing_takes_no_token(clock, make_queue):
 
 @pytest.mark.rule("17.3")
 def test_both_limits_apply(clock, make_queue):
-    make_queue("jobs", rate="5/min", max_in_flight=3)
+    make_queue("jobs", rate="50/9min", max_in_flight=3)
     Message.objects.enqueue_many("jobs", range(20))
 
     for message in Message.objects.claim("jobs", limit=9):
@@ -274,7 +257,7 @@ def test_both_limits_apply(clock, make_queue):
     ],
     ids=["abandon", "release", "interrupt", "uncounted retry", "defer"],
 )
-def test_token_is_not_given_back(three_a_minute, give_back):
+def test_token_is_not_given_back(three_tokens, give_back):
     message = claim_one("jobs")
 
     give_back(message)
@@ -283,7 +266,7 @@ def test_token_is_not_given_back(three_a_minute, give_back):
 
 
 @pytest.mark.rule("17.4")
-def test_expired_delivery_takes_another_token(three_a_minute, clock):
+def test_expired_delivery_takes_another_token(three_tokens, clock):
     claim_one("jobs", lock_duration=1)
     clock.advance(1)
     reap()
@@ -293,7 +276,7 @@ def test_expired_delivery_takes_another_token(three_a_minute, clock):
 
 
 @pytest.mark.rule("17.4")
-def test_repeated_attempt_takes_no_token(three_a_minute):
+def test_repeated_attempt_takes_no_token(three_tokens):
     first = claim_ids("jobs", limit=1)
     once = Message.objects.claim("jobs", limit=2, attempt_id="a")
     assert (len(first), len(once), tokens()) == (1, 2, 0)
@@ -330,7 +313,7 @@ def test_first_limit_counts_the_leases_that_are_held_already(clock, make_queue):
 
 @pytest.mark.rule("17.5")
 @pytest.mark.parametrize(("rate", "left"), [("100/s", 1), ("1/h", 1), ("3/h", 1), (None, None)])
-def test_changed_rate_keeps_the_tokens(three_a_minute, rate, left):
+def test_changed_rate_keeps_the_tokens(three_tokens, rate, left):
     Message.objects.claim("jobs", limit=2)
 
     Queue.objects.configure("jobs", rate=rate)
@@ -340,26 +323,26 @@ def test_changed_rate_keeps_the_tokens(three_a_minute, rate, left):
 
 
 @pytest.mark.rule("17.5")
-def test_lower_rate_keeps_at_most_its_count(three_a_minute):
-    Queue.objects.configure("jobs", rate="2/min")
+def test_lower_rate_keeps_at_most_its_burst(three_tokens):
+    Queue.objects.configure("jobs", rate="20/9min")
 
     assert len(claim_ids("jobs", limit=9)) == 2
 
 
 @pytest.mark.rule("17.5")
-def test_first_rate_starts_full_and_so_does_one_after_none(three_a_minute):
+def test_first_rate_starts_full_and_so_does_one_after_none(three_tokens):
     Message.objects.claim("jobs", limit=3)
     Queue.objects.configure("jobs", rate=None)
 
-    Queue.objects.configure("jobs", rate="3/min")
+    Queue.objects.configure("jobs", rate="30/9min")
 
     assert tokens() == 3
 
 
 @pytest.mark.rule("17.5")
-def test_unchanged_declaration_does_not_refill_the_bucket(three_a_minute, settings):
+def test_unchanged_declaration_does_not_refill_the_bucket(three_tokens, settings):
     Message.objects.claim("jobs", limit=3)
-    settings.MQLITE = {"QUEUES": {"jobs": {"rate": "3/min"}}}
+    settings.MQLITE = {"QUEUES": {"jobs": {"rate": "30/9min"}}}
 
     assert Queue.objects.sync() == []
     Queue.objects.configure("jobs", lock_duration=60)
@@ -371,7 +354,7 @@ def test_unchanged_declaration_does_not_refill_the_bucket(three_a_minute, settin
 
 
 @pytest.mark.rule("17.6")
-def test_clock_that_steps_back_adds_no_tokens(three_a_minute, clock):
+def test_clock_that_steps_back_adds_no_tokens(three_tokens, clock):
     Message.objects.claim("jobs", limit=3)
 
     clock.advance(-7200)
@@ -384,7 +367,7 @@ def test_clock_that_steps_back_adds_no_tokens(three_a_minute, clock):
 
 
 @pytest.mark.rule("17.6")
-def test_clock_that_steps_back_keeps_the_tokens(three_a_minute, clock):
+def test_clock_that_steps_back_keeps_the_tokens(three_tokens, clock):
     claim_one("jobs")
 
     clock.advance(-7200)
@@ -393,7 +376,7 @@ def test_clock_that_steps_back_keeps_the_tokens(three_a_minute, clock):
 
 
 @pytest.mark.rule("17.6")
-def test_clock_that_steps_ahead_fills_the_bucket_once(three_a_minute, clock):
+def test_clock_that_steps_ahead_fills_the_bucket_once(three_tokens, clock):
     Message.objects.claim("jobs", limit=3)
 
     clock.advance(timedelta(days=365))
@@ -421,7 +404,7 @@ def test_explanation_names_the_leases(two_at_once):
 
 
 @pytest.mark.rule("17.9")
-def test_explanation_names_the_next_token(three_a_minute, clock):
+def test_explanation_names_the_next_token(three_tokens, clock):
     message = enqueue("jobs", None, priority=9)
     Queue.objects.configure("jobs", max_in_flight=4)
     Message.objects.claim("jobs", limit=3)
@@ -434,22 +417,22 @@ def test_explanation_names_the_next_token(three_a_minute, clock):
 
     assert why.code == "rate"
     assert why.text == (
-        "waits for the limit of queue jobs: rate 3/min: next token in 0.4 s; "
+        "waits for the limit of queue jobs: rate 30/9min: next token in 0.4 s; "
         "no live worker serves the queue"
     )
     assert why.facts["next_token_at"] == (clock.now + timedelta(seconds=0.4)).isoformat()
-    assert (why.facts["rate"], why.facts["in_flight"]) == ("3/min", 3)
+    assert (why.facts["rate"], why.facts["in_flight"]) == ("30/9min", 3)
 
 
 @pytest.mark.rule("17.9")
 def test_statistics_have_the_limits_and_their_use(clock, make_queue):
     make_queue("free")
-    make_queue("jobs", max_in_flight=3, rate="3/min")
+    make_queue("jobs", max_in_flight=3, rate="30/9min")
     Message.objects.enqueue_many("jobs", range(5))
     Message.objects.claim("jobs", limit=2)
 
     assert (limits().in_flight, limits().max_in_flight) == (2, 3)
-    assert (str(limits().bucket.rate), limits().tokens, limits().room) == ("3/min", 1, 1)
+    assert (str(limits().bucket.rate), limits().tokens, limits().room) == ("30/9min", 1, 1)
     assert not limits("free").is_set
     assert Queue.objects.limits("jobs") == limits()
     with pytest.raises(QueueNotFound, match="Did you mean 'jobs'"):
@@ -473,7 +456,7 @@ def handled(monkeypatch):
 
 
 @pytest.mark.rule("17.10")
-def test_drain_moves_the_clock_to_each_token(three_a_minute, clock, handled):
+def test_drain_moves_the_clock_to_each_token(three_tokens, clock, handled):
     start = clock.now_ms()
 
     assert len(drain()) == 20
@@ -482,7 +465,7 @@ def test_drain_moves_the_clock_to_each_token(three_a_minute, clock, handled):
 
 
 @pytest.mark.rule("17.10")
-def test_drain_without_retries_leaves_what_is_above_the_rate(three_a_minute, clock, handled):
+def test_drain_without_retries_leaves_what_is_above_the_rate(three_tokens, clock, handled):
     assert len(drain(retries=False)) == 3
     clock.advance(40)
     assert len(drain(retries=False)) == 2
@@ -501,7 +484,7 @@ def test_drain_leaves_messages_behind_leases_of_the_caller(two_at_once, clock, h
 
 
 @pytest.mark.rule("17.10")
-def test_drain_refills_the_bucket_after_the_clock_was_set_back(three_a_minute, clock, handled):
+def test_drain_refills_the_bucket_after_the_clock_was_set_back(three_tokens, clock, handled):
     Message.objects.claim("jobs", limit=3)
     clock.advance(-7200)
     start = clock.now_ms()

@@ -273,7 +273,7 @@ def test_cancellation_lease_takes_one_slot_of_several(make_queue, option):
 
 @pytest.mark.parametrize("option", ["rate", "rate_per_key"])
 def test_waiting_follower_takes_no_token(make_queue, option):
-    make_queue("jobs", fair=True, **{option: "2/d"})
+    make_queue("jobs", fair=True, **{option: "20/9d"})
     old = discarded_call(unique_key="k", limit_key="k")
     new = enqueue("jobs", None, unique_key="k", limit_key="k")
     assert worker_claims() == []

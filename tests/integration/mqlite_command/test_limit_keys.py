@@ -12,7 +12,7 @@ from .calls import answer, mqlite
 pytestmark = pytest.mark.django_db
 
 KEY, ESCAPED = "tenant\x1b[2J", "tenant\\x1b[2J"
-OPTIONS = {"max_in_flight_per_key": 2, "rate_per_key": "10/s", "fair": True}
+OPTIONS = {"max_in_flight_per_key": 2, "rate_per_key": "100/s", "fair": True}
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def held(make_queue, clock):
 def test_stats_lists_the_busiest_keys(held):
     text, (document,) = mqlite("stats"), answer("stats")["queues"]
 
-    assert "up to 2 in flight per key, 10/s per key, fair, 3 held back by keys" in text
+    assert "up to 2 in flight per key, 100/s per key, fair, 3 held back by keys" in text
     assert [line.split() for line in text.splitlines()[-2:]] == [
         ["jobs", ESCAPED, "-", "3", "2", "2"],
         ["jobs", "-", "g", "1", "1", "1"],
@@ -44,10 +44,10 @@ def test_queues_shows_the_options(held):
 
     assert OPTIONS.items() <= document.items()
     assert OPTIONS.items() <= document["limits"].items()
-    assert {"  max in flight per key: 2", "  rate per key: 10/s", "  fair: yes"} <= {
+    assert {"  max in flight per key: 2", "  rate per key: 100/s", "  fair: yes"} <= {
         *text.splitlines()
     }
-    assert mqlite("queues").split()[-3:] == ["2", "10/s", "yes"]
+    assert mqlite("queues").split()[-3:] == ["2", "100/s", "yes"]
 
 
 def test_commands_show_the_key_as_text(held):
@@ -84,5 +84,5 @@ def test_drift_check_names_the_options_as_the_settings_do(queue, settings):
 
     assert text.endswith(
         ": max_in_flight_per_key is None instead of 2, fair is False instead of True, "
-        "rate_per_key is None instead of 10/s."
+        "rate_per_key is None instead of 100/s."
     )

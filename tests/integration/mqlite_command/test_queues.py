@@ -56,10 +56,10 @@ def test_stats_and_queues_show_the_limits_of_a_queue(queue, make_queue):
     _jobs, mails = answer("stats")["queues"]
 
     assert mails["limits"] == {
-        "max_in_flight": 3, "in_flight": 1, "rate": "100/min", "tokens": 99, "next_token_at": None,
+        "max_in_flight": 3, "in_flight": 1, "rate": "100/min", "tokens": 9, "next_token_at": None,
         **NO_KEY_OPTIONS,
     }  # fmt: skip
-    assert mqlite("stats").rstrip().endswith("1 of 3 in flight, rate 100/min: 99 of 100 tokens")
+    assert mqlite("stats").rstrip().endswith("1 of 3 in flight, rate 100/min: 9 of 10 tokens")
     assert mqlite("queues").splitlines()[2].split()[-2:] == ["3", "100/min"]
 
 
@@ -99,7 +99,7 @@ def test_queues_are_paused_and_resumed(queue, make_queue):
 
 @pytest.mark.rule("17.9")
 def test_queue_shows_its_limits_and_their_use(clock, make_queue):
-    make_queue("jobs", max_in_flight=2, rate="3/min")
+    make_queue("jobs", max_in_flight=2, rate="30/9min")
     Message.objects.enqueue_many("jobs", range(5))
     Message.objects.claim("jobs", limit=2)
     clock.advance(19.6)
@@ -108,15 +108,15 @@ def test_queue_shows_its_limits_and_their_use(clock, make_queue):
     document = answer("queues", "jobs")
 
     assert "  max in flight: 2\n" in text
-    assert "  rate: 3/min\n" in text
-    assert "  now: 2 of 2 in flight\n  now: rate 3/min: 1 of 3 tokens\n" in text
+    assert "  rate: 30/9min\n" in text
+    assert "  now: 2 of 2 in flight\n  now: rate 30/9min: 1 of 3 tokens\n" in text
     assert mqlite("queues").splitlines()[1].split()[:7] == [
         "jobs", "queue", "standard", "30", "s", "10", "2",
     ]  # fmt: skip
-    assert (document["max_in_flight"], document["rate"]) == (2, "3/min")
+    assert (document["max_in_flight"], document["rate"]) == (2, "30/9min")
     assert document["limits"] == {
-        "max_in_flight": 2, "in_flight": 2, "rate": "3/min", "tokens": 1, "next_token_at": None,
-        **NO_KEY_OPTIONS,
+        "max_in_flight": 2, "in_flight": 2, "rate": "30/9min", "tokens": 1,
+        "next_token_at": None, **NO_KEY_OPTIONS,
     }  # fmt: skip
 
 
@@ -131,10 +131,10 @@ def test_queue_without_limits_is_shown_as_unlimited(queue):
 
 @pytest.mark.rule("17.9")
 def test_why_names_the_limit(clock, make_queue):
-    make_queue("jobs", rate="100/min")
-    *_, last = Message.objects.enqueue_many("jobs", range(102))
+    make_queue("jobs", rate="100/54s")
+    *_, last = Message.objects.enqueue_many("jobs", range(12))
     Message.objects.claim("jobs", limit=100)
     clock.advance(0.2)
 
-    assert "rate 100/min: next token in 0.4 s; 1 other comes first" in mqlite("why", last.pk)
+    assert "rate 100/54s: next token in 0.4 s; 1 other comes first" in mqlite("why", last.pk)
     assert answer("why", last.pk)["facts"]["next_token_at"] == "2026-01-01T00:00:00.600000+00:00"

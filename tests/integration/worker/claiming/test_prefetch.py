@@ -221,10 +221,10 @@ def test_message_that_expires_soon_does_not_wait(start, queue):
     [
         {"max_attempts": 1},
         {"max_in_flight": 5},
-        {"rate": "5/min"},
+        {"rate": "50/9min"},
         {"fair": True},
         {"max_in_flight_per_key": 5},
-        {"rate_per_key": "5/min"},
+        {"rate_per_key": "50/9min"},
     ],
     ids=lambda options: next(iter(options)),
 )
