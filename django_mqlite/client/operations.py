@@ -128,13 +128,15 @@ class Operations:
         limit: int = 0,
         older_than: Duration | None = None,
         rate: int = 0,
+        reason: str = "",
     ) -> int:
         """Deliver dead letters again, in their queue or in `target`; return their number.
 
-        `rate` is the number of messages per second, 0 for all at once.
+        `rate` is the number of messages per second, 0 for all at once. `reason` selects dead
+        letters; discarded messages are left alone unless it is "Discarded".
         """
         request = {**_selection(queue, limit, older_than), "target": target, "rate_per_sec": rate}
-        return self._count(ADMIN_SERVICE + "Redrive", request, "moved")
+        return self._count(ADMIN_SERVICE + "Redrive", request | {"reason": reason}, "moved")
 
     def purge(self, queue: str, *, limit: int = 0, older_than: Duration | None = None) -> int:
         """Delete dead letters, all of the queue unless limited; return their number."""

@@ -188,6 +188,7 @@ FIELDS = {
     "older_than_ms": "Only messages that have been dead letters for this long.",
     "purged": "The number of dead letters that were deleted.",
     "rate_per_sec": "Schedule this many messages for each second; 0 is all at once.",
+    "RedriveRequest.reason": "Only dead letters with this reason; empty for all but `Discarded`.",
     "target": "The queue that gets the messages; empty for their own.",
     "DiscardQueueRequest.error_class": "The class of the last error, without its module.",
     "DiscardQueueRequest.state": "Only messages in this state, such as `active`; empty for all.",

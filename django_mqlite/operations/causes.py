@@ -4,13 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from django.db import connections
 
-from .dead_letters import MAX_COUNTED
+from .dead_letters import DISCARDED, MAX_COUNTED
 from .store.causes import Cause, CauseCount, Group, causes_store
 
 __all__ = ["DISCARDED", "Cause", "Group", "count_dead_letters", "count_messages"]
-
-DISCARDED = "Discarded"
-"""The reason of a dead letter that someone has stopped on purpose."""
 
 IDS_PER_QUERY = 10_000
 

@@ -56,9 +56,13 @@ class Selection:
     error_class: str | None = None
     task: AnyTask | str | None = None
     progress: Progress | None = None
+    except_reason: str | None = None
 
 
 DEAD = (State.DEAD_LETTERED,)
+
+DISCARDED = "Discarded"
+"""The reason of a dead letter that someone has stopped on purpose."""
 
 MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
@@ -163,6 +167,8 @@ class DeadLetterOperations(Operations[MessageT]):
         become dead letters during the call are not redriven. `progress` is called after each batch
         with the number so far. `until`, a datetime, spares later dead letters.
 
+        Discarded or revoked messages are left alone, unless `reason` is "Discarded".
+
         `task` selects the messages of a Task, given as such, by its path or by its short name. A
         short name raises ValueError unless exactly one task has it, in the code or in messages.
 
@@ -175,6 +181,7 @@ class DeadLetterOperations(Operations[MessageT]):
             error_class=error_class,
             task=task,
             progress=progress,
+            except_reason=DISCARDED if reason is None else None,
         )
         redrive = self._redrive_action(into, rate, force=force)
         return self._in_queue(queue, selection, redrive, until)
@@ -309,6 +316,7 @@ class DeadLetterOperations(Operations[MessageT]):
                 after=last,
                 finished_before=finished_before,
                 reason=reason,
+                except_reason=selection.except_reason,
                 error_class=error_class,
                 task=task,
                 limit=size,

@@ -348,6 +348,18 @@ def test_messages_of_a_queue_are_discarded_by_state_and_error_class(client, own,
     assert own.refused("DiscardQueue", queue=queue, max=-1) == (400, "invalid_argument")
 
 
+@pytest.mark.rule("7.2")
+def test_redrive_leaves_discarded_messages_alone_unless_the_reason_selects_them(client, own):
+    queue = client.queue()
+    failed, discarded = client.send(queue, b"", b"")
+    client.call("Reject", **lease_of(queue, client.receive_one(queue)))
+    own.call("Discard", queue=queue, seq_number=discarded)
+
+    assert client.call("Redrive", queue=queue) == {"moved": 1}
+    assert client.numbers(queue, state="active") == [failed]
+    assert client.call("Redrive", queue=queue, reason="Discarded") == {"moved": 1}
+
+
 @pytest.mark.rule("24.3")
 def test_deferred_message_is_activated(client, own):
     queue = client.queue()

@@ -174,7 +174,9 @@ def test_call_with_a_limit_takes_no_more_after_lost_answers(
     gateway.faults[method] = [LOST, LOST]
 
     with pytest.raises(OutcomeUnknown, match=method):
-        getattr(broker, call)(queue, limit=5)
+        getattr(broker, call)(
+            queue, limit=5, **{"reason": "Discarded"} if call == "redrive" else {}
+        )
 
     assert broker.stats(queue)[state] == 15
 

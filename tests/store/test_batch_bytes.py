@@ -16,7 +16,7 @@ ACTIONS = {
     "discard_queue": lambda _: Message.objects.discard_queue("jobs"),
     "empty_queue": lambda _: Message.objects.empty_queue("jobs"),
     "redrive": DeadLetter.objects.redrive,
-    "redrive_queue": lambda _: DeadLetter.objects.redrive_queue("jobs"),
+    "redrive_queue": lambda _: DeadLetter.objects.redrive_queue("jobs", reason="Discarded"),
     "purge_queue": lambda _: DeadLetter.objects.purge_queue("jobs", everything=True),
 }
 

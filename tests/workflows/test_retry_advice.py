@@ -139,7 +139,8 @@ def test_retry_has_no_advice_for_work_that_it_retries_or_that_was_cancelled():
     assert all(map(cancel, runs))
     drain()
 
-    assert advice_of_retry("default", "--without-discarded") == []
+    (note,) = advice_of_retry("default")
+    assert note.startswith("1 discarded call left alone.")
     assert len(drain()) == 1
 
 

@@ -14,6 +14,7 @@ class RedriveRequest(Request):
     max: Integer = 0
     older_than_ms: Integer = 0
     rate_per_sec: Integer = 0
+    reason: str = ""
 
 
 class RedriveResponse(Response):
@@ -30,6 +31,7 @@ class RedriveResponse(Response):
 def redrive(request: RedriveRequest, context: Context) -> RedriveResponse:
     """Redrive dead letters in place, or into another queue.
 
+    Discarded messages are left alone, unless `reason` is "Discarded".
     The key needs its right on both queues, and `tasks` on the target if a dead letter is a task.
     """
     check_not_negative(request, "max", "older_than_ms", "rate_per_sec")
@@ -42,6 +44,7 @@ def redrive(request: RedriveRequest, context: Context) -> RedriveResponse:
         into=into,
         limit=request.max or None,
         older_than=duration(request, "older_than_ms") if request.older_than_ms else None,
+        reason=request.reason or None,
         rate=min(request.rate_per_sec, 1_000_000) or None,
     )
     return RedriveResponse(moved=int(moved))

@@ -2,7 +2,6 @@
 
 from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -40,8 +39,6 @@ SELECTIONS = ("ids", "limit", "older_than", "reason", "error_class", "task")
 
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
     add_selection(parser, needs_queue=False)
-    text = "skip the tasks that were discarded on purpose"
-    parser.add_argument("--without-discarded", action="store_true", help=text)
     parser.add_argument("--into", metavar="QUEUE", help="move them to another queue, with new ids")
     parser.add_argument("--rate", type=rate, metavar="N", help="spread the attempts: N per second")
     parser.add_argument(
@@ -51,7 +48,7 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
 
 
 def _redrive(options: Options, output: Output) -> None:
-    check_selection(options, "without_discarded")
+    check_selection(options)
     queue, into = options["queue"], options["into"]
     if queue is None and not (options["ids"] or options["task"] or options["error_class"]):
         text = "Nothing is selected: pass a QUEUE, --id, --task or --error-class."
@@ -62,7 +59,9 @@ def _redrive(options: Options, output: Output) -> None:
         _refuse_id_or_task(queue, letters.connection)
     destination = {"into": into, "rate": options["rate"], "force": options.get("force") or None}
     matching = selected(options, queue)
-    if options["without_discarded"]:
+    discarded = 0
+    if not (options["ids"] or options["reason"]):
+        discarded = matching.filter(dead_letter_reason=DISCARDED).count()
         matching = matching.exclude(dead_letter_reason=DISCARDED)
     if options["ids"]:
         ids: Sequence[int] = checked_ids(options, output)
@@ -74,14 +73,19 @@ def _redrive(options: Options, output: Output) -> None:
         pending = prepare_redrive(letters, matching, limit=options["limit"], **destination)
         ids = pending.ids
         advice = _advice(options, ids[: options["limit"]])
-        redriven = _retry_confirmed(pending, matching, options, output)
+        redriven = _retry_confirmed(pending, options, output)
     _answer_bulk(options, "redriven", redriven, output)
-    if advice:
-        output.note(advice)
+    notes = [_left_alone(discarded, output), advice]
     if redriven:
         queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
-        for warning in unserved_warnings(letters.database, queues):
-            output.note(warning)
+        notes += unserved_warnings(letters.database, queues)
+    for note in filter(None, notes):
+        output.note(note)
+
+
+def _left_alone(discarded: int, output: Output) -> str:
+    text = f"{plural(discarded, f'discarded {output.noun}')} left alone."
+    return f"{text} To run discarded work, pass --id or --reason {DISCARDED}." if discarded else ""
 
 
 def _advice(options: Options, ids: Sequence[int], *, is_forced: bool = False) -> str:
@@ -99,42 +103,18 @@ def _check_destination(into: str | None, letters: QuerySet[DeadLetter]) -> None:
         )
 
 
-def _retry_confirmed(
-    pending: PendingChange, matching: QuerySet[DeadLetter], options: Options, output: Output
-) -> BulkCount:
-    """Confirm a whole queue. A person also confirms discarded tasks, but a script retries them."""
-    unrequested = matching.filter(dead_letter_reason=DISCARDED).values_list("pk", flat=True)
-    discarded = set() if options["reason"] else set(unrequested.all())
-    ids, noun = pending.ids[: options["limit"]], output.dead_letter
-    is_narrowed = any(options[name] for name in SELECTIONS)
-    require_terminal({"yes": options["yes"] or is_narrowed})
-    question = _retry_question(len(ids), options, output)
-    if not options["yes"] and (output.is_interactive or not is_narrowed):
-        if count := len(discarded.intersection(ids)):
-            question = (
-                f"This includes {plural(count, output.noun)} discarded on purpose. "
-                f"To retry only the others, pass --without-discarded.\n{question}"
-            )
-        if count or (ids and not is_narrowed):
-            output.confirm_change(pending.using, ids, question, options)
-        # With --limit, later tasks take the place of those that are kept.
-        later = [id for id in pending.ids[len(ids) :] if id not in discarded]
-        pending, discarded = replace(pending, ids=[*ids, *later]), set()
-    redriven = output.apply_confirmed(pending, question, f"{noun}s", {"yes": True})
-    if discarded and (count := len(discarded.difference(unrequested.all()))):
-        output.note(
-            f"Retried {plural(count, output.noun)} that had been discarded on purpose. "
-            "To skip discarded work, pass --without-discarded."
-        )
-    return redriven
+def _retry_confirmed(pending: PendingChange, options: Options, output: Output) -> BulkCount:
+    """Retry a selection at once, and a whole queue after a question."""
+    answer = {**options, "yes": options["yes"] or any(options[name] for name in SELECTIONS)}
+    require_terminal(answer)
+    question = _retry_question(len(pending.ids), options, output)
+    return output.apply_confirmed(pending, question, f"{output.dead_letter}s", answer)
 
 
 def _retry_question(count: int, options: Options, output: Output) -> str:
     queue, into, noun = options["queue"], options["into"], output.dead_letter
     which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
-    if any(options[name] for name in (*SELECTIONS, "without_discarded")):
-        which = plural(count, noun)
-    where = (f" of queue {queue}" if queue else "") + (f" into queue {into}" if into else "")
+    where = f" of queue {queue}" + (f" into queue {into}" if into else "")
     return f"{output.worded('Retry', 'Redrive')} {which}{where}?"
 
 

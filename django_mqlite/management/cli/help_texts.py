@@ -37,11 +37,8 @@ RETRY = f"""
     A task is skipped and reported if an unfinished one has its unique key. --rate also accepts a
     rate such as 100/min.
 
-    Discarded tasks count as failed, and --without-discarded skips them. Unless --id or --reason
-    selects them, the command asks before it retries them. With --yes, it retries them
-    without asking, and reports their number on standard error. If you pass a selection such as
-    --task, it does not ask a script either: with --json, in call_command(), or if its input or
-    output is redirected.
+    Tasks that were discarded or revoked are left alone, unless --id or --reason Discarded selects
+    them.
 
     {BATCHES}
 

@@ -56,14 +56,6 @@ class Output:
     stderr: OutputWrapper
     style: Style
     as_json: bool = False
-    is_from_shell: bool = False
-    """False in call_command()."""
-
-    @property
-    def is_interactive(self) -> bool:
-        """True if the command runs from a shell, at a terminal, and without --json."""
-        is_at_terminal = has_terminal() and self.stdout.isatty() and self.stderr.isatty()
-        return self.is_from_shell and is_at_terminal and not self.as_json
 
     def worded(self, for_tasks: str, for_messages: str) -> str:
         """Return the project's word. JSON skips importing its modules, which may print."""

@@ -39,8 +39,6 @@ class ShellCommand(BaseCommand):
     It also observes NO_COLOR, unless --force-color is given.
     """
 
-    _is_from_shell = False
-
     def __init__(self, *args: Any, **options: Any) -> None:
         if os.environ.get("NO_COLOR") and not options.get("force_color"):
             options["no_color"] = True
@@ -62,11 +60,9 @@ class ShellCommand(BaseCommand):
             stderr=self.stderr,
             style=style,
             as_json=options.get("json", False),
-            is_from_shell=self._is_from_shell,
         )
 
     def run_from_argv(self, argv: list[str]) -> None:
-        self._is_from_shell = True
         self._open_closed_streams()
         try:
             try:

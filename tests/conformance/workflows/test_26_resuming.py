@@ -106,13 +106,15 @@ def test_cancelled_batch_sends_no_mail_unless_forced(has_callback, make_queue):
     drain()
     members = tuple(children_of(result))
 
-    assert redrive_all().moved_on == (message_of(result).pk, *members)
+    assert redrive_all().moved_on == (message_of(result).pk,)
+    assert redrive_all(reason="Discarded").moved_on == members
     assert DeadLetter.objects.redrive(members, into="other").moved_on == members
-    assert "has moved on (3;" in mqlite("redrive", "default", "--yes")
+    assert "has moved on (2;" in mqlite("redrive", "default", "--reason", "Discarded")
+    mqlite("redrive", "default", "--yes", "--force")
     drain()
     assert done == []
 
-    mqlite("redrive", "default", "--yes", "--force")
+    mqlite("redrive", "default", "--reason", "Discarded", "--force")
     drain()
     assert done == ["mail"] * 2
 
@@ -352,7 +354,7 @@ def test_run_that_can_be_resumed_keeps_an_event_and_a_cancel(stop, act, end, clo
     assert act(run)
     assert drain() == []
     clock.advance(3600)
-    redrive_all()
+    redrive_all(reason="Discarded" if stop == "discarded" else None)
 
     assert done == ["charge", end]
     assert (send(run, "other"), cancel(run)) == (False, False)

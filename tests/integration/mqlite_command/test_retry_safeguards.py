@@ -1,4 +1,4 @@
-"""`mqlite retry` never runs discarded tasks silently, or moves work to a queue that rejects it."""
+"""`mqlite retry` never runs discarded tasks unasked, or moves work to a queue that rejects it."""
 
 import io
 
@@ -12,7 +12,7 @@ from tests.support.operations import claim_one
 
 from .calls import Command, Terminal, mqlite, start
 
-SELECTIONS = ["--task bill", "--error OSError", "default", "default --limit 2"]
+SELECTIONS = ["--task bill", "--error OSError", "default --yes", "default --limit 2"]
 
 
 @pytest.fixture(autouse=True)
@@ -41,49 +41,36 @@ def claimed():
     return [call.pk for call in Message.objects.claim("default", limit=9)]
 
 
-@pytest.mark.parametrize("selection", SELECTIONS)
-def test_person_confirms_discarded_tasks(reply, selection):
-    reply("n\ny\n")
-    with pytest.raises(CommandError, match="Nothing was done"):
-        retry(selection)
-    assert DeadLetter.objects.count() == 2
-
-    ids, stderr = retry(selection)
-
-    assert ids == [1, 2]
-    assert "includes 1 call discarded on purpose" in stderr
-
-
-@pytest.mark.parametrize("selection", ["--task bill", "--error OSError", "default --yes"])
-def test_script_retries_discarded_tasks_with_a_note(reply, selection):
-    if "--yes" in selection:
-        reply("n\n")
-
-    ids, stderr = retry(selection)
-
-    assert ids == [1, 2]
-    assert "Retried 1 call that had been discarded" in stderr
-
-
-@pytest.mark.parametrize(
-    ("option", "redirected"),
-    [("--json", {}), ("", {"stdout": io.StringIO}), ("", {"stderr": io.StringIO})],
-)
-def test_script_at_a_terminal_is_not_asked(reply, option, redirected):
+@pytest.mark.rule("7.2")
+@pytest.mark.parametrize("stream", [Terminal, io.StringIO])
+@pytest.mark.parametrize("selection", [*SELECTIONS, "--task bill --json", "default --yes --force"])
+def test_discarded_task_is_left_alone_without_a_question(reply, selection, stream):
     reply("n\n")
 
-    ids, stderr = retry(f"--task bill {option}", **redirected)
+    ids, stderr = retry(selection, stream, stream)
 
-    assert ids == [1, 2]
-    assert "Retried 1 call that had been discarded" in stderr
+    assert ids == [1]
+    assert "1 discarded" in stderr
+    assert "left alone. To run discarded work, pass --id or --reason Discarded." in stderr
 
 
-def test_call_command_at_a_terminal_is_not_asked(reply):
-    reply("n\n")
+def test_answer_for_a_whole_queue_covers_no_discarded_task(reply):
+    reply("y\n")
 
-    mqlite("retry", "--task", "bill", stdout=Terminal(), stderr=Terminal())
+    ids, stderr = retry("default")
 
-    assert claimed() == [1, 2]
+    assert ids == [1]
+    assert "the only" in stderr
+
+
+@pytest.mark.rule("7.2")
+@pytest.mark.parametrize("selection", [{}, {"task": "shop.bill"}, {"error_class": "OSError"}])
+def test_redrive_queue_leaves_a_discarded_task_alone(selection):
+    assert DeadLetter.objects.redrive_queue("default", **selection) == 1
+    assert claimed() == [1]
+
+    assert DeadLetter.objects.redrive_queue("default", reason="Discarded", **selection) == 1
+    assert claimed() == [2]
 
 
 def test_whole_queue_is_confirmed_even_with_json(reply):
@@ -99,8 +86,8 @@ def test_whole_queue_is_confirmed_even_with_json(reply):
 @pytest.mark.parametrize(
     ("selection", "id"),
     [
-        ("--task bill --without-discarded", 1),
-        ("default --limit 1", 1),
+        ("--task bill --reason Down", 1),
+        ("--task bill --reason Discarded", 2),
         ("--id 2", 2),
         ("default --reason Discarded", 2),
     ],
@@ -115,7 +102,7 @@ def test_clear_selection_needs_no_question_or_note(reply, at_terminal, selection
     assert "discarded" not in stderr
 
 
-def test_discarded_task_does_not_replace_a_kept_one_unconfirmed(reply):
+def test_discarded_task_does_not_replace_a_kept_one(reply):
     start("default", "bill", unique_key="a")
     reply("n\n")
 

@@ -13,7 +13,7 @@ from .calls import answer, mqlite
 
 COMMANDS = {
     "discarded": ("discard", "--queue", "default"),
-    "redriven": ("redrive", "default"),
+    "redriven": ("redrive", "default", "--reason", "Discarded"),
     "purged": ("purge", "default"),
 }
 

@@ -110,7 +110,9 @@ def test_confirmation_counts_by_task(ended, reply, command):
     with pytest.raises(CommandError, match="Nothing was done"):
         mqlite(*command.split(), stderr=stderr)
 
-    assert re.findall("(?m)^ .*", stderr.getvalue()) == ["  5  shop.resize", "  1  shop.charge"]
+    count = 4 if command.startswith("retry") else 5  # one was discarded
+    lines = re.findall("(?m)^ .*", stderr.getvalue())
+    assert lines == [f"  {count}  shop.resize", "  1  shop.charge"]
 
 
 def test_dry_run_counts_by_task(make_queue):

@@ -130,7 +130,7 @@ def test_redriven_import_keeps_the_order_of_its_group(group_queue, strict_queue,
         Message.objects.discard(message.pk)
 
     load(export_and_purge(name))
-    DeadLetter.objects.redrive_queue(name)
+    DeadLetter.objects.redrive_queue(name, reason="Discarded")
 
     for number in range(3):
         message = claim_one(name, limit=3)

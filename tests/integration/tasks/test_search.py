@@ -137,7 +137,9 @@ def test_project_without_tasks_does_not_search_for_them(monkeypatch):
 
 OPERATIONS = {
     "discard": lambda **selection: Message.objects.discard_queue("default", **selection),
-    "redrive": lambda **selection: DeadLetter.objects.redrive_queue("default", **selection),
+    "redrive": lambda **selection: DeadLetter.objects.redrive_queue(
+        "default", reason="Discarded", **selection
+    ),
     "purge": lambda **selection: DeadLetter.objects.purge_queue("default", **selection),
 }
 

@@ -96,13 +96,14 @@ class DeadLetters(Subject, Protocol):
         """Return the time of the newest dead letter of the queue, or 0 if it has none."""
         return self.NEWEST_FINISHED_AT.value(self.connection, queue=queue) or 0
 
-    def next_batch(
+    def next_batch(  # noqa: PLR0913 - keywords that select
         self,
         queue: str,
         *,
         after: Finish,
         finished_before: int,
         reason: str | None,
+        except_reason: str | None,
         error_class: str | None,
         task: str | None,
         limit: int,
@@ -115,6 +116,7 @@ class DeadLetters(Subject, Protocol):
             after_finished_at=after.at,
             after_id=after.id,
             reason=reason,
+            except_reason=except_reason,
             error_class=error_class,
             task=task,
             limit=limit,

@@ -204,6 +204,7 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
          WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
+           AND (dead_letter_reason = %(except_reason)s::text) IS NOT TRUE
            AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
            AND (%(task)s::text IS NULL
                 OR subject || '' = %(task)s::text AND content_type IN {TASK_TYPES})

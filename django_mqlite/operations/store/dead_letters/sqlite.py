@@ -150,6 +150,7 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
            AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
            AND (%(reason)s IS NULL OR dead_letter_reason = %(reason)s)
+           AND (dead_letter_reason = %(except_reason)s) IS NOT TRUE
            AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
            AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})
          ORDER BY finished_at, id
