@@ -423,8 +423,8 @@ class Reject(Restorable):
 class Retry(Restorable):
     """Raise this in a handler to try again after `delay` (a timedelta or seconds).
 
-    The delay replaces the queue's backoff. The delivery counts: at the delivery limit the message
-    becomes a dead letter.
+    Without a delay, the backoff applies; 0 means at once. The delivery counts: at the delivery
+    limit the message becomes a dead letter.
 
     With `counts=False` the delivery does not count, for a handler that cannot start yet. It needs a
     `delay` above 0. The message is retried until its time to live is over; without one, only the
@@ -434,9 +434,10 @@ class Retry(Restorable):
     """
 
     def __init__(
-        self, message: str = "", *, delay: timedelta | float = 0, counts: bool = True
+        self, message: str = "", *, delay: timedelta | float | None = None, counts: bool = True
     ) -> None:
-        milliseconds(delay, "Retry(delay=…)")
+        if delay is not None:
+            milliseconds(delay, "Retry(delay=…)")
         if not isinstance(counts, bool):
             raise TypeError(f"counts must be a bool, not {safe_repr(counts)}")
         if not counts and not delay:

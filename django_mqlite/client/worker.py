@@ -106,7 +106,11 @@ class Worker:
         elif rejects := [member for member in members if isinstance(member, Reject)]:
             message.reject(rejects[0].reason, rejects[0].description)
         elif len(delays) == len(members):
-            message.abandon(delay=max(delays, key=lambda delay: milliseconds(delay, "delay")))
+            longest = max(milliseconds(delay or 0, "delay") for delay in delays)
+            if longest or None not in delays:
+                message.abandon(delay=longest / 1_000)
+            else:
+                message.abandon(backoff=True)
         else:
             logger.error("message #%s of %s failed", message.id, message.queue, exc_info=error)
             message.abandon(backoff=True, error=describe_error(error).short)

@@ -2,6 +2,7 @@
 
 import re
 import sys
+from functools import partial
 from io import StringIO
 from unittest.mock import Mock
 
@@ -21,7 +22,7 @@ from tests.support.source import ROOT
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
 
-ERRORS = {"error": ValueError, "retry": Retry, "reject": Reject}
+ERRORS = {"error": ValueError, "retry": partial(Retry, delay=0), "reject": Reject}
 
 
 @task

@@ -474,6 +474,22 @@ def test_work_settles_by_the_result_of_the_handler(broker, queue, work, caplog, 
 
 
 @pytest.mark.rule("23.3")
+def test_work_retries_without_a_delay_after_the_backoff(broker, queue, work, file):
+    file.queue(queue, backoff_base=3_600, backoff_max=3_600)
+    counts = []
+
+    def handle(message):
+        counts.append(message.delivery_count)
+        raise Retry(delay=0 if message.delivery_count == 1 else None)
+
+    broker.send(queue, None)
+    loop = work(broker, queue, handle)
+    wait_until(lambda: broker.stats(queue)["scheduled"], "the backoff")
+
+    assert (loop.end(), counts) == (None, [1, 2])
+
+
+@pytest.mark.rule("23.3")
 def test_work_renews_leases_while_handlers_run(broker, wire, work, frequent_renewals):
     queue = wire.queue(lock_duration_ms=3_600_000)
     deadlines, counts = set(), []

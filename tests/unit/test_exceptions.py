@@ -37,7 +37,7 @@ def through_pickle(error, *, protocol):
             r"^UnknownArticle: no article 17$",
         ),
         (exceptions.Reject("UnknownArticle"), {"description": ""}, r"^UnknownArticle$"),
-        (exceptions.Retry(), {"delay": 0}, ""),
+        (exceptions.Retry(), {"delay": None}, ""),
         (
             exceptions.Retry("later", delay=timedelta(hours=1)),
             {"delay": timedelta(hours=1)},

@@ -25,6 +25,7 @@ class Later(Retry):
             Rejection(reason="UnknownArticle", description="no article 17"),
         ),
         (NoReason(), Rejection(reason="NoReason", description="")),
+        (Retry(), Abandonment(delay_ms=None)),
         (Retry(delay=0), Abandonment(delay_ms=0)),
         (Retry(delay=1.5), Abandonment(delay_ms=1_500)),
         (Retry(delay=timedelta(minutes=2)), Abandonment(delay_ms=120_000)),
@@ -44,7 +45,7 @@ def test_retry_with_an_invalid_delay_uses_the_backoff(delay):
     assert outcome_of(retry) == Abandonment(delay_ms=None)
 
 
-@pytest.mark.parametrize("delay", [-1, math.nan, math.inf, 1e30, "soon", None, True])
+@pytest.mark.parametrize("delay", [-1, math.nan, math.inf, 1e30, "soon", True])
 def test_retry_refuses_an_invalid_delay(delay):
     with pytest.raises((TypeError, ValueError), match=r"Retry\(delay=…\) must be"):
         Retry(delay=delay)

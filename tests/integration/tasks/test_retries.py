@@ -61,10 +61,11 @@ def test_exception_that_is_not_worth_a_retry_fails_the_task(tasks_queue, flavour
 @pytest.mark.rule("3.9")
 @each_runner
 @each_flavour
+@pytest.mark.parametrize("error", [ConnectionResetError, Retry])
 def test_exception_that_is_worth_a_retry_waits_for_its_backoff(
-    tasks_queue, flavour, run, clock, message_of
+    tasks_queue, flavour, run, clock, message_of, error
 ):
-    calls.failures += [ConnectionResetError(), ConnectionAbortedError()]
+    calls.failures += [error(), ConnectionAbortedError()]
     result = flavour.enqueue("a")
 
     for delay in (10, 20):
@@ -84,9 +85,10 @@ def test_exception_that_is_worth_a_retry_waits_for_its_backoff(
     ("error", "state", "reason"),
     [
         (Retry(delay=5), "scheduled", None),
+        (Retry(), "scheduled", None),
         (Reject("Refused"), "dead_lettered", "Refused"),
     ],
-    ids=["Retry", "Reject"],
+    ids=["Retry", "Retry without a delay", "Reject"],
 )
 def test_retry_and_reject_go_before_the_options(tasks_queue, flavour, error, state, reason):
     calls.failures.append(error)
