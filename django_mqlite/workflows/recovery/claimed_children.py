@@ -51,9 +51,11 @@ def _with_ancestors(steps: Steps, runs: set[int]) -> dict[int, RunStatus]:
 
 
 def _is_discarding(run: int | None, statuses: Mapping[int, RunStatus]) -> bool:
-    while run in statuses and not statuses[run].is_discarding:
-        run = statuses[run].parent
-    return run in statuses
+    while run is not None and (status := statuses.get(run)):
+        if status.is_discarding:
+            return True
+        run = status.parent
+    return False
 
 
 @operation(retries=True)

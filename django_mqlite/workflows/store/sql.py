@@ -86,7 +86,8 @@ RUN_STATUS = f"""SELECT m.id,
                      WHERE b.child = m.id AND b.state || '' = 'open' ORDER BY b.child LIMIT 1) END,
                dead_letter_reason = 'Discarded' OR {IS_CANCELLED.replace("s.run", "m.id")},
                CASE dead_letter_reason WHEN 'Discarded' THEN (
-                    SELECT true FROM mqlite_steps WHERE unseen AND run + 0 BETWEEN m.id AND m.id
+                    SELECT true FROM mqlite_steps
+                     WHERE unseen AND run + 0 BETWEEN m.id + 0 AND m.id + 0
                      ORDER BY run + 0 LIMIT 1) END"""
 """The id of the run `m`, followed by the fields of its RunStatus."""
 
