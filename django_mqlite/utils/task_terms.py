@@ -22,6 +22,7 @@ TEXTS = {
     "the lease of delivery # was released manually": "attempt # was released manually",
     "the worker of delivery # died": "the worker of attempt # died",
     "delivery # was interrupted, as were # before": "attempt # was interrupted, as were # before",
+    "a shutdown interrupted the only delivery": "a shutdown interrupted its only attempt",
     "during delivery #": "during attempt #",
     "while it was active": "while it was ready",
     "while it was deferred": "while it was waiting",

@@ -12,6 +12,7 @@ from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import DeadLetter, Message
+from ..queue.delivery.late_returns import accept_late_return
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task
 from ..task_backend.decorator import DeclaredOptions, task
@@ -28,7 +29,6 @@ from .flow import Flow
 from .journal import Journal
 from .models import Step
 from .replaying.replay import Replay
-from .replaying.timeouts import accept_late_return
 from .replaying.try_blocks import source_of
 from .steps.child_delivery import as_member, prepare_retry
 from .store import steps_of
@@ -71,17 +71,7 @@ def workflow(function: Any = None, /, *, compensates: bool = True, **options: An
                 f"The workflow {function.__name__}() runs only with MqliteBackend: call its "
                 "enqueue(), and in tests then drain()."
             )
-        journal = Journal(context.message, compensates=compensates)
-        if not is_run(context.message):
-            journal.mark_as_run()
-        replay = Replay(journal)
-        try:
-            value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
-        except BaseException as error:
-            journal.pass_on_decision(error)
-            raise
-        accept_late_return(context.message)
-        return value
+        return _deliver(function, context, args, kwargs, compensates=compensates)
 
     # The framework requires the name "context", and calls are checked against this signature.
     signature = inspect.signature(function)
@@ -99,6 +89,22 @@ def workflow(function: Any = None, /, *, compensates: bool = True, **options: An
             f"The workflow {function.__name__}() cannot be atomic: use atomic_step()."
         )
     return defined
+
+
+def _deliver(
+    function: Any, context: MqliteTaskContext, args: Any, kwargs: Any, *, compensates: bool
+) -> object:
+    journal = Journal(context.message, compensates=compensates)
+    if not is_run(context.message):
+        journal.mark_as_run()
+    replay = Replay(journal)
+    try:
+        value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
+    except BaseException as error:
+        journal.pass_on_decision(error)
+        raise
+    accept_late_return(context.message)
+    return value
 
 
 def _defined(run: Callable[..., object], options: dict[str, Any]) -> Any:

@@ -33,7 +33,7 @@ def interrupt(message, clock):
         (expire, "LeaseExpired", "neither settled nor renewed", "the lease of delivery 1 expired"),
         (release, "LeaseReleased", "stuck", "the lease of delivery 1 was released manually"),
         (release_worker, "WorkerDied", "killed", "the worker of delivery 1 died"),
-        (interrupt, "Interrupted", "stopped", None),
+        (interrupt, "Interrupted", "stopped", "a shutdown interrupted the only delivery"),
     ],
 )
 @pytest.mark.parametrize("limit", [1, 2])
@@ -54,7 +54,7 @@ def test_ended_lease_is_recorded_as_an_error(
     assert text in entry["message"]
     assert (entry["delivery"], entry["worker"]) == (1, "host:1")
     assert (entry["started_at"], entry["failed_at"]) == (started_at, clock.now_ms())
-    assert row.state == ("dead_lettered" if description and limit == 1 else "active")
+    assert row.state == ("dead_lettered" if limit == 1 else "active")
     assert row.dead_letter_description == (description if limit == 1 else None)
 
 

@@ -25,6 +25,9 @@ if ENGINE == "libsql":
 if "MQLITE_TEST_POOL" in os.environ:
     OPTIONS["pool"] = True
 DATABASES = {"default": {**TEST_DATABASES["default"], "OPTIONS": OPTIONS}}
+if "MQLITE_TEST_PLAIN_OPTIONS" in os.environ:
+    _plain = json.loads(os.environ["MQLITE_TEST_PLAIN_OPTIONS"])
+    DATABASES["default"] |= {"ENGINE": "django.db.backends.sqlite3", "OPTIONS": _plain}
 if "MQLITE_TEST_PROXY_PORT" in os.environ:
     DATABASES["default"] |= {"HOST": "127.0.0.1", "PORT": os.environ["MQLITE_TEST_PROXY_PORT"]}
 if "MQLITE_TEST_ROLE" in os.environ:

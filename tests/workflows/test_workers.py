@@ -15,6 +15,7 @@ from .worker_flows import (
     long_steps,
     many_children,
     member,
+    one_attempt,
     one_slow_step,
     order,
     refuse,
@@ -292,3 +293,19 @@ def test_resumed_run_waits_for_the_step_of_its_discarded_delivery(database, long
 
     wait_state(run, "completed")
     assert steps.read_text().split() == ["begin", "end", "begin", "end"]
+
+
+@pytest.mark.rule("10.7")
+@pytest.mark.parametrize(
+    ("flow", "state"), [(one_slow_step, "dead_lettered"), (one_attempt, "completed")]
+)
+def test_shutdown_does_not_repeat_a_step_that_has_one_attempt(database, flow, state):
+    result = flow.using(max_attempts=1).enqueue(str(database.beside))
+    worker = database.start("--shutdown-timeout=0.2")
+    database.wait_started()
+
+    worker.stop()
+    database.go_on()
+
+    assert database.start("--burst").exit_code() == 0
+    assert (effects(database), Message.objects.of_task(result.id).state) == (["begin"], state)

@@ -139,3 +139,12 @@ def take_turn(directory, number):
 def long_steps(flow, directory):
     for number in (1, 2, 3):
         flow.step(f"step {number}", take_turn, directory, number)
+
+
+@workflow(max_attempts=1, compensates=False)
+def one_attempt(flow, directory):
+    try:
+        flow.step("write", slow_write, directory)
+    except StepFailed:
+        return "failed"
+    return "written"

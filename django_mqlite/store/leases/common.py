@@ -135,7 +135,8 @@ class Leases(Subject, Protocol):
     def interrupt(self, leases: Sequence[Lease], *, reason: str, now: int) -> list[Released]:
         """Return the messages to their queues without counting the delivery; ignore lost leases.
 
-        After MAX_UNCOUNTED_INTERRUPTIONS the delivery counts and can reach the delivery limit.
+        The delivery counts after MAX_UNCOUNTED_INTERRUPTIONS, and if the delivery limit is 1: that
+        limit means that repeating the work is unsafe.
         """
         rows = self.INTERRUPT.all(
             self.connection,

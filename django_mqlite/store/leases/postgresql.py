@@ -36,8 +36,10 @@ APPEND_FAILED_DELIVERY = f"""{APPEND_ERROR}jsonb_build_object(
                    'started_at', m.locked_at,
                    'failed_at', %(now)s::bigint))"""
 
-AT_LIMIT = """m.delivery_count >= coalesce(nullif(m.max_delivery_count, 0),
+LIMIT = """coalesce(nullif(m.max_delivery_count, 0),
                    (SELECT max_delivery_count FROM mqlite_queues WHERE name = m.queue))"""
+
+AT_LIMIT = f"m.delivery_count >= {LIMIT}"
 """The condition that the message `m` has had its last delivery."""
 
 # Shared by every statement that ends a lease without a settle. The delivery was counted when it was
@@ -54,12 +56,15 @@ CRASH_DELAY = f"""(
         SELECT least(backoff_base_ms << least(m.delivery_count - 1, 20)::int, backoff_max_ms)
           FROM mqlite_queues WHERE name = m.queue AND {CRASHED_AGAIN} AND NOT {AT_LIMIT})"""
 
-INTERRUPTED_AT_LIMIT = f"m.interruptions >= %(max_uncounted)s AND {AT_LIMIT}"
+IS_COUNTED = f"(m.interruptions >= %(max_uncounted)s OR {LIMIT} = 1)"
+
+INTERRUPTED_AT_LIMIT = f"{IS_COUNTED} AND {AT_LIMIT}"
 
 END_INTERRUPTED_LEASE = END_LEASE.replace(AT_LIMIT, INTERRUPTED_AT_LIMIT)
 
 INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
-    "m.delivery_count", "m.delivery_count + (m.interruptions <= %(max_uncounted)s)::int"
+    "m.delivery_count",
+    "m.delivery_count + (m.state = 'active' AND m.interruptions <= %(max_uncounted)s)::int",
 )
 
 
@@ -203,10 +208,11 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
         UPDATE mqlite_messages AS m
            {END_INTERRUPTED_LEASE},
                dead_letter_description =
-                   CASE WHEN {INTERRUPTED_AT_LIMIT}
+                   CASE WHEN {LIMIT} = 1 THEN 'a shutdown interrupted the only delivery'
+                        WHEN {INTERRUPTED_AT_LIMIT}
                         THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
                              || m.interruptions || ' before' END,
-               delivery_count = m.delivery_count - (m.interruptions < %(max_uncounted)s)::int,
+               delivery_count = m.delivery_count - (NOT {IS_COUNTED})::int,
                interruptions = m.interruptions + 1
          WHERE {POSTGRESQL_BATCH_FENCE}
         RETURNING {INTERRUPTED_COLUMNS}

@@ -50,8 +50,10 @@ LOCKED = """
                     ON e.queue = q.name
                  WHERE e.state = 'locked'"""
 
+LIMIT = "coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count)"
+
 INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
-    "delivery_count", "delivery_count + (interruptions <= %(max_uncounted)s)"
+    "delivery_count", "delivery_count + (state = 'active' AND interruptions <= %(max_uncounted)s)"
 )
 
 
@@ -158,16 +160,16 @@ class SQLiteLeases(SQLite, common.Leases):
         UPDATE mqlite_messages AS m NOT INDEXED
            {END_LEASE},
                dead_letter_description =
-                   CASE WHEN at_limit
+                   CASE WHEN is_only THEN 'a shutdown interrupted the only delivery'
+                        WHEN at_limit
                         THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
                              || m.interruptions || ' before' END,
                delivery_count = m.delivery_count - uncounted,
                interruptions = m.interruptions + 1
-          FROM (SELECT e.id AS interrupted,
-                       e.interruptions < %(max_uncounted)s AS uncounted,
-                       e.interruptions >= %(max_uncounted)s AND e.delivery_count >=
-                           coalesce(nullif(e.max_delivery_count, 0), q.max_delivery_count)
-                           AS at_limit
+          FROM (SELECT e.id AS interrupted, {LIMIT} = 1 AS is_only,
+                       e.interruptions < %(max_uncounted)s AND {LIMIT} > 1 AS uncounted,
+                       {LIMIT} = 1 OR (e.interruptions >= %(max_uncounted)s
+                                       AND e.delivery_count >= {LIMIT}) AS at_limit
                   FROM json_each(%(leases)s) AS lease
                  CROSS JOIN mqlite_messages AS e NOT INDEXED
                     ON e.id = json_extract(lease.value, '$[0]')

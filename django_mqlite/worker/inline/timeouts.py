@@ -20,7 +20,7 @@ def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -
     """Start the delivery's timeout, and yield the handler to call.
 
     A coroutine is cancelled, and Celery's limits raise their exceptions. Any other function is not
-    interrupted, so it fails when it has ended.
+    interrupted, so it fails only if it raises an exception after its timeout.
     """
     delivery, running = message.delivery, [message]
     watcher = Watcher(running.copy)

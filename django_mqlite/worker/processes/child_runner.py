@@ -35,6 +35,7 @@ from ...utils.formatting import queue_labels
 from .. import database_errors
 from ..running.local_pool import local_pool
 from ..running.main_thread import swap_threads
+from ..running.pool import unstarted
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
@@ -134,6 +135,7 @@ class ChildRunner:
                 if time.monotonic() >= beat_at:
                     beat_at = time.monotonic() + HEARTBEAT_INTERVAL
                     self._beat()
+        self._give_back_unstarted()
         self._channel.send(protocol.Leaving())
         if self._side_thread is not None and not self._is_writing:
             self._side_thread.close()
@@ -290,6 +292,13 @@ class ChildRunner:
         clean_up_connections()
 
     # The end
+
+    def _give_back_unstarted(self) -> None:
+        """Report the deliveries that still wait, for example for the event loop or a lock."""
+        with self._reporting:
+            for message in self._pool.running:
+                if not message.delivery.timer.is_overdue and message.delivery.withdraw():
+                    self._report_end(unstarted(message))
 
     def _retire(self) -> None:
         if (report := protocol.Retiring(is_stuck=self._pool.is_retiring)) != self._retiring:

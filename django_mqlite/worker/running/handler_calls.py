@@ -1,6 +1,7 @@
 """Call a handler: a function or a coroutine, inside the middleware and any transaction."""
 
 import inspect
+from asyncio import Task, current_task, sleep
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import cast
@@ -11,6 +12,7 @@ from django.db import close_old_connections, transaction
 from ...conf import get_settings
 from ...handlers import Handler, check_has_run
 from ...models import Message
+from ...queue.delivery.late_returns import accept_late_return
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.under_lease import (
     confirm_lease,
@@ -23,7 +25,7 @@ from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
 from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
 from ..surroundings.forks import ForkGuard, end_forked_children
-from .interrupts import Interruption, own_error
+from .interrupts import HALT_FOR, Interruption, halt, own_error
 from .middleware import await_in_middleware, call_in_middleware
 from .result import COMPLETION, DeliveryResult, delivery_result, failed
 
@@ -66,7 +68,12 @@ def _check(precondition: Callable[[], bool]) -> bool:
 
 
 async def _run_async(handler: Handler, message: Message) -> object:
+    if not message.delivery.begin():
+        await sleep(HALT_FOR)
+        raise Interruption
     returned = await ForkGuard(_call_async(handler, message))
+    if is_overdue(message) and not cast(Task[object], current_task()).cancelling():
+        _counts_although_late(message)  # it has blocked its event loop
     check_has_run(returned)
     return returned
 
@@ -131,8 +138,10 @@ def is_overdue(message: Message) -> bool:
 def call(handler: Handler, message: Message) -> object:
     """Call the handler and return its result; awaitables are run to completion.
 
-    Raises TimeoutError if it returns or raises after its timeout.
+    Raises TimeoutError if it raises after its timeout, or if the timeout has disturbed it.
     """
+    if not message.delivery.begin():
+        halt()
     try:
         try:
             result = end_forked_children(_call, handler, message)
@@ -142,11 +151,16 @@ def call(handler: Handler, message: Message) -> object:
         if is_overdue(message) and not is_interrupt(error):
             raise message.delivery.timer.error() from own_error(message.delivery, error)
         raise
-    if is_overdue(message):
+    if is_overdue(message) and not _counts_although_late(message):
         raise message.delivery.timer.error()
     if type(result) is not HandlerResult:
         check_has_run(result)
     return result
+
+
+def _counts_although_late(message: Message) -> bool:
+    """Accept the return, unless the worker may have rolled the attempt back or failed it."""
+    return not message.delivery.code.is_stop_requested and accept_late_return(message)
 
 
 def _call(handler: Handler, message: Message) -> object:

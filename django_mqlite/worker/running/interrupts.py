@@ -13,6 +13,7 @@ from itertools import accumulate
 from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
+from typing import NoReturn
 
 from django.db import OperationalError
 
@@ -50,9 +51,19 @@ SIGNAL = system.INTERRUPT_SIGNAL
 _signalled: list[Delivery] = []
 """The delivery for which the last signal was sent."""
 
+HALT_FOR = 10.0
+"""Seconds that a handler is paused at a shutdown, so that the process can exit first. The pause
+has a limit, because the handler may hold a lock that the worker needs in order to exit."""
+
 
 class Interruption(BaseException):
     """End a handler. This is not a TimeoutError, which network code catches and retries."""
+
+
+def halt(seconds: float = HALT_FOR) -> NoReturn:
+    """Pause a handler whose message the stopping worker releases, and then end it."""
+    time.sleep(max(0, seconds))
+    raise Interruption
 
 
 def own_error(delivery: Delivery, error: BaseException | None) -> BaseException | None:

@@ -20,15 +20,11 @@ from ..surroundings.handler_connections import (
     context_connections,
     open_transactions,
 )
-from .interrupts import Interruption
+from .interrupts import HALT_FOR, Interruption, halt
 from .pool import Pool
 
 CHECK_INTERVAL = 0.02
 """Seconds between two checks: the lock may pass to another handler that has waited for it."""
-
-HALT_FOR = 10.0
-"""Seconds that a handler is paused after its rollback, so that the process can exit first. The
-pause has a limit, because the handler may hold a lock that the worker needs in order to exit."""
 
 
 @contextmanager
@@ -59,6 +55,8 @@ def ending_late_transactions(pool: Pool, shutdown: Shutdown, timeout: float) -> 
 
 def _end_transactions(pool: Pool) -> None:
     for message in pool.running:
+        message.delivery.withdraw()  # an atomic task that waits for the lock must not start now
+    for message in pool.running:
         with (delivery := message.delivery).guard:
             if not delivery.own_queries:  # it may be saving its result
                 _end_blocks(open_transactions(delivery.code.thread))
@@ -83,17 +81,16 @@ def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
     """
     until = time.monotonic() + HALT_FOR
 
-    def halt() -> NoReturn:
-        time.sleep(max(0, until - time.monotonic()))
-        raise Interruption
+    def pause() -> NoReturn:
+        halt(until - time.monotonic())
 
     def leave_block() -> NoReturn:
         # Leave the block before pausing. The code around this query may hold a lock that the worker
         # needs, such as that of a log handler.
         if connection.in_atomic_block:
             raise Interruption
-        halt()
+        pause()
 
-    vars(connection).update(cursor=leave_block, commit=halt, rollback=halt)
+    vars(connection).update(cursor=leave_block, commit=pause, rollback=pause)
     state_of(connection).is_aborted = True
-    on_commit_first(connection, halt)  # for a commit that has begun, or that bypasses commit()
+    on_commit_first(connection, pause)  # for a commit that has begun, or that bypasses commit()

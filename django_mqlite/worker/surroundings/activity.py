@@ -21,6 +21,7 @@ from ...queue.delivery.state import Delivery
 from ...utils.foreign_code import get_logger, own_wrapper
 from ..stop_signals import watch_process
 from ..subprocesses import MARK, kill, started_processes, with_descendants
+from .sqlite_calls import calls_of
 
 logger = get_logger("django_mqlite.worker")
 
@@ -31,6 +32,9 @@ REPEAT_AFTER = 1.0
 
 CANCEL_METHODS = ("cancel_safe", "cancel", "interrupt")
 """The methods with which psycopg, other drivers and SQLite cancel a query from another thread."""
+
+PQTRANS_ACTIVE = 1
+"""libpq's status of a connection that waits for a result."""
 
 
 class Activity:
@@ -131,6 +135,8 @@ class Activity:
             with self._guard:
                 for key in calls:
                     for database in self._calls.get(key, ()):
+                        if _runs_query(database):  # the code may catch the error, and return
+                            self.delivery.code.mark_cut_short()
                         cancel_query(database.connection)
             time.sleep(REPEAT_AFTER)
 
@@ -148,6 +154,13 @@ class Activity:
                 waits = map(asyncio.wrap_future, futures)
                 await asyncio.shield(asyncio.gather(*waits, return_exceptions=True))
         self.kill_processes()
+
+
+def _runs_query(database: BaseDatabaseWrapper) -> bool:
+    if calls := calls_of(database):
+        return calls.is_running
+    status = getattr(getattr(database.connection, "info", None), "transaction_status", None)
+    return status == PQTRANS_ACTIVE
 
 
 def cancel_query(driver: Any) -> None:

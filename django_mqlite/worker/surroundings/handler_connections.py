@@ -83,9 +83,21 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     using, opened = _threads.get(get_ident(), (None, context_connections))
     if is_file := not engine_of(connection).is_remote:
         track_calls(connection)
+        _begin_immediately(connection)
     opened.add(connection)
     if is_file and connection.alias == using:
         wait_longer(connection)
+
+
+def _begin_immediately(connection: Any) -> None:
+    """Let SQLite's transactions wait for the write lock, unless the project has chosen a mode.
+
+    A DEFERRED one that reads first fails at once if another thread writes, and its task is retried.
+    """
+    is_chosen = "transaction_mode" in connection.settings_dict["OPTIONS"]
+    if not (is_chosen or connection.transaction_mode):
+        ((is_read_only,),) = connection.connection.execute("PRAGMA query_only").fetchall()
+        connection.transaction_mode = None if is_read_only else "IMMEDIATE"
 
 
 def _raise_interruption() -> None:

@@ -59,17 +59,21 @@ class DriverCalls(DatabaseErrorWrapper):
                 self.__enter__()
             yield row
 
+    @property
+    def is_running(self) -> bool:
+        return self._running > 0
+
     def is_in_transaction(self) -> bool:
         """Return whether a transaction is open. During a call, only Django's are known."""
         with self._guard:
-            if self._running > 0:
+            if self.is_running:
                 return not self.wrapper.autocommit
             return bool(self.wrapper.connection and self.wrapper.connection.in_transaction)
 
     def when_idle(self, action: Callable[[], None]) -> None:
         """Call `action` now, or else in the handler's thread as soon as its call has ended."""
         with self._guard:
-            if self._running > 0:
+            if self.is_running:
                 self._postponed = action
             else:
                 action()

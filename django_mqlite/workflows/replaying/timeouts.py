@@ -1,14 +1,6 @@
-"""The timeout in a workflow: it starts over with each step, and does not undo finished work."""
+"""The timeout in a workflow, which starts over with each step."""
 
-from django.db import connections
-
-from ...logs import log_name
-from ...models import Message
 from ...queue.delivery.state import Delivery
-from ...types import State
-from ...utils.foreign_code import get_logger
-
-logger = get_logger("django_mqlite.tasks")
 
 
 def restart_timeout(delivery: Delivery) -> None:
@@ -17,24 +9,3 @@ def restart_timeout(delivery: Delivery) -> None:
         if delivery.timer.is_overdue:
             raise delivery.timer.error()
         delivery.restart_timeout()
-
-
-def accept_late_return(message: Message) -> bool:
-    """Let the return of a function count even after the timeout; return False if it cannot.
-
-    A function that the timeout has disturbed may return with its work half done: it has seen
-    `should_stop`, caught the interruption or the error of a cancelled query, or lost a subprocess.
-    """
-    delivery = message.delivery
-    if not (delivery.timer.is_overdue and message.state == State.LOCKED):
-        return True
-    if delivery.code.activity is not None:
-        delivery.code.activity.end_calls()  # or the worker would cancel the queries that record it
-    with delivery.guard:
-        has_failed = any(db.errors_occurred for db in connections.all(initialized_only=True))
-        if delivery.code.is_disturbed or has_failed:
-            return False
-        delivery.restart_timeout()
-    text = "%s: a function returned after its timeout, and has succeeded"
-    logger.warning(text, log_name(message))
-    return True

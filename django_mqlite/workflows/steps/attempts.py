@@ -11,16 +11,17 @@ from ...exceptions import NothingHasRun
 from ...handlers import check_has_run
 from ...handlers.retries import IS_RETRIED
 from ...logs import queue_and_task
+from ...queue.delivery.late_returns import accept_late_return
 from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.results import MqliteTaskContext
 from ...task_backend.runner import encoded_value
-from ...utils.error_text import stored_failures
+from ...utils.error_text import is_interruption, stored_failures
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
-from ..replaying.timeouts import accept_late_return, restart_timeout
+from ..replaying.timeouts import restart_timeout
 from ..store import Row
 from ..values import error_as_json, warn_of_unstored
 from .shutdown import is_worker_stopping
@@ -65,7 +66,9 @@ class Attempts:
             last: Mapping[str, Any] = next(reversed(stored_failures(self._message.errors)), {})
             name = (last.get("class") or "Interrupted").rpartition(".")[2]
             text = last.get("message") or ""
-            is_extra = left < 0 and journal.state.own_limit is not None
+            # The raised limit has kept a shutdown from counting the only attempt.
+            was_only = is_interruption(last) and self._message.delivery_count == 1
+            is_extra = (left < 0 or was_only) and journal.state.own_limit is not None
             is_timeout = name == "TimeoutError" and TIMED_OUT in text
             if is_extra or (is_timeout and not self._is_retried(last)):
                 return self._record_failure(step, json.dumps({"class": name, "message": text}))

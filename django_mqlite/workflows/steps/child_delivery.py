@@ -12,6 +12,7 @@ from django.db import connections
 from ...handlers import Handler
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...queue.delivery.late_returns import accept_late_return
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.under_lease import commit, settle_in_transaction
 from ...task_backend import Call
@@ -21,7 +22,6 @@ from ..batches import Batch
 from ..exceptions import WorkflowError
 from ..journal import retrying_database_errors
 from ..recovery.doubts import record_interruption
-from ..replaying.timeouts import accept_late_return
 from ..store import steps_of
 from ..sweep import discard_unstarted, wake_parents
 from ..validation import as_misuse

@@ -19,7 +19,7 @@ def interrupt_one(message) -> set[int]:
 
 @pytest.mark.rule("10.7")
 def test_interrupted_delivery_is_recorded_and_not_counted(clock, make_queue):
-    make_queue("jobs", max_attempts=1)
+    make_queue("jobs", max_attempts=2)
     enqueue("jobs", None)
     message = claim_one("jobs")
 
@@ -35,7 +35,21 @@ def test_interrupted_delivery_is_recorded_and_not_counted(clock, make_queue):
 
 
 @pytest.mark.rule("10.7")
-@pytest.mark.parametrize("bound", [1, 3])
+@pytest.mark.parametrize(("of_queue", "own"), [(1, None), (10, 1)])
+def test_only_delivery_is_not_repeated(clock, make_queue, of_queue, own):
+    make_queue("jobs", max_attempts=of_queue)
+    enqueue_many("jobs", range(2), group_id="g", max_attempts=own)
+
+    interrupt_one(claim_one("jobs"))
+
+    dead = DeadLetter.objects.get()
+    assert (dead.data, dead.delivery_count, dead.error_class) == (0, 1, "Interrupted")
+    assert dead.dead_letter_description == "a shutdown interrupted the only delivery"
+    assert claim_one("jobs").data == 1
+
+
+@pytest.mark.rule("10.7")
+@pytest.mark.parametrize("bound", [2, 3])
 def test_interruptions_after_the_tenth_count_as_deliveries(clock, make_queue, bound):
     make_queue("jobs", max_attempts=bound)
     enqueue("jobs", None)

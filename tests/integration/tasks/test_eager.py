@@ -110,7 +110,7 @@ def test_run_after_holds_the_call_and_unique_finds_it(clock):
 
 
 def test_timeout_fails_the_call(clock, monkeypatch):
-    monkeypatch.setattr(calls, "action", lambda: clock.advance(11))
+    monkeypatch.setattr(calls, "action", lambda: [clock.advance(11), 1 / 0])
 
     result = calls.perform.using(timeout=10, max_attempts=1).enqueue()
 

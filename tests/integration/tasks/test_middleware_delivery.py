@@ -216,7 +216,7 @@ def test_time_in_the_middleware_counts_toward_the_timeout(deliver, clock, flavou
         """Wait, because a cancellation that comes during the middleware's exit has no effect."""
         await asyncio.sleep(PATIENCE)
 
-    message = deliver(until_cancelled if flavour == "async" else list, slow, timeout=1)
+    message = deliver(until_cancelled if flavour == "async" else lambda: 1 / 0, slow, timeout=1)
 
     assert error_classes(message) == ["TimeoutError"]
 

@@ -71,8 +71,7 @@ def test_invalid_timeout_is_refused_by_name(timeout):
 
 
 def test_timeout_is_given_up_on_without_a_retry(tasks_queue, run_once, clock, monkeypatch):
-    original = calls.act
-    monkeypatch.setattr(calls, "act", lambda name: clock.advance(61) or original(name))
+    monkeypatch.setattr(calls, "act", lambda name: [clock.advance(61), 1 / 0])
     calls.picky.using(timeout=60).enqueue("a")
 
     run_once()
@@ -112,17 +111,17 @@ def test_most_specific_timeout_applies(
 
 
 @pytest.mark.parametrize(
-    ("default", "timeout", "status"),
-    [(60, None, "FAILED"), (60, False, "SUCCESSFUL"), (False, None, "SUCCESSFUL")],
+    ("default", "timeout", "error"),
+    [(60, None, TimeoutError), (60, False, ZeroDivisionError), (False, None, ZeroDivisionError)],
 )
 def test_default_timeout_fails_a_task_unless_it_is_exempt(
-    tasks_queue, set_tasks, perform, clock, default, timeout, status
+    tasks_queue, set_tasks, perform, clock, default, timeout, error
 ):
     set_tasks(OPTIONS={"TIMEOUT": default})
 
-    result = perform(lambda: clock.advance(61) and None, timeout=timeout, max_attempts=1)
+    result = perform(lambda: [clock.advance(61), 1 / 0], timeout=timeout, max_attempts=1)
 
-    assert result.status == status
+    assert result.errors[0].exception_class is error
 
 
 @pytest.mark.parametrize("value", [0, "soon", True])

@@ -42,6 +42,7 @@ def atomic():
 @task(takes_context=True, timeout=60, max_attempts=1)
 def late(context, raises):
     context.message.delivery.timer.restart(-1)
+    context.message.delivery.code.mark_cut_short()
     if raises:
         look_up()
 

@@ -49,7 +49,7 @@ def make(name):
 
 ENDINGS = [
     pytest.param(59, None, False, id="in time"),
-    pytest.param(121, None, True, id="returns late"),
+    pytest.param(121, None, False, id="returns late"),
     pytest.param(121, Reject("Broken"), True, id="rejects late"),
     pytest.param(121, SystemExit(3), True, id="exits late"),
     pytest.param(-7_200, None, False, id="clock set back"),
@@ -64,7 +64,7 @@ ENDINGS = [
 @pytest.mark.parametrize(
     ("run", "seconds", "raised", "fails", "flavour"), sampled_product(DRAINS, ENDINGS, FLAVOURS)
 )
-def test_late_handler_fails_at_its_end(run, end_of, clock, flavour, seconds, raised, fails):
+def test_late_handler_fails_if_it_raises(run, end_of, clock, flavour, seconds, raised, fails):
     def steps():
         make("a")
         clock.advance(seconds)
@@ -82,9 +82,7 @@ def test_late_handler_fails_at_its_end(run, end_of, clock, flavour, seconds, rai
 @pytest.mark.parametrize(
     ("raised", "flavour"), sampled_product([None, Reject("Broken"), SystemExit(3)], FLAVOURS)
 )
-def test_late_handler_fails_in_worker_while_its_lease_lasts(
-    end_of, clock, monkeypatch, flavour, raised
-):
+def test_late_handler_fails_in_worker_if_it_raises(end_of, clock, monkeypatch, flavour, raised):
     # The handler ends before the watcher notices that it is late, however slow the machine is.
     monkeypatch.setattr(Watcher, "poll", lambda watcher: None)
 
@@ -96,8 +94,8 @@ def test_late_handler_fails_in_worker_while_its_lease_lasts(
 
     errors, names = end_of(run_worker, flavour, steps, 5)
 
-    assert errors == [(OVERDUE[0], OVERDUE[1].format(5))]
-    assert names == ("" if flavour == "atomic" else "a")
+    assert errors == ([(OVERDUE[0], OVERDUE[1].format(5))] if raised else [])
+    assert names == ("" if raised and flavour == "atomic" else "a")
 
 
 @pytest.mark.rule("14.2")
@@ -223,12 +221,14 @@ def test_handler_can_outlast_the_lock_duration(run, queue, clock, atomic):
 
 
 @pytest.mark.rule("14.6")
-def test_overdue_message_is_retried(run, queue, clock):
+def test_handler_that_raises_after_its_timeout_is_retried(run, queue, clock):
     delays = [61, 0]
 
     @handler("jobs", timeout=60)
     def take_long_once(message):
         clock.advance(delays.pop(0))
+        if delays:
+            raise Reject("Late")
 
     enqueue("jobs", None)
 

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.models import Message
+from django_mqlite.worker.running import interrupts
 from django_mqlite.worker.running import late_transactions as module
 from django_mqlite.worker.running.interrupts import Interruption
 from django_mqlite.worker.shutdown import Shutdown
@@ -28,6 +29,7 @@ def scene(monkeypatch):
     scene.pool = SimpleNamespace(is_busy=True, running=running)
     time = SimpleNamespace(monotonic=lambda: scene.now, sleep=scene.pauses.append)
     monkeypatch.setattr(module, "time", time)
+    monkeypatch.setattr(interrupts, "time", time)
     monkeypatch.setattr(module, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(module, "context_connections", [])
     monkeypatch.setattr(module, "abort_transaction", scene.aborted.append)

@@ -53,6 +53,8 @@ class Delivery:
     own_queries = 0
     """The number of open querying() blocks."""
 
+    _has_begun = _is_withdrawn = False
+
     _on_deadline: "Callable[[Delivery], object] | None" = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
@@ -99,6 +101,18 @@ class Delivery:
         self.timer.start(timeout_ms)
         self._report_deadline()
 
+    def begin(self) -> bool:
+        """Record that the handler itself is about to be called; return False if it must not be."""
+        with self.guard:
+            self._has_begun = not self._is_withdrawn
+            return self._has_begun
+
+    def withdraw(self) -> bool:
+        """Keep the handler from being called; return False if it is too late for that."""
+        with self.guard:
+            self._is_withdrawn = not self._has_begun
+            return self._is_withdrawn
+
     def finish(self) -> None:
         """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
         with self.guard:  # an interruption that is already on its way is raised here
@@ -134,6 +148,8 @@ class Delivery:
         """Start the timeout over, even if it has expired, and withdraw a due interruption."""
         with self.guard:
             self.timer.restart(self.timer.timeout_ms)
+            if self.phase is Phase.FINISHED:
+                self.timer.wind_down()
             self.timer.record_stack(None)
             self.code.withdraw_interruption()
             self._report_deadline()

@@ -87,7 +87,7 @@ class RunningCode:
         self.interruption, self.is_stop_requested = None, False
 
     def mark_cut_short(self) -> None:
-        """Record that the code has seen its lease as lost, or has had a subprocess killed."""
+        """Record that the code has seen its lease as lost, or has lost a query or a subprocess."""
         self._is_cut_short = True
 
     def detach(self) -> None:

@@ -73,9 +73,10 @@ class FakePool(Pool):
         return {}
 
     def _start(self, message):
-        pass
+        message.delivery.begin()
 
-    _free_slot = _start
+    def _free_slot(self, message):
+        pass
 
 
 @pytest.fixture
@@ -584,7 +585,7 @@ def reads(monkeypatch):
 
 @pytest.mark.rule("17.8")
 def test_limited_worker_sleeps_until_the_next_token(clock, make_queue, make_consumer, pool, reads):
-    queue = make_queue("jobs", rate="100/s")
+    queue = make_queue("jobs", rate="1000/9s")
     enqueue(queue, 101)
     Message.objects.claim("jobs", limit=100)
     consumer = make_consumer()

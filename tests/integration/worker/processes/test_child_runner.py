@@ -403,7 +403,8 @@ def test_child_exits_with_the_code_of_its_end(child, monkeypatch, event, reports
     if event == "shutdown before":
         child.shutdown.request()
     if "stuck" in event:
-        child.pool.give_up(child.order())
+        (stuck := child.order()).delivery.begin()
+        child.pool.give_up(stuck)
 
     try:
         result = child.runner.run()

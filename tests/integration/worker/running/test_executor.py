@@ -255,7 +255,7 @@ def test_lease_is_confirmed_after_a_freeze(
     [
         (1, "", None, False),
         (1, "lost", None, True),
-        (3, "", TimeoutError, True),
+        (3, "", None, False),
         (3, "cancelled", None, True),
         (3, "cancelled and lost", TimeoutError, True),
     ],
@@ -281,11 +281,10 @@ def test_coroutine_may_finish_in_its_grace_period(
 
 
 @pytest.mark.parametrize(
-    ("seconds", "is_stopped", "kills"), [(1, False, False), (3, False, True), (1, True, True)]
+    ("seconds", "is_stopped", "kills"),
+    [(1, False, False), (3, False, False), (1, True, True), (3, True, True)],
 )
-def test_subprocesses_end_with_an_overdue_or_stopped_handler(
-    message, clock, seconds, is_stopped, kills
-):
+def test_subprocesses_end_with_a_stopped_handler(message, clock, seconds, is_stopped, kills):
     def function(message):
         clock.advance(seconds)
         message.delivery.code.is_stop_requested = is_stopped
