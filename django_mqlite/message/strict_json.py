@@ -4,9 +4,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
-
-from django.utils.datastructures import MultiValueDict
+from typing import Any, cast
 
 from ..utils.expansion import MAX_STORABLE, check_size, json_parts, once_per_object
 from ..utils.foreign_code import safe_repr
@@ -58,7 +56,7 @@ def hint_for(value: object) -> str:
 
 def check_form(value: object, name: str, path: Sequence[object]) -> None:
     """Raise TypeError for a QueryDict that would lose values: as a dict, it has only the last."""
-    for key, values in value.lists() if isinstance(value, MultiValueDict) else ():
+    for key, values in _lists_of(value):
         if len(values) > 1:
             raise TypeError(
                 f"{path_text(name, path)} has {len(values)} values for {safe_repr(key)}, and only "
@@ -67,12 +65,18 @@ def check_form(value: object, name: str, path: Sequence[object]) -> None:
             )
 
 
+def _lists_of(value: Any) -> Iterable[tuple[object, list[object]]]:
+    """Return the values of a QueryDict by key. The client uses this module without Django."""
+    is_form = isinstance(value, dict) and hasattr(type(value), "lists")
+    return cast("Any", value).lists() if is_form else ()
+
+
 class _FormFound(Exception):
     """The size check has met such a QueryDict. Ordinary data is not searched a second time."""
 
 
 def _parts(default: Callable[[Any], Any], value: object) -> Iterable[Any]:
-    if isinstance(value, MultiValueDict) and any(len(values) > 1 for _, values in value.lists()):
+    if type(value) is not dict and any(len(values) > 1 for _, values in _lists_of(value)):
         raise _FormFound
     return json_parts(default, value)
 
