@@ -122,7 +122,8 @@ class Site:
         unregister(ALIAS, record.worker)
 
     def claim(self, **options: Any) -> Message:
-        (message,) = Message.objects.db_manager(ALIAS).claim(QUEUE, **options)
+        messages = Message.objects.db_manager(ALIAS)
+        (message,) = wait_until(lambda: messages.claim(QUEUE, **options), "a token of the rate")
         return message
 
     def state(self, message: Message) -> str:

@@ -19,10 +19,10 @@ def test_work_that_finishes_beside_a_long_transaction_runs_once(site, pool, kind
     site.busy_timeout = HOUR
     for name in FINISHED:
         site.enqueue(name, name, "wait", "finish")
-    site.enqueue("task", "interrupted", "wait", "later")
+    site.enqueue("task", "interrupted", "wait", "later", max_attempts=2)
     worker = site.start("--shutdown-timeout=1", *POOLS[pool])
     site.wait_for("wait", "", 4)
-    site.enqueue(kind, "import", "write_and_wait", "later")
+    site.enqueue(kind, "import", "write_and_wait", "later", max_attempts=2)
     site.wait_for("wait", "later", 2)
     site.ledger.open("finish")
     site.wait_for("end", "", 4)  # with "step, run"
@@ -43,7 +43,7 @@ def test_work_that_finishes_beside_a_long_transaction_runs_once(site, pool, kind
 @pytest.mark.rule("10.7")
 @cross_product(ending=["commit", "query", "log"])
 def test_task_does_not_continue_after_its_transaction_is_rolled_back(site, ending):
-    site.enqueue("task", "import", "write_until_rollback", ending)
+    site.enqueue("task", "import", "write_until_rollback", ending, max_attempts=2)
     worker = site.start("--shutdown-timeout=0")
     site.wait_for("wait", "rollback")
 
@@ -81,8 +81,8 @@ def test_task_whose_group_is_locked_by_a_long_transaction_is_completed(site):
 @pytest.mark.rule("10.7")
 @pytest.mark.sqlite_only("has one writer")
 def test_transaction_that_waits_inside_sqlite_does_not_delay_the_rollback(site):
-    site.enqueue("task", "waiting", "write_after", "second", "never")
-    site.enqueue("task", "holding", "write_after", "first", "never")
+    site.enqueue("task", "waiting", "write_after", "second", "never", max_attempts=2)
+    site.enqueue("task", "holding", "write_after", "first", "never", max_attempts=2)
     worker = site.start("--shutdown-timeout=1", MQLITE_TEST_DEFAULT_ENGINE="1")
     site.wait_for("start", "", 2)
     site.ledger.open("first")

@@ -318,7 +318,7 @@ def test_queues_topics_and_messages_are_administered(broker, wire):
     (message,) = broker.receive_deferred(name, [second])
     message.complete()
     assert broker.discard_queue(name, state="active") == 1
-    assert broker.redrive(name, limit=1) == 1
+    assert broker.redrive(name, limit=1, reason="Discarded") == 1
     assert broker.purge(name) == 1
     assert broker.stats(name)["active"] == 1
     with pytest.raises(BrokerError, match="unsubscribe"):

@@ -154,7 +154,7 @@ def test_commands_with_a_selection_work_in_a_new_process(tmp_path):
             return int(re.search(rf'"{key}": (\d+)', output)[1])
 
         assert count("discard --queue mail", "discarded") == 1
-        assert count("retry --task confirm", "redriven") == 1
+        assert count("retry --task confirm --reason Discarded", "redriven") == 1
         assert "Thank you, Ada!" in walk.manage("runworker", "--burst", "--queues=mail")
         assert count("prune mail --all", "deleted") == 1
 

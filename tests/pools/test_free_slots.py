@@ -72,7 +72,7 @@ def test_hanging_receiver_does_not_outlast_the_shutdown_timeout(pool):
 
 @pools("threads", "processes")
 def test_task_behind_a_slow_receiver_is_not_claimed(pool, database):
-    database.queue("default", rate="3/h")
+    database.queue("default", rate="30/9h")
     project.call.enqueue("note", "slow receiver")
     once.enqueue("note", "next")
     worker = database.start(f"--pool={pool.name}", "--processes=1", "--threads=1", "--burst")
@@ -180,7 +180,7 @@ def test_stopped_children_are_replaced(pool, database, set_constants):
     set_constants({f"{SUPERVISOR}.SILENT_AFTER": 1.5})
     database.queue("default", lock_duration=2)
     children = pool.start().children
-    once.enqueue("wait", "long")
+    once.using(max_attempts=2).enqueue("wait", "long")
     process_of("long")
 
     for child in children:

@@ -71,9 +71,9 @@ def counts(database):
 )
 def test_signal_to_every_process_interrupts_the_tasks(pool, database, number, is_worker_late):
     for way in WAYS:
-        stopped.plain.enqueue(way)
-    stopped.coroutine.enqueue()
-    stopped.step.enqueue("own_error")
+        stopped.plain.using(max_attempts=2).enqueue(way)
+    stopped.coroutine.using(max_attempts=2).enqueue()
+    stopped.step.using(max_attempts=2).enqueue("own_error")
     stopped.repeatable.delay("checked")
     worker, pids = start(pool, count := database.left())
 
@@ -92,7 +92,7 @@ def test_signal_to_every_process_interrupts_the_tasks(pool, database, number, is
 
 @pools("threads")
 def test_broken_process_pool_interrupts_an_atomic_task(pool, database):
-    stopped.atomic.enqueue("in_a_process_pool")
+    stopped.atomic.using(max_attempts=2).enqueue("in_a_process_pool")
     worker, _ = start(pool, 1)
 
     send(signal.SIGTERM, family_of(worker))
@@ -131,7 +131,7 @@ def test_other_failures_during_a_shutdown_count(pool, database, set_constants):
 
 @pools("threads")
 def test_own_terminate_looks_like_the_shutdown(pool, database):
-    stopped.plain.enqueue("terminating")
+    stopped.plain.using(max_attempts=2).enqueue("terminating")
     worker, _ = start(pool, 1)
 
     worker.terminate()

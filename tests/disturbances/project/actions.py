@@ -98,8 +98,8 @@ def write_until_rollback(name, ending):
 
 def write_after(name, before, after):
     ledger.wait_at(before)
+    ledger.record("begin", name)
     with transaction.atomic():
-        ledger.record("begin", name)
         write_and_wait(name, after)
 
 

@@ -40,7 +40,7 @@ def patient_supervisor(set_constants, quick_watchdogs):
 @pytest.fixture
 def jobs(database):
     for queue in ("jobs", "atomic"):
-        database.queue(queue, lock_duration=HOUR, max_attempts=1)
+        database.queue(queue, lock_duration=HOUR, max_attempts=2)
 
 
 @pytest.fixture
