@@ -73,16 +73,16 @@ def _naming_argument(
     return error
 
 
-def encoded_result(value: object, name: str, *, typed: bool, max_bytes: int) -> str:
+def encoded_result(value: object, name: str, conversion: Conversion, *, max_bytes: int) -> str:
     """Return a result as JSON. Raises TypeError, or ValueError, also if it is far too large."""
     if value is None:
         return "null"
-    if not typed:
+    if not conversion.typed:
         if type(value) not in SCALARS:
             check_size(value, name, max_bytes, normalized_parts)
         with suppress(TypeError, ValueError):  # the encoder can store it, or names the part
             return encode_json(document_of(normalize_json(value), []), name, limit=None)
-    encoder = Encoder(Conversion(typed=typed), name)
+    encoder = Encoder(conversion, name)
     encoder.check_size(value, max_bytes)
     return _document_as_json(encoder.document(value), name, max_bytes)
 

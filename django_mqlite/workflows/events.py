@@ -10,7 +10,7 @@ from ..models import Message
 from ..queue.support.decorator import operation
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
-from ..task_backend.runner import encoded_value
+from ..task_backend.from_messages import shared_backend
 from ..transactions import after_commit, write_transaction
 from ..utils.foreign_code import safe_repr
 from .recovery.cancellation import store_cancel
@@ -20,6 +20,7 @@ from .steps.inbox import add_event
 from .store import steps_of
 from .sweep import sweep_promptly
 from .validation import checked_name, require_app
+from .values import encoded
 
 
 def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> bool:
@@ -32,11 +33,12 @@ def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> boo
     name = checked_name(name)
     if (message := run_of(run)) is None:
         return False
+    typed = shared_backend(message.properties.get("backend", "default")).conversion.typed
     try:
-        encoded = encoded_value(value, typed=True, name="the value")
+        stored = encoded(value, typed=typed, name="the value")
     except ReturnValueRefused as error:
         raise TypeError(f"The event {name!r} cannot be stored: {error.description}") from error
-    if is_stored := store_event(str(message._state.db), message.pk, name, encoded, append=append):
+    if is_stored := store_event(str(message._state.db), message.pk, name, stored, append=append):
         resume_when_committed(message)
     return is_stored
 

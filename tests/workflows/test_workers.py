@@ -113,7 +113,7 @@ def test_events_and_children_wake_a_run_that_holds_no_thread(
 @pytest.mark.parametrize(
     ("kind", "how", "options"),
     [
-        ("batch", "cancel", ["--threads=2", "--prefetch=8"]),
+        ("batch", "cancel", ["--threads=2"]),
         ("gather", "discard", ["--threads=2"]),
         pytest.param("gather", "cancel", ["--threads=2"], marks=pytest.mark.exhaustive),
         pytest.param(

@@ -14,6 +14,9 @@ from ..base.subject import Subject
 NO_LEASE = "lock_token = NULL, locked_by = NULL, locked_at = 0, locked_until = 0"
 """The columns of a lease after its end."""
 
+PROCESS_KILLED = "its worker process was killed"
+"""The only reason of an interruption that is not a shutdown."""
+
 
 class Leases(Subject, Protocol):
     RELEASE_EXPIRED_LEASES: Statement
@@ -138,8 +141,10 @@ class Leases(Subject, Protocol):
         The delivery counts after MAX_UNCOUNTED_INTERRUPTIONS, and if the delivery limit is 1: that
         limit means that repeating the work is unsafe.
         """
+        by_shutdown = "a shutdown interrupted the only delivery"
         rows = self.INTERRUPT.all(
             self.connection,
+            only_delivery=reason if reason == PROCESS_KILLED else by_shutdown,
             error_class="django_mqlite.exceptions.Interrupted",
             reason=reason,
             now=self.lock_messages([lease.id for lease in leases], now=now),

@@ -208,7 +208,7 @@ class PostgreSQLLeases(PostgreSQL, common.Leases):
         UPDATE mqlite_messages AS m
            {END_INTERRUPTED_LEASE},
                dead_letter_description =
-                   CASE WHEN {LIMIT} = 1 THEN 'a shutdown interrupted the only delivery'
+                   CASE WHEN {LIMIT} = 1 THEN %(only_delivery)s::text
                         WHEN {INTERRUPTED_AT_LIMIT}
                         THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
                              || m.interruptions || ' before' END,

@@ -160,7 +160,7 @@ class SQLiteLeases(SQLite, common.Leases):
         UPDATE mqlite_messages AS m NOT INDEXED
            {END_LEASE},
                dead_letter_description =
-                   CASE WHEN is_only THEN 'a shutdown interrupted the only delivery'
+                   CASE WHEN is_only THEN %(only_delivery)s
                         WHEN at_limit
                         THEN 'delivery ' || m.delivery_count || ' was interrupted, as were '
                              || m.interruptions || ' before' END,

@@ -77,7 +77,7 @@ def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
     """Pause the handler when it leaves the atomic() block that is being rolled back.
 
     Otherwise it would go on and report a success for work that was undone, or a failure that costs
-    an attempt. The worker releases its message instead, so that it runs again.
+    an attempt. The worker releases its message as interrupted instead.
     """
     until = time.monotonic() + HALT_FOR
 

@@ -24,6 +24,7 @@ from ...models import Message
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
+from ...task_backend.values import Conversion
 from ...transactions import write_transaction
 from ...types import BulkCount
 from ..events import store_event
@@ -70,7 +71,7 @@ class JSONValueField(forms.CharField):
         try:
             data = StrictDecoder().decode(super().clean(value) or "null")
             json.dumps(data, allow_nan=False)
-            return encoded_value(data, typed=False)
+            return encoded_value(data, Conversion())
         except ReturnValueRefused as error:
             raise forms.ValidationError(str(error.description)) from error
         except ValueError as error:

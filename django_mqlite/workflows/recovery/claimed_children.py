@@ -28,6 +28,14 @@ RUN_ID = re.compile(f"{REPLY_TO}([0-9]{{1,18}})")
 
 def discard_stopped(using: str, claimed: Sequence[Message]) -> set[int]:
     """Discard the claimed children that the sweep has not reached in time; return their ids."""
+    if stopped := stopped_children(using, claimed):
+        _discard(using, [child for child in claimed if child.pk in stopped])
+        wake_parents(using, list(stopped))
+    return stopped
+
+
+def stopped_children(using: str, claimed: Sequence[Message]) -> set[int]:
+    """Return the ids of the claimed children that must not start."""
     steps = steps_of(connections[using])
     addresses = map(RUN_ID.fullmatch, {child.reply_to or "" for child in claimed})
     runs = {int(address[1]) for address in addresses if address}
@@ -35,10 +43,7 @@ def discard_stopped(using: str, claimed: Sequence[Message]) -> set[int]:
     if not any(status.is_stopped for status in statuses.values()):
         return set()
     discarding = [run for run in runs if _is_discarding(run, statuses)]
-    if stopped := steps.stopped((child.pk for child in claimed), discarding=discarding):
-        _discard(using, [child for child in claimed if child.pk in stopped])
-        wake_parents(using, list(stopped))
-    return stopped
+    return steps.stopped((child.pk for child in claimed), discarding=discarding)
 
 
 def _with_ancestors(steps: Steps, runs: set[int]) -> dict[int, RunStatus]:

@@ -13,7 +13,7 @@ from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
-from ...task_backend.runner import encoded_value
+from ...task_backend.from_messages import shared_backend
 from ...transactions import write_transaction
 from ...types import State
 from ...utils.foreign_code import safe_repr
@@ -22,6 +22,7 @@ from ..models import Step
 from ..replaying.run_state import RunState
 from ..store import IN_DOUBT, STATE, Row, steps_of
 from ..validation import checked_name
+from ..values import encoded
 from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
 
 Outcome = Literal["done", "failed", "retry", "reopen"]
@@ -60,7 +61,7 @@ def resume(
         is_resumed = _reopen(using, message.pk, checked_name(step))
     else:
         doubts = _chosen(using, message.pk, step, None if children is None else {*children})
-        is_resumed = store_outcome(using, message.pk, doubts, outcome, _encoded(value))
+        is_resumed = store_outcome(using, message.pk, doubts, outcome, _encoded(message, value))
     if is_resumed:
         resume_when_committed(message)
     return is_resumed
@@ -90,10 +91,11 @@ def _chosen(using: str, run: int, step: str | None, children: set[int] | None) -
     return doubts
 
 
-def _encoded(value: object) -> str:
-    """Return the value of a step as JSON. Raises TypeError."""
+def _encoded(run: Message, value: object) -> str:
+    """Return the value of a step of this run as JSON. Raises TypeError."""
+    typed = shared_backend(run.properties.get("backend", "default")).conversion.typed
     try:
-        return encoded_value(value, typed=True)
+        return encoded(value, typed=typed)
     except ReturnValueRefused as error:
         raise TypeError(f"The value cannot be stored: {error.description}") from error
 

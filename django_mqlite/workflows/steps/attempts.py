@@ -15,15 +15,15 @@ from ...queue.delivery.late_returns import accept_late_return
 from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
+from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
-from ...task_backend.runner import encoded_value
 from ...utils.error_text import is_interruption, stored_failures
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
 from ..replaying.timeouts import restart_timeout
 from ..store import Row
-from ..values import error_as_json, warn_of_unstored
+from ..values import encoded, error_as_json, warn_of_unstored
 from .shutdown import is_worker_stopping
 
 
@@ -32,6 +32,7 @@ class Attempts:
 
     def __init__(self, context: MqliteTaskContext, replay: Replay) -> None:
         self._message = context.message
+        self._typed = shared_backend(context.task_result.backend).conversion.typed
         self._replay = replay
         self._journal = replay.journal
         self._earlier = interrupted_steps(self._journal.state, self._message, replay.history.begun)
@@ -132,7 +133,7 @@ class Attempts:
 
     def _record_value(self, step: Row, value: object) -> Row:
         try:
-            return self._journal.record_end(step, "done", encoded_value(value, typed=True))
+            return self._journal.record_end(step, "done", encoded(value, typed=self._typed))
         except ReturnValueRefused as error:  # the work is done, so neither repeat nor undo it
             warn_of_unstored(self._message, f"step {step.name!r}", value)
             return self._journal.record_end(step, "unstored", error_as_json(error))
@@ -141,7 +142,7 @@ class Attempts:
         self, step: Row, function: Callable[[], object], committed: list[bool]
     ) -> str:
         transaction.on_commit(partial(committed.append, True), using=self._journal.using)
-        value = encoded_value(self._call(step, function), typed=True)
+        value = encoded(self._call(step, function), typed=self._typed)
         if transaction.get_rollback(self._journal.using):
             raise transaction.TransactionManagementError(
                 f"Step {step.name!r} returned, but its transaction is marked for "

@@ -9,9 +9,11 @@ from typing import Any, Self, cast
 from asgiref.sync import sync_to_async
 from django.db import connections
 
+from ...exceptions import Reject
 from ...handlers import Handler
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...operations.causes import DISCARDED
 from ...queue.delivery.late_returns import accept_late_return
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.under_lease import commit, settle_in_transaction
@@ -21,6 +23,7 @@ from ...types import Completion, HandlerResult, State
 from ..batches import Batch
 from ..exceptions import WorkflowError
 from ..journal import retrying_database_errors
+from ..recovery.claimed_children import stopped_children
 from ..recovery.doubts import record_interruption
 from ..store import steps_of
 from ..sweep import discard_unstarted, wake_parents
@@ -62,7 +65,16 @@ def prepare_retry(child: Message) -> bool:
 
 def as_member(handler: Handler) -> Handler:
     """Return the handler of a task, extended for a child."""
-    return replace(handler, function=partial(_arun if handler.is_async else _run, handler.function))
+    run = _arun if handler.is_async else _run_atomic if handler.atomic else _run
+    return replace(handler, function=partial(run, handler.function))
+
+
+def _run_atomic(function: Any, message: Message) -> HandlerResult:
+    """Check the run again on SQLite, where the child may have waited long for the write lock."""
+    using = str(message._state.db)
+    if connections[using].vendor == "sqlite" and stopped_children(using, [message]):
+        raise Reject(DISCARDED, "its run was stopped before it began")
+    return _run(function, message)
 
 
 def _run(function: Any, message: Message) -> HandlerResult:

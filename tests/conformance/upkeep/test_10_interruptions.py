@@ -6,6 +6,7 @@ from django_mqlite import LockLost, enqueue, enqueue_many, signals
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.store.base.rules import MAX_UNCOUNTED_INTERRUPTIONS
+from django_mqlite.store.leases.common import PROCESS_KILLED
 from tests.support.operations import claim_one, row_of, state_of
 
 pytestmark = pytest.mark.django_db
@@ -130,3 +131,12 @@ def test_interruption_is_fenced_in_both_directions(clock, queue):
     before = row_of(lost)
     assert interrupt_one(lost) == set()
     assert row_of(lost) == before
+
+
+def test_killed_process_is_not_reported_as_a_shutdown(make_queue):
+    make_queue("jobs", max_attempts=1)
+    enqueue("jobs", None)
+
+    interrupt("default", [claim_one("jobs").lease], reason=PROCESS_KILLED)
+
+    assert DeadLetter.objects.get().dead_letter_description == "its worker process was killed"

@@ -3,12 +3,12 @@
 import pytest
 from django.db import OperationalError, connection
 
-from django_mqlite import Retry
+from django_mqlite import Retry, task
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.delivery.settle import NotStarted
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline import worker as inline
-from django_mqlite.workflows import batch, cancel
+from django_mqlite.workflows import Call, batch, cancel
 from django_mqlite.workflows.recovery import cancellation
 from django_mqlite.workflows.store.common import Steps
 from django_mqlite.workflows.sweep import sweep
@@ -43,6 +43,11 @@ KINDS = pytest.mark.parametrize("kind", ["batch", "gather", "compensating"])
 def late_sweep(monkeypatch):
     """Leave all children to the reaper, as cancel() does with most of a large batch."""
     monkeypatch.setattr(cancellation, "sweep_promptly", lambda using, runs: None)
+
+
+@task(atomic=True)
+def atomic_member():
+    note("member")
 
 
 def discard(run):
@@ -279,3 +284,20 @@ def test_work_of_a_retry_does_not_depend_on_its_siblings(late_sweep):
     small, large = cost(10), cost(1_000)
 
     assert large < 2 * small
+
+
+@KINDS
+@pytest.mark.sqlite_only("makes an atomic task wait for the write lock")
+def test_atomic_child_that_has_waited_for_the_lock_does_not_start(kind):
+    run = fan_out(kind, [Call(atomic_member)])
+    claimed = claim()
+    cancel(run)
+
+    deliver(claimed)
+    drain()
+
+    assert done == []
+    assert [Message.objects.get(pk=id).dead_letter_reason for id in children_of(run)] == [
+        "Discarded"
+    ]
+    assert Message.objects.of_task(run.id).dead_letter_reason == "Cancelled"

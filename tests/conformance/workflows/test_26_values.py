@@ -1,6 +1,7 @@
 """26 The values of steps, children and events keep their types."""
 
 from datetime import date
+from enum import Enum
 from http import HTTPStatus
 
 import pytest
@@ -23,6 +24,11 @@ from tests.support.runs import (
 )
 
 pytestmark = pytest.mark.rule("26.36")
+
+
+class Color(Enum):
+    RED = 1
+
 
 VALUE = {"rows": [(1, b"text"), ()], "by_id": {7: (b"",)}}
 """Plain JSON would accept all of its parts, and change them."""
@@ -59,10 +65,22 @@ def test_nested_values_are_equal_at_first_and_in_a_replay(clock, source):
     assert done == [repr(VALUE)] * 2
 
 
+@pytest.mark.parametrize("source", ["step", "call", "wait"])
+def test_replay_needs_no_import_of_a_str_or_int_enum(clock, monkeypatch, source):
+    start_noting(source, (HTTPStatus.OK, {"state": State.ACTIVE}))
+    drain()
+    clock.advance(1)
+    monkeypatch.delattr("http.HTTPStatus")
+
+    drain()
+
+    assert done == ["(200, {'state': 'active'})"] * 2
+
+
 @pytest.mark.parametrize("source", ["step", rare("call"), rare("wait")])
 @pytest.mark.parametrize(
     "value",
-    [(1, 2), b"text", b"\xff", {1: "a", "1": "b"}, HTTPStatus.OK, State.ACTIVE, date(2026, 1, 31)],
+    [(1, 2), b"text", b"\xff", {1: "a", "1": "b"}, Color.RED, date(2026, 1, 31)],
     ids=repr,
 )
 def test_value_keeps_its_type(source, value):

@@ -5,7 +5,7 @@ from django.db import transaction
 
 from django_mqlite import Draft as MessageDraft
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.models import Message
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Draft, task_options
 from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus
 from django_mqlite.task_facts import NotATask
@@ -127,6 +127,18 @@ def test_call_of_0_8_0_holds_its_key_only_for_its_task(tasks_queue, debounce, in
 
     assert ids[0] == ids[2] != ids[1] == waiting.id
     assert Message.objects.count() == 2
+
+
+@pytest.mark.rule("13.9")
+def test_failed_call_of_0_8_0_is_not_retried_beside_a_new_one_with_its_key(tasks_queue):
+    invoice = calls.echo.using(unique="{0}")
+    with calls.with_shared_keys():
+        invoice.enqueue(7)
+    (failed,) = Message.objects.claim("default")
+    failed.reject("Down")
+    invoice.enqueue(7)
+
+    assert DeadLetter.objects.redrive_queue("default").duplicates == (failed.pk,)
 
 
 @pytest.mark.rule("13.9")

@@ -15,6 +15,9 @@ CLASSES = "SELECT error_class, dead_letter_reason FROM mqlite_messages"
 COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_reason END AS reason,
            count(*)"""
 
+KEYS = "{0}.unique_key, {0}.subject || ': ' || {0}.unique_key"
+"""A dead letter's unique key, and what key_of_task() makes of one that version 0.8.0 has stored."""
+
 
 class Redelivery(NamedTuple):
     """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""

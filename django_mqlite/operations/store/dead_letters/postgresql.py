@@ -8,7 +8,7 @@ from ....store.base.postgresql_locks import GROUPS, UNIQUE_KEYS, lock_rows
 from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
 from ....store.base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS, Redelivery
+from .common import CLASSES, COUNTS, KEYS, Redelivery
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -58,8 +58,8 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
                     GROUP BY queue, unique_key, CASE WHEN unique_key IS NULL THEN id END))
            AND m.state || '' = 'dead_lettered'
            AND (SELECT true FROM mqlite_messages AS holder
-                 WHERE holder.queue = m.queue AND holder.unique_key = m.unique_key
-                   AND holder.{UNFINISHED}) IS NULL
+                 WHERE holder.queue = m.queue AND holder.unique_key IN ({KEYS.format("m")})
+                   AND holder.{UNFINISHED} LIMIT 1) IS NULL
     """)
 
     def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:

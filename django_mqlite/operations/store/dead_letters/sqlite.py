@@ -8,7 +8,7 @@ from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, T
 from ....store.base.sqlite import ERRORS, SQLite
 from ....store.base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS, Redelivery
+from .common import CLASSES, COUNTS, KEYS, Redelivery
 
 
 class SQLiteDeadLetters(SQLite, common.DeadLetters):
@@ -39,7 +39,7 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          WHERE id = redelivery.dead AND state = 'dead_lettered' AND redelivery.key_rank = 1
            AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
                             WHERE holder.queue = mqlite_messages.queue
-                              AND holder.unique_key = mqlite_messages.unique_key
+                              AND holder.unique_key IN ({KEYS.format("mqlite_messages")})
                               AND holder.{UNFINISHED})
     """)
 
