@@ -5,7 +5,7 @@ outlives its message, because a repeated request often arrives after the first h
 """
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection
 from hashlib import sha256
 from typing import Any, Protocol
 
@@ -108,9 +108,12 @@ class Duplicates(Subject, Protocol):
         """Store the id of the message of a key that this transaction has reserved."""
         self.REMEMBER_CALL.run(self.connection, queue=queue, key=key, id=id)
 
-    def holders(self, queue: str, keys: Sequence[str]) -> list[MessageRow]:
-        """Return the unfinished messages of the queue that have these unique keys."""
-        rows = self.HOLDERS.all(self.connection, queue=queue, keys=self.array(keys))
+    def holders(
+        self, queue: str, keys: Collection[str], former: Collection[str] = ()
+    ) -> list[MessageRow]:
+        """Return the unfinished messages of the queue that have these unique or former keys."""
+        wanted = self.array(sorted({*keys, *former}))
+        rows = self.HOLDERS.all(self.connection, queue=queue, keys=wanted)
         return list(map(MessageRow._make, rows))
 
 
@@ -210,7 +213,15 @@ class PostgreSQLDuplicates(PostgreSQL, Duplicates):
            AND {UNFINISHED}
     """)
 
-    def holders(self, queue: str, keys: Sequence[str]) -> list[MessageRow]:
-        """Lock the keys until the end of the transaction, so that no other one uses them."""
-        lock_names(self.connection, UNIQUE_KEYS, [(queue, key) for key in keys])
-        return super().holders(queue, keys)
+    def holders(
+        self, queue: str, keys: Collection[str], former: Collection[str] = ()
+    ) -> list[MessageRow]:
+        """Lock the keys until the end of the transaction, so that no other one uses them.
+
+        A former key is locked only if a message has it. Otherwise, tasks would wait for each other,
+        and an enqueue could deadlock with a transaction that has locked only the current key.
+        """
+        lock_names(self.connection, UNIQUE_KEYS, [(queue, key) for key in sorted(keys)])
+        rows = super().holders(queue, keys, former)
+        in_use = {str(row.unique_key) for row in rows}.difference(keys)
+        return self.holders(queue, {*keys, *in_use}) if in_use else rows

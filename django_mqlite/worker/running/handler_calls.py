@@ -24,6 +24,7 @@ from ...queue.delivery.under_lease import (
 from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
 from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
+from ..surroundings.cleanup import end_sessions_if_stopped
 from ..surroundings.forks import ForkGuard, end_forked_children
 from .interrupts import HALT_FOR, Interruption, halt, own_error
 from .middleware import await_in_middleware, call_in_middleware
@@ -160,6 +161,7 @@ def call(handler: Handler, message: Message) -> object:
 
 def _counts_although_late(message: Message) -> bool:
     """Accept the return, unless the worker may have rolled the attempt back or failed it."""
+    end_sessions_if_stopped(message.delivery)  # afterwards, it no longer counts as overdue
     return not message.delivery.code.is_stop_requested and accept_late_return(message)
 
 

@@ -123,9 +123,10 @@ class PostgreSQLSteps(common.Steps):
 
     RUN_STATUS = Statement(f"{sql.RUN_STATUS} FROM mqlite_messages AS m WHERE id = {RUNS}")
 
+    # Without OFFSET 0, the cost of the condition can make a scan of the table look cheaper.
     STOPPED = Statement(f"""
-        SELECT c.child FROM mqlite_steps AS c
-         WHERE c.child = {IDS} AND {sql.must_not_start(f"c.run = {RUNS}")}
+        SELECT c.child FROM (SELECT * FROM mqlite_steps WHERE child = {IDS} OFFSET 0) AS c
+         WHERE {sql.must_not_start(f"c.run = {RUNS}")}
     """)
 
     LAST_ATTEMPT = Statement(sql.LAST_ATTEMPT)

@@ -375,7 +375,7 @@ def test_check_of_a_retry_leaves_an_async_child_no_connection():
 
     async def stream(context):
         has_connection.append(await sync_to_async(lambda: connection.connection is not None)())
-        raise Retry
+        raise Retry(delay=0)
 
     batch([child(stream, max_attempts=2)])
 

@@ -160,7 +160,7 @@ def test_claims_of_a_limited_queue_count_each_other(transactional_db, first, sec
 
 
 def test_claim_reads_the_bucket_and_the_time_after_its_wait(transactional_db, first, second):
-    Queue.objects.create_queue("jobs", rate="5/h")
+    Queue.objects.create_queue("jobs", rate="50/9h")
     first.begin()
     limits = for_connection(first.connection).limits
     limits.write_bucket("jobs", limits.limits_for_claim("jobs", now=0).bucket.take(3))

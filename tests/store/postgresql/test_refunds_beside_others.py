@@ -17,7 +17,7 @@ pytestmark = [
 
 @pytest.fixture(params=["rate", "rate_per_key"])
 def unstarted(request, clock):
-    Queue.objects.create_queue("jobs", fair=True, **{request.param: "3/h"})
+    Queue.objects.create_queue("jobs", fair=True, **{request.param: "30/9h"})
     enqueue_many("jobs", range(6), limit_key="a")
     return claim_as_worker("jobs")[0]
 

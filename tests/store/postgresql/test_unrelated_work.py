@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.rule("25.5"),
 ]
 
-LIMITS = pytest.mark.parametrize("limits", [{"max_in_flight": 3}, {"rate": "9/s"}], ids=str)
+LIMITS = pytest.mark.parametrize("limits", [{"max_in_flight": 3}, {"rate": "90/9s"}], ids=str)
 
 
 @pytest.fixture(autouse=True)
