@@ -15,6 +15,7 @@ from django.apps import apps
 from hypothesis import settings
 
 from django_mqlite.queue.upkeep import sweep_window
+from django_mqlite.signals import message_completed
 from django_mqlite.utils.engines import Engine
 from example_project.postgresql import find_binaries
 
@@ -160,6 +161,13 @@ def private_outages():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("django_mqlite.monitoring.alerts.time_stamps.temporary_directories", list)
         yield
+
+
+@pytest.fixture(autouse=True)
+def no_counter_left():
+    """Disconnect the receiver that a broker in this process connects for its metrics."""
+    yield
+    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
 
 
 @pytest.fixture

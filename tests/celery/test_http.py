@@ -8,7 +8,6 @@ import pytest
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.message import CELERY
 from django_mqlite.models import AccessKey, Message, Subscription
-from django_mqlite.signals import message_completed
 from django_mqlite.testing import drain
 from tests.http.in_process import serve_in_process
 
@@ -33,7 +32,6 @@ def poster(app):
 
     with serve_in_process("default") as broker:
         yield poster
-    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
 
 
 def path_of(method):

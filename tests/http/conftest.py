@@ -10,7 +10,6 @@ import httpx
 import pytest
 from django.core.management import call_command
 
-from django_mqlite.signals import message_completed
 from tests.http.in_process import IN_PROCESS, InProcess, serve_in_process
 from tests.http.polls import OBSERVED, observe_polls
 from tests.http.serving import KINDS, Client, Server, start_server
@@ -31,13 +30,6 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.fixturenames = [*item.fixturenames, "subprocesses"]
         if not item.get_closest_marker("every_server"):
             item.add_marker(pytest.mark.exhaustive)
-
-
-@pytest.fixture(autouse=True)
-def no_counter_left() -> Iterator[None]:
-    """Disconnect the receiver that a broker in this process connects for its metrics."""
-    yield
-    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
 
 
 @pytest.fixture(scope="package")

@@ -24,7 +24,6 @@ from django_mqlite.http.rpcs import RPCS
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.message.opaque import is_opaque
 from django_mqlite.models import AccessKey, Message, Subscription
-from django_mqlite.signals import message_completed
 from django_mqlite.testing import drain
 from django_mqlite.types import State
 from django_mqlite.utils.engines import engine_of
@@ -99,8 +98,7 @@ def ids(clock, app, echo, fail, decoded):
     claim_one("celery")
     assert all(is_opaque(message.data) for message in Message.objects.all())
     decoded.clear()
-    yield {str(state): Message.objects.filter(state=state).earliest("pk").pk for state in State}
-    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
+    return {str(state): Message.objects.filter(state=state).earliest("pk").pk for state in State}
 
 
 @contextmanager

@@ -6,7 +6,6 @@ from django.db.models import Exists, OuterRef
 
 from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.models import Message, Queue
-from django_mqlite.signals import message_completed
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.engines import execute
 from tests.support.old_site import OldSite
@@ -44,7 +43,6 @@ def site(transactional_db, new_tables, clock, monkeypatch):
     for name in LIMITS:
         monkeypatch.setattr(f"django_mqlite.{name}", 200)
     yield OldSite()
-    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
     for sql in FORGET_STATISTICS[connection.vendor]:
         execute(connection, sql)
     connection.close()  # SQLite keeps the statistics that it has loaded

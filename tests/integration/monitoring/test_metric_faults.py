@@ -29,8 +29,7 @@ def start_broker(monkeypatch, queue):
         module.process_counts.count_completions()
 
     start_broker()
-    yield start_broker
-    message_completed.disconnect(dispatch_uid="django_mqlite.metrics")
+    return start_broker
 
 
 def complete_one():
