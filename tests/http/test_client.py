@@ -480,7 +480,7 @@ def test_work_retries_without_a_delay_after_the_backoff(broker, queue, work, fil
 
     def handle(message):
         counts.append(message.delivery_count)
-        raise Retry(delay=0 if message.delivery_count == 1 else None)
+        raise Retry(delay=0) if message.delivery_count == 1 else Retry()
 
     broker.send(queue, None)
     loop = work(broker, queue, handle)
