@@ -233,7 +233,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
 
     @property
     def should_stop(self) -> bool:
-        """True once the worker knows that the result of this attempt will be ignored."""
+        """True once this attempt should end. After it has seen that, its result is ignored."""
         return self.message.delivery.reveal_loss()
 
     @property

@@ -82,7 +82,7 @@ class ChildRunner:
         self._reporting = Lock()
         self._side_thread: SyncThread | None = None
         self._side_call: Future[None] | None = None
-        self._has_run = self._may_exit = False
+        self._has_run = self._may_exit = self._is_leaving = False
         self._waiting_since = math.inf
         self._retiring: protocol.Retiring | None = None
 
@@ -135,8 +135,7 @@ class ChildRunner:
                 if time.monotonic() >= beat_at:
                     beat_at = time.monotonic() + HEARTBEAT_INTERVAL
                     self._beat()
-        self._give_back_unstarted()
-        self._channel.send(protocol.Leaving())
+        self._leave()
         if self._side_thread is not None and not self._is_writing:
             self._side_thread.close()
         return int(self._shutdown.failed)
@@ -191,6 +190,8 @@ class ChildRunner:
     def _report_outcomes(self) -> None:
         with self._reporting:
             for settlement in cast("list[Settlement]", self._pool.take_finished()):
+                if self._is_leaving:
+                    continue
                 if settlement.is_awaited:
                     self._report_commit(settlement)
                     continue
@@ -293,12 +294,18 @@ class ChildRunner:
 
     # The end
 
-    def _give_back_unstarted(self) -> None:
-        """Report the deliveries that still wait, for example for the event loop or a lock."""
+    def _leave(self) -> None:
+        """Give back the deliveries that still wait, for example for the event loop or a lock.
+
+        The others count as interrupted, however they react when the exit cancels their coroutines
+        and kills their subprocesses.
+        """
         with self._reporting:
+            self._is_leaving = True
             for message in self._pool.running:
                 if not message.delivery.timer.is_overdue and message.delivery.withdraw():
                     self._report_end(unstarted(message))
+        self._channel.send(protocol.Leaving())
 
     def _retire(self) -> None:
         if (report := protocol.Retiring(is_stuck=self._pool.is_retiring)) != self._retiring:

@@ -43,10 +43,8 @@ def deploy(database, paid, arguments=""):
 
 
 @pytest.mark.rule("10.7")
-@pytest.mark.parametrize(
-    ("task", "pool"),
-    [*(("pay_and_wait", pool) for pool in POOLS), ("pay_and_await", "threads")],
-)
+@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("task", ["pay_and_wait", "pay_and_await"])
 def test_deployment_fails_a_started_task_that_has_one_attempt(database, paid, task, pool):
     result = getattr(payments, task).enqueue(str(database.beside), "ann")
 
@@ -59,10 +57,19 @@ def test_deployment_fails_a_started_task_that_has_one_attempt(database, paid, ta
 
 
 @pytest.mark.rule("10.7")
-def test_deployment_costs_no_attempt_of_a_task_that_has_more(database, paid):
-    result = payments.pay_and_wait.using(max_attempts=2).enqueue(str(database.beside), "ann")
+@pytest.mark.parametrize(
+    ("task", "pool"),
+    [
+        ("pay_and_wait", "threads"),
+        ("pay_and_await", "children"),
+        ("pay_and_ignore_a_cancellation", "threads"),
+        ("pay_and_ignore_a_cancellation", "children"),
+    ],
+)
+def test_deployment_costs_no_attempt_of_a_task_that_has_more(database, paid, task, pool):
+    result = getattr(payments, task).using(max_attempts=2).enqueue(str(database.beside), "ann")
 
-    deploy(database, paid)
+    deploy(database, paid, POOLS[pool])
 
     assert (paid(), status_of(result)) == (["ann", "ann"], "SUCCESSFUL")
     assert Message.objects.get().delivery_count == 1

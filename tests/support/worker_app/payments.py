@@ -37,6 +37,12 @@ async def pay_and_await(directory, payee):
         await asyncio.sleep(0.01)
 
 
+@task
+async def pay_and_ignore_a_cancellation(directory, payee):
+    with suppress(asyncio.CancelledError):
+        await pay_and_await.acall(directory, payee)
+
+
 @task(takes_context=True, timeout=60, max_attempts=2, backoff=0)
 def pay_late(context, directory, how):
     """Outlast the timeout in the first attempt, until the worker has noticed that."""
