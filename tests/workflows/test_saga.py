@@ -87,7 +87,11 @@ class Day:
     def redrive(self):
         error_class = self.random.choice([None, "ConnectionError", "StepFailed"])
         limit = self.random.choice([None, None, 2])
-        DeadLetter.objects.redrive_queue("default", error_class=error_class, limit=limit)
+        self.retry(error_class=error_class, limit=limit)
+
+    def retry(self, **selection):
+        for reason in (None, "Discarded"):
+            DeadLetter.objects.redrive_queue("default", reason=reason, **selection)
 
     def decide(self):
         """Ask the provider about interrupted work, and resume its run with the truth or retry."""
@@ -108,7 +112,7 @@ class Day:
         for message in self.held:
             deliver(message, {}, "default")
         for _ in range(3):
-            DeadLetter.objects.redrive_queue("default")
+            self.retry()
             for _ in range(4):
                 drain()
                 self.clock.advance(300)
