@@ -245,7 +245,12 @@ def cost_of(function):
 @pytest.mark.usefixtures("new_tables")
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
-    ("kind", "stop"), [("batch", cancel), ("compensating", cancel), ("batch", discard)]
+    ("kind", "stop"),
+    [
+        ("batch", cancel),
+        pytest.param("compensating", cancel, marks=pytest.mark.exhaustive),
+        pytest.param("batch", discard, marks=pytest.mark.exhaustive),
+    ],
 )
 def test_work_of_stopping_grows_linearly(kind, stop):
     def cost(count):

@@ -6,12 +6,14 @@ import pytest
 from django.test import override_settings
 
 from django_mqlite.models import Message
+from tests.support.subsets import cross_product
 from tests.support.waiting import wait_until
-from tests.support.worker_app import payments
-from tests.support.workers import SERVER, WorkerRouter
+from tests.support.workers import WorkerRouter
+
+from . import payments
 
 POOLS = {"threads": "", "children": "--processes=2", "processes": "--pool=processes --processes=1"}
-on_a_file = pytest.mark.skipif(SERVER is not None, reason="a SQLite file has one writer")
+on_a_file = pytest.mark.sqlite_only("a SQLite file has one writer")
 
 
 @pytest.fixture(autouse=True)
@@ -43,8 +45,7 @@ def deploy(database, paid, arguments=""):
 
 
 @pytest.mark.rule("10.7")
-@pytest.mark.parametrize("pool", POOLS)
-@pytest.mark.parametrize("task", ["pay_and_wait", "pay_and_await"])
+@cross_product(task=["pay_and_wait", "pay_and_await"], pool=POOLS)
 def test_deployment_fails_a_started_task_that_has_one_attempt(database, paid, task, pool):
     result = getattr(payments, task).enqueue(str(database.beside), "ann")
 

@@ -8,10 +8,9 @@ from pathlib import Path
 from django.db import OperationalError, connection, transaction
 
 from django_mqlite import task
-
-from .models import Effect
-from .tasks import ENDLESS
-from .waiting import wait_for, wait_for_condition
+from tests.support.worker_app.models import Effect
+from tests.support.worker_app.tasks import ENDLESS
+from tests.support.worker_app.waiting import wait_for, wait_for_condition
 
 
 def pay(directory, payee):
