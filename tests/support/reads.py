@@ -63,3 +63,12 @@ def work_of(function):
     finally:
         connection.connection.set_progress_handler(None, 0)
     return len(steps)
+
+
+def cost_of(function):
+    """Do what work_of() does, but count the rows of all the package's tables."""
+    if connection.vendor == "sqlite":
+        return work_of(function)
+    with reads() as statements:
+        function()
+    return sum(statement.rows for statement in statements)

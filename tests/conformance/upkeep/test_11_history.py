@@ -9,7 +9,7 @@ from django_mqlite.models import Message, Queue
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.engines import execute
 from tests.support.old_site import OldSite
-from tests.support.reads import reads, work_of
+from tests.support.reads import cost_of
 
 pytestmark = pytest.mark.not_on_libsql("counts SQLite's steps")
 
@@ -46,15 +46,6 @@ def site(transactional_db, new_tables, clock, monkeypatch):
     for sql in FORGET_STATISTICS[connection.vendor]:
         execute(connection, sql)
     connection.close()  # SQLite keeps the statistics that it has loaded
-
-
-def cost_of(operation):
-    """Return the rows that PostgreSQL reads, or SQLite's instructions divided by ten."""
-    if connection.vendor == "sqlite":
-        return work_of(operation)
-    with reads() as statements:
-        operation()
-    return sum(statement.rows for statement in statements)
 
 
 def costs_with(site, results, *, is_analyzed):

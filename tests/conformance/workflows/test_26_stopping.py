@@ -1,7 +1,7 @@
 """26 No child starts after its run was cancelled or discarded, however far the sweep has come."""
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError
 
 from django_mqlite import Retry, task
 from django_mqlite.models import DeadLetter, Message
@@ -13,7 +13,7 @@ from django_mqlite.workflows.recovery import cancellation
 from django_mqlite.workflows.store.common import Steps
 from django_mqlite.workflows.sweep import sweep
 from tests.support.operations import overwrite
-from tests.support.reads import reads, work_of
+from tests.support.reads import cost_of
 from tests.support.runs import (
     child,
     children_of,
@@ -232,14 +232,6 @@ def test_worker_gives_its_claim_back_if_the_check_fails(make_worker, monkeypatch
 
 
 # Cost
-
-
-def cost_of(function):
-    if connection.vendor == "sqlite":
-        return work_of(function)
-    with reads() as statements:
-        function()
-    return sum(statement.rows for statement in statements)
 
 
 @pytest.mark.usefixtures("new_tables")

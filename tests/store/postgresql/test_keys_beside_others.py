@@ -110,6 +110,22 @@ def test_second_sender_of_a_unique_key_waits_and_stores_nothing(jobs, first, sec
     assert row.id == holder.id
 
 
+def test_former_key_is_locked_only_if_a_message_has_it(jobs, first, second):
+    holder = store(connection, unique_key="held")
+    first.begin()
+    duplicates = for_connection(first.connection).duplicates
+
+    rows = duplicates.holders("jobs", ["new"], ["held", "unused"])
+
+    assert [row.id for row in rows] == [holder.id]
+    second.start(store, unique_key="unused")
+    assert second.end() is not None
+    second.start(store, unique_key="held")
+    second.wait_for_lock()
+    first.commit()
+    assert second.end() is None
+
+
 def test_enqueue_waits_for_a_unique_key_and_returns_the_holder(jobs, first):
     first.begin()
     holder = store(first.connection, unique_key="k")
