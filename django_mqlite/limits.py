@@ -30,7 +30,7 @@ SHAPE = (
 class Rate:
     """At most `count` deliveries in any period.
 
-    A period can have a whole burst and its own refill, so the two share the count.
+    One period can use a full bucket and its refill, so the count is divided between the two.
     """
 
     count: int

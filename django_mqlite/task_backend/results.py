@@ -233,7 +233,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
 
     @property
     def should_stop(self) -> bool:
-        """True once this attempt should end. After it has seen that, its result is ignored."""
+        """True once this attempt should end; if the task has read True, its result is ignored."""
         return self.message.delivery.reveal_loss()
 
     @property

@@ -192,7 +192,7 @@ class Survey:
         return 0 < self._allowed(queue) <= 2 * self._settled(queue)
 
     def misses_rate(self, queue: str) -> bool:
-        """Return whether it has moved at less than half of a rate that is high enough to tell."""
+        """Return whether the queue has settled less than half of what its rate allows."""
         return self._allowed(queue) >= MIN_ALLOWED and not self.keeps_rate(queue)
 
     def _allowed(self, queue: str) -> float:
