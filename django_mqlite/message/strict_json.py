@@ -67,7 +67,8 @@ def check_form(value: object, name: str, path: Sequence[object]) -> None:
 
 def _lists_of(value: Any) -> Iterable[tuple[object, list[object]]]:
     """Return the values of a QueryDict by key. The client uses this module without Django."""
-    is_form = isinstance(value, dict) and hasattr(type(value), "lists")
+    cls = type(value)
+    is_form = isinstance(value, dict) and hasattr(cls, "getlist") and hasattr(cls, "lists")
     return cast("Any", value).lists() if is_form else ()
 
 

@@ -176,6 +176,13 @@ def test_form_with_several_values_for_a_key_is_refused(tasks_queue, set_tasks, o
     assert enqueue("default", QueryDict("size=m")).data == {"size": "m"}
 
 
+def test_dict_with_its_own_lists_is_not_a_form(tasks_queue):
+    class Board(dict):
+        lists = property(lambda self: self["lists"])
+
+    assert calls.note.enqueue(Board(lists=[1, 2])).args == [{"lists": [1, 2]}]
+
+
 def test_converted_arguments_are_stored_as_plain_json(tasks_queue, message_of):
     result = calls.note.enqueue((1, b"a"), key=Status.PAID)
 
