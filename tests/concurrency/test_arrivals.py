@@ -8,6 +8,7 @@ import pytest
 from django.db import transaction
 
 from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.monitoring.store.find import postgresql as find
 from tests.support.engines import Running
 from tests.support.waiting import HOUR
@@ -38,8 +39,8 @@ def open_transaction_with_a_message() -> Iterator[None]:
         assert thread.end() is None
 
 
-def arrivals() -> list[str]:
-    return [message.data for message in Message.objects.arrivals(0)]
+def arrived() -> list[str]:
+    return [message.data for message in arrivals("default", 0)]
 
 
 def test_higher_id_is_held_back_while_a_lower_one_is_not_committed(monkeypatch):
@@ -49,12 +50,12 @@ def test_higher_id_is_held_back_while_a_lower_one_is_not_committed(monkeypatch):
     with open_transaction_with_a_message():
         Message.objects.enqueue("jobs", "higher")
 
-        assert arrivals() == []
+        assert arrived() == []
         with transaction.atomic():
             Message.objects.enqueue("jobs", "own")
-            assert arrivals() == ["higher", "own"]
+            assert arrived() == ["higher", "own"]
 
-    assert arrivals() == ["lower", "higher", "own"]
+    assert arrived() == ["lower", "higher", "own"]
 
 
 def test_higher_id_is_not_held_back_for_long(monkeypatch):
@@ -64,4 +65,4 @@ def test_higher_id_is_not_held_back_for_long(monkeypatch):
     with open_transaction_with_a_message():
         Message.objects.enqueue("jobs", "higher")
 
-        assert arrivals() == ["higher"]
+        assert arrived() == ["higher"]

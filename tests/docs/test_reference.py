@@ -24,8 +24,8 @@ NEEDS_TASKS = {"task"}
 WITHOUT_PROMISE = {
     "Message": "claimed_at claimed_token delivery run_wait save",
     "Queue": "save",
-    "MessageManager": """arrivals claimable claimable_limits connection data_version database
-        get_queryset heads_of ids_enqueued newest_id of_leases of_task renew_leases
+    "MessageManager": """claimable claimable_limits connection data_version database
+        get_queryset newest_id of_leases of_task renew_leases
         settle settle_and_claim settle_each unfinished_ids_of_class""",
     "DeadLetterManager": "connection database get_queryset matching",
     "QueueManager": """check_deletable connection database declare get_queryset oldest_enqueued_at

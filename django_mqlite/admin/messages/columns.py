@@ -15,7 +15,7 @@ from ...handlers.vocabulary import worded_lazy
 from ...message import CELERY
 from ...message.mail import MAIL
 from ...models import Message, Queue
-from ...monitoring.inspection.find import PARTS, LastErrorText
+from ...monitoring.inspection.find import PARTS, LastErrorText, heads_of
 from ...monitoring.inspection.plain_states import NOT_DUE, attach_waits
 from ...monitoring.inspection.shown_calls import load_small_calls
 from ...monitoring.inspection.shown_mail import load_envelopes
@@ -70,7 +70,7 @@ class MessageColumns(MessagePage):
     def rows_of(self, request: HttpRequest, ids: Sequence[Any]) -> list[Model]:
         rows: list[Any] = super().rows_of(request, ids)
         blocked = [row.pk for row in rows if row.blocked and row.state == State.ACTIVE]
-        heads = Message.objects.heads_of(blocked) if blocked else {}
+        heads = heads_of(Message.objects.database, blocked) if blocked else {}
         for message in rows:
             if getattr(message, "listed_body", None) is not None:
                 message.body = message.listed_body

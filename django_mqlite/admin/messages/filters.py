@@ -16,7 +16,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ... import timing
 from ...models import Message, Queue, Task
-from ...monitoring.inspection.find import PARTS
+from ...monitoring.inspection.find import PARTS, ids_enqueued
 from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, plain_condition
 from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
 from ...monitoring.statistics.task_stats import defined_tasks
@@ -221,7 +221,7 @@ class EnqueuedSinceFilter(TimeFilter):
     presets = PRESETS
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        first, _end = Message.objects.ids_enqueued(self.time(), None)
+        first, _end = ids_enqueued(Message.objects.database, self.time(), None)
         return queryset.filter(pk__gte=first) if self.value() else queryset
 
 
@@ -230,7 +230,7 @@ class EnqueuedUntilFilter(TimeFilter):
     parameter_name = "until"
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        _first, end = Message.objects.ids_enqueued(None, self.time())
+        _first, end = ids_enqueued(Message.objects.database, None, self.time())
         return queryset.filter(pk__lt=end) if self.value() else queryset
 
 

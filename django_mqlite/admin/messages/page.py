@@ -17,6 +17,7 @@ from django.utils.translation import gettext
 from ...extensions import Extension, workflow_extensions
 from ...message.mail import MAIL
 from ...models import DeadLetter, Message
+from ...monitoring.inspection.find import heads_of
 from ...monitoring.inspection.plain_states import attach_waits
 from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
@@ -207,7 +208,7 @@ class MessagePage(MessageRows):
         """Return whether the user may see the errors of the message and of the one it waits for."""
         if not (content_of(message).is_unmasked and message.blocked):
             return content_of(message).is_unmasked
-        ids = Message.objects.heads_of([message.pk]).values()
+        ids = heads_of(Message.objects.database, [message.pk]).values()
         head = self.get_queryset(request).filter(pk__in=ids).only("queue").first()
         return (
             head is not None

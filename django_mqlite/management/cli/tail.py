@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.types import State
 from django_mqlite.utils.formatting import TASK_TYPES, format_cause
 
@@ -59,12 +60,12 @@ class Arrivals:
         self._messages = messages
         self._queue = queue
         self._last = messages.newest_id()
-        messages.arrivals(self._last, queue=queue)  # raises QueueNotFound now, not while polling
+        arrivals(messages.database, self._last, queue=queue)  # raises QueueNotFound before polling
 
     def take(self) -> Iterator[Message]:
         """Yield the new messages in the order of their ids."""
         while True:
-            page = self._messages.arrivals(self._last, queue=self._queue, limit=PAGE)
+            page = arrivals(self._messages.database, self._last, queue=self._queue, limit=PAGE)
             for message in page:
                 self._last = message.pk
                 yield message

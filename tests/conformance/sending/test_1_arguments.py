@@ -4,6 +4,7 @@ import enum
 import inspect
 import math
 from datetime import timedelta
+from functools import partial
 from random import Random
 
 import pytest
@@ -13,6 +14,7 @@ from django.utils.safestring import SafeString
 from django_mqlite import enqueue
 from django_mqlite.exceptions import MqliteError, QueueNotFound
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
+from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.types import Abandonment, Completion, Lease
 from tests.docs.test_reference import NAMES
 from tests.support.operations import claim_one, dead_letter
@@ -73,7 +75,7 @@ CALLS = {
     "Message.objects.explain": {"id": 1},
     "Message.objects.peek": {"queue": "jobs"},
     "Message.objects.find": {},
-    "Message.objects.arrivals": {"after": 0},
+    "arrivals": {"after": 0},
     "Message.objects.enqueue": {"queue": "jobs", "data": 1},
     "Message.objects.enqueue_many": {"queue": "jobs", "items": []},
     "Message.objects.publish": {"topic": "jobs", "data": 1},
@@ -138,11 +140,13 @@ ANYTHING = {
     ("DeadLetter.objects.purge_queue", "everything"),
     ("Queue.objects.delete_queue", "everything"),
 }
+FUNCTIONS = {"arrivals": arrivals}
+"""The operations that are not public, and take the alias of the database."""
 MODELS = {model.__name__: model for model in (Message, DeadLetter, Queue, Subscription)}
 
 
 def is_of_instance(operation):
-    return ".objects." not in operation
+    return operation.count(".") == 1
 
 
 def owner_of(operation):
@@ -152,6 +156,8 @@ def owner_of(operation):
 
 
 def function_of(operation):
+    if operation in FUNCTIONS:
+        return partial(FUNCTIONS[operation], "default")
     return getattr(owner_of(operation), operation.rpartition(".")[2])
 
 
@@ -239,7 +245,7 @@ REFUSED = {
     "Message.objects.explain": {"id": [None]},
     "Message.objects.peek": {"queue": [5]},
     "Message.objects.find": {"state": [5], "text": [5], "after": ["x"]},
-    "Message.objects.arrivals": {"after": [True]},
+    "arrivals": {"after": [True]},
     "DeadLetter.objects.redrive": {"ids": ["1"]},
     "DeadLetter.objects.purge": {"ids": [[None]]},
     "Queue.objects.named": {"name": [b"jobs"]},

@@ -15,6 +15,7 @@ from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.fields import DocumentField, EpochMillisecondsField
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
+from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.queue.workers import register
 from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backends
 from django_mqlite.task_facts import NotATask
@@ -230,7 +231,7 @@ READERS = {
     "queues": lambda client: [*Queue.objects.all(), *Subscription.objects.all()],
     "peek": lambda client: Message.objects.peek("jobs", limit=1_000),
     "peek of dead letters": lambda client: DeadLetter.objects.peek("jobs", limit=1_000),
-    "arrivals": lambda client: Message.objects.arrivals(0, limit=1_000),
+    "arrivals": lambda client: arrivals("default", 0, limit=1_000),
     "find": lambda client: [Message.objects.find(), Message.objects.find(queue="jobs")],
     "explain": lambda client: [Message.objects.explain(id) for id in ids()],
     "claimable": lambda client: Message.objects.claimable(),

@@ -4,6 +4,7 @@ import pytest
 
 from django_mqlite import enqueue, publish
 from django_mqlite.models import DeadLetter, Message, Subscription
+from django_mqlite.monitoring.inspection.find import arrivals
 from tests.support.operations import dead_letter
 
 pytestmark = pytest.mark.django_db
@@ -33,7 +34,7 @@ def test_id_that_no_message_can_have_is_not_found(queue, id):
 def test_arrivals_after_an_id_that_no_message_can_have_are_all_or_none(queue, after):
     message = Message.objects.enqueue(queue.name, 1)
 
-    ids = [arrival.pk for arrival in Message.objects.arrivals(after)]
+    ids = [arrival.pk for arrival in arrivals("default", after)]
 
     assert ids == ([message.pk] if after <= 0 else [])
 
@@ -45,7 +46,7 @@ def test_arrivals_after_an_id_that_no_message_can_have_are_all_or_none(queue, af
         lambda queue, limit: Message.objects.peek(queue.name, limit=limit),
         lambda queue, limit: DeadLetter.objects.peek(queue.name, limit=limit),
         lambda queue, limit: Message.objects.find(limit=limit),
-        lambda queue, limit: Message.objects.arrivals(0, limit=limit),
+        lambda queue, limit: arrivals("default", 0, limit=limit),
         lambda queue, limit: DeadLetter.objects.redrive_queue(queue.name, limit=limit),
         lambda queue, limit: DeadLetter.objects.purge_queue(queue.name, limit=limit),
     ],
