@@ -6,7 +6,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext
 
 from ..models import Message
-from ..monitoring.inspection.find import RETRYING
+from ..queue.support.states import RETRYING
 from ..types import State
 from ..utils.formatting import is_retrying, listed_state_label, state_label
 from .words import has_task_words

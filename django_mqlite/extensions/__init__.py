@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from django.db.models import Q
+
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from .base import Extension, TickDispatcher
 
@@ -24,6 +26,15 @@ def register_extension(extension: Extension) -> None:
 def optional_apps() -> dict[str, Extension]:
     """Return the extensions that have tables, by the label of their app."""
     return {label: extension for label, extension in extensions.items() if extension.tables}
+
+
+def runs_condition(reason: str, event: str = "") -> Q:
+    """Return the condition for the runs that wait for `event`, or else for this reason.
+
+    An index serves it, unless the reason is "all".
+    """
+    conditions = (extension.runs_condition(reason, event) for extension in extensions.values())
+    return next(filter(None, conditions), Q(pk__in=[]))
 
 
 def retry_advice(using: str, ids: Sequence[int]) -> list[str]:

@@ -7,9 +7,10 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
 
+from ...extensions import runs_condition
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
-from ...monitoring.inspection.runs import ALL_RUNS, runs_condition
+from ...monitoring.inspection.runs import ALL_RUNS
 from ...types import OrderingMode, State
 from ..base import BaseAdmin
 

@@ -15,10 +15,11 @@ from ...handlers.vocabulary import worded_lazy
 from ...message import CELERY
 from ...message.mail import MAIL
 from ...models import Message, Queue
-from ...monitoring.inspection.find import PARTS, LastErrorText, heads_of
-from ...monitoring.inspection.plain_states import NOT_DUE, attach_waits
+from ...monitoring.inspection.find import LastErrorText, heads_of
+from ...monitoring.inspection.plain_states import attach_waits
 from ...monitoring.inspection.shown_calls import load_small_calls
 from ...monitoring.inspection.shown_mail import load_envelopes
+from ...queue.support.states import stored_states
 from ...types import State
 from ...utils.formatting import attempts_of
 from ..formatting import age, joined, linked, shortened
@@ -47,10 +48,11 @@ class MessageColumns(MessagePage):
 
     def state_of_list(self, request: HttpRequest) -> str:
         """Return the state of the rows of the list, or "" if they may have any."""
-        state = self.fixed_state or request.GET.get("state", "")
-        state = PARTS[state].state if state in PARTS else state
-        state = State.SCHEDULED if state == NOT_DUE else state
-        return state if state in set(State) else ""
+        try:
+            state, *others = stored_states(self.fixed_state or request.GET.get("state"))
+        except ValueError:
+            return ""
+        return "" if others else state
 
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         rows: QuerySet[Message] = self.get_queryset(request)

@@ -15,10 +15,10 @@ from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
+from ...extensions import runs_condition
 from ...models import Message, Queue, Task
-from ...monitoring.inspection.find import PARTS, ids_enqueued
-from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, plain_condition
-from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
+from ...monitoring.inspection.find import ids_enqueued
+from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.support.task_names import of_task
 from ...timing import moment
@@ -80,17 +80,15 @@ class StateFilter(TextFilter):
     """Filter by state, or by a part of one. The tabs choose it."""
 
     title = _("state")
-    parameter_name = "state"
+    parameter_name = column = "state"
     input_type = "hidden"
     is_prominent = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        state = self.value() or ""
-        if state in (WAITING, NOT_DUE):
-            return queryset.filter(plain_condition(state))
-        if state in PARTS:
-            return queryset.filter(PARTS[state].condition, state=PARTS[state].state)
-        return queryset.filter(state=state) if state else queryset
+        try:
+            return super().queryset(request, queryset)
+        except ValueError as error:
+            raise IncorrectLookupParameters from error
 
 
 class GroupFilter(TextFilter):

@@ -10,9 +10,9 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter, Message
-from ...monitoring.inspection.find import BLOCKED, RETRYING
-from ...monitoring.inspection.plain_states import NOT_DUE, WAITING, PlainCounts, plain_counts
+from ...monitoring.inspection.plain_states import PlainCounts, plain_counts
 from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
+from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING
 from ...types import QueueStats, State
 from ..base import BaseAdmin
 from ..formatting import LazyText, grouped

@@ -4,19 +4,18 @@ from argparse import ArgumentParser
 
 from django.db.models import Q
 
+from django_mqlite.extensions import runs_condition
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.monitoring.inspection.find import PARTS
 from django_mqlite.monitoring.inspection.plain_states import (
-    LISTED_STATES,
-    WAITING,
     attach_waits,
     page_of,
 )
-from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS, runs_condition
+from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
 from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
 from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
 from django_mqlite.operations.causes import Cause, count_dead_letters
 from django_mqlite.queue.support.base import require_queue
+from django_mqlite.queue.support.states import LISTED_STATES
 from django_mqlite.types import Page, State
 from django_mqlite.utils.formatting import format_cause
 from django_mqlite.utils.validation import optional_error_class
@@ -38,15 +37,10 @@ LIST_COLUMNS = (
 )  # fmt: skip
 
 
-def _listed_state(text: str) -> str:
-    """Return a state, or "retrying", "blocked" or "waiting", which the table shows as states."""
-    return text.lower() if text.lower() in (*PARTS, WAITING) else state(text)
-
-
 def _add_list_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     add("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    add("--state", type=_listed_state, metavar="STATE", help=f"one of {LISTED_STATES}")
+    add("--state", type=state, metavar="STATE", help=f"one of {LISTED_STATES}")
     add("--group", metavar="ID", help="only of this group")
     add("--task", metavar="NAME", help=TASK)
     text = f"only workflow runs: {', '.join(RUN_REASONS)}"

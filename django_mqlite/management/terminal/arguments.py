@@ -14,9 +14,9 @@ from django.db import connections
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.plain_states import LISTED_STATES, WAITING, stored_state
 from django_mqlite.operations.dead_letters import per_second
 from django_mqlite.queue.support import message_ids
+from django_mqlite.queue.support.states import LISTED_STATES, PARTS, state_name
 from django_mqlite.queue.support.task_names import task_path
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
 from django_mqlite.types import UNFINISHED, State
@@ -57,7 +57,7 @@ def queue_names(value: str | Iterable[str]) -> tuple[str, ...]:
         raise ArgumentTypeError(
             f"Invalid list of queues {value!r}: name at least one queue, or leave out the option."
         )
-    return found
+    return State(found)
 
 
 def count(text: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
@@ -120,10 +120,10 @@ def stored_name(text: str) -> str:
     return next((stored for stored, shown in NAMES.items() if shown == text), text)
 
 
-def state(text: str, known: str = LISTED_STATES) -> State:
-    """Return a state by its stored name, or by its name in the output, the admin or Django."""
+def state(text: str, known: str = LISTED_STATES) -> str:
+    """Return a stored state or a part of one, by its name in the output, the admin or Django."""
     try:
-        return State.DEFERRED if text.lower() == WAITING else stored_state(text)
+        return state_name(text)
     except ValueError:
         raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
 
@@ -141,7 +141,9 @@ def unfinished_state(text: str) -> State:
             "selects work that is not due yet."
         )
     known = "ready, running, scheduled, deferred"
-    if (found := state(text, known)) not in UNFINISHED:
+    if (found := state(text, known)) in PARTS:
+        raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.")
+    if found not in UNFINISHED:
         raise ArgumentTypeError(
             f"Invalid state {text!r}: use one of {known}, because work in other states has ended."
         )

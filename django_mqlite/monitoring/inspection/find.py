@@ -1,12 +1,12 @@
 """Browse, find and explain messages. Reads only."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -19,6 +19,7 @@ from ...message.mail import has_address, recipients_of
 from ...models import Message
 from ...queue.support.base import M, checked_connection, from_rows, require_queue
 from ...queue.support.message_ids import sequence_number
+from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING, state_name
 from ...queue.support.task_names import IS_TASK, AnyTask, of_task, searched_tasks, task_path
 from ...store import for_connection
 from ...timing import epoch_ms
@@ -36,15 +37,7 @@ from ..store.find import find_store
 from ..store.find.lists import LAST_CHARACTER, MAIL_SECTION, Criteria, FrequentSubject, PageCursor
 from ..store.queue_counts import queue_counts_store
 from .explain.message import explain
-from .plain_states import (
-    IS_RETRY,
-    LISTED_STATES,
-    WAITING,
-    page_of,
-    plain_condition,
-    stored_state,
-    waiting_parts,
-)
+from .plain_states import page_of, waiting_parts
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -55,22 +48,6 @@ MIN_SEARCH_BATCH = 100
 
 BY_FILTERS = "f"
 """The prefix of a position in the list of a search's filters."""
-
-RETRYING, BLOCKED = "retrying", "blocked"
-
-
-class StatePart(NamedTuple):
-    """Some of the messages of a state."""
-
-    state: State
-    condition: models.Q
-
-
-PARTS: Mapping[str, StatePart] = {
-    RETRYING: StatePart(State.SCHEDULED, IS_RETRY),
-    BLOCKED: StatePart(State.ACTIVE, models.Q(blocked=True)),
-}
-"""Scheduled messages that wait for a retry, and active ones behind another of their group."""
 
 NO_INDEX = Q(pk__lt=F("pk"))
 """A condition that is never true. No index can serve another one that is joined to it by OR."""
@@ -83,16 +60,6 @@ def _optional_state(state: Any) -> str | None:
     if state is not None and not (isinstance(state, str) and state in set(State)):
         raise ValueError(f"state must be one of {', '.join(State)}, not {safe_repr(state)}")
     return state
-
-
-def _searched_state(state: Any) -> str | None:
-    """Return None, a stored state, WAITING or a key of PARTS; raise ValueError for other values."""
-    if state is None:
-        return None
-    if isinstance(state, str):
-        with suppress(ValueError):
-            return state.lower() if state.lower() in (*PARTS, WAITING) else stored_state(state)
-    raise ValueError(f"state must be one of {LISTED_STATES}, not {safe_repr(state)}")
 
 
 def without_index(matching: models.QuerySet[M]) -> models.QuerySet[M]:
@@ -175,7 +142,8 @@ def find(  # noqa: PLR0913 - criteria, and a page
 ) -> Page:
     """Return a page of a search. `messages` are all those of the manager."""
     limit = checked_integer(limit, "limit")
-    if (state := _searched_state(state)) in PARTS and (group is not None or text):
+    state = None if state is None else state_name(state)
+    if state in (RETRYING, BLOCKED) and (group is not None or text):
         raise ValueError(f"state {state!r} cannot be combined with a group or a text")
     queue = optional_text(queue, "queue")
     group = optional_text(group, "group")
@@ -187,12 +155,12 @@ def find(  # noqa: PLR0913 - criteria, and a page
     if queue is not None:
         require_queue(connection, queue)
     first, end = ids_enqueued(messages.db, since, until)
-    if state == WAITING:
+    if state in (WAITING, NOT_DUE):
         rows = messages if among is None else among
-        if not (group or task or text or containing or since or until):  # indexes serve it
+        if state == WAITING and not (group or task or text or containing or since or until):
             parts = waiting_parts(rows if queue is None else rows.filter(queue=queue))
-            return page_of(parts, limit=limit, after=after)
-        state, among = None, rows.filter(plain_condition(WAITING))
+            return page_of(parts, limit=limit, after=after)  # indexes serve it
+        state, among = None if state == WAITING else State.SCHEDULED, rows.filter(state=state)
     path, named = task_path(connection, task), searched_tasks(connection, text)
     if path and text:
         among = (messages if among is None else among).filter(of_task(path))

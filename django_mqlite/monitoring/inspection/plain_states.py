@@ -5,31 +5,15 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from django.db.models import Q, QuerySet
+from django.db.models import QuerySet
 
-from ...extensions import extensions
-from ...message import CELERY_RETRY, TASK
+from ...extensions import extensions, runs_condition
+from ...message import TASK
 from ...types import Page, QueueStats, State
 from ...utils.validation import MAX_INTEGER
-from .runs import runs_condition
 
 if TYPE_CHECKING:
     from ...models import Message
-
-WAITING, NOT_DUE = "waiting", "not_due"
-"""The values of the filters for the messages that are shown as waiting, and as scheduled."""
-
-STATE_NAMES = {
-    "ready": State.ACTIVE,
-    "running": State.LOCKED,
-    "successful": State.COMPLETED,
-    "failed": State.DEAD_LETTERED,
-    "dead": State.DEAD_LETTERED,
-}
-LISTED_STATES = "ready, running, retrying, scheduled, waiting, blocked, completed, failed"
-
-IS_RETRY = Q(delivery_count__gt=0) | Q(reply_to=CELERY_RETRY)
-"""The scheduled messages that are shown as retrying. Celery's retry() sends a new message."""
 
 MAX_WAITS = 5_000
 """The most runs that are read to count the waiting messages."""
@@ -67,20 +51,8 @@ def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCou
     }
 
 
-def stored_state(name: str) -> State:
-    """Return a state by its stored name, or its name in the admin or Django. Raises ValueError."""
-    return STATE_NAMES.get(name.lower()) or State(name.lower().replace("-", "_"))
-
-
-def plain_condition(state: str) -> Q:
-    """Return the condition for WAITING or NOT_DUE."""
-    if state == WAITING:
-        return Q(state=State.DEFERRED) | runs_condition("event")
-    return Q(state=State.SCHEDULED) & ~IS_RETRY & ~runs_condition("event")
-
-
 def waiting_parts(messages: QuerySet[Any]) -> list[QuerySet[Any]]:
-    """Split the WAITING messages into two query sets, because no one index has them all."""
+    """Split the waiting messages into two query sets, because no one index has them all."""
     return [
         messages.filter(runs_condition("event")).exclude(state=State.DEFERRED).order_by("-pk"),
         messages.filter(state=State.DEFERRED).order_by("queue", "pk"),

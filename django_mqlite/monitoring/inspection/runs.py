@@ -1,6 +1,5 @@
 """Select workflow runs by what they wait for."""
 
-from django.db.models import Q
 from django.utils.translation import gettext_lazy as _
 
 from ...extensions import extensions
@@ -20,12 +19,3 @@ RUN_REASONS = {
 def has_runs() -> bool:
     """Return whether the workflows app is installed."""
     return any(extension.runs_condition(ALL_RUNS) for extension in extensions.values())
-
-
-def runs_condition(reason: str, event: str = "") -> Q:
-    """Return the condition for the runs that wait for `event`, or else for one of RUN_REASONS.
-
-    An index serves it, unless the reason is ALL_RUNS.
-    """
-    conditions = (extension.runs_condition(reason, event) for extension in extensions.values())
-    return next(filter(None, conditions), Q(pk__in=[]))
