@@ -14,7 +14,8 @@ from threading import Lock, Thread
 
 from django.db import Error, connections
 
-from ..models import Message
+from ..queue import lookup
+from ..queue.delivery.claim import claimable
 from ..transactions import close_broken_connection, service_connection
 from ..transactions.notifier.wakeup import Wakeup
 from ..worker.database_errors import FIRST_RETRY_DELAY
@@ -138,7 +139,6 @@ class Polls:
 
     def _watch(self, wakeup: Wakeup) -> None:
         version, recheck_at = -1, 0.0
-        messages = Message.objects.db_manager(self._using)
         while not self.closed:
             with self._lock:
                 self._is_idle = not self._waiters
@@ -147,14 +147,14 @@ class Polls:
             if not self._waiters:
                 continue
             try:
-                current = messages.data_version()
+                current = lookup.data_version(self._using)
                 if current == version and time.monotonic() < recheck_at:
                     continue
-                claimable = messages.claimable()
+                queues = claimable(self._using)
             except Error:
                 close_broken_connection(self._using)
                 time.sleep(FIRST_RETRY_DELAY)  # the requests that write report the error
                 continue
             version, recheck_at = current, time.monotonic() + RECHECK_INTERVAL
-            for queue in claimable & self._waiters.keys():
+            for queue in queues & self._waiters.keys():
                 self.wake(queue)

@@ -21,6 +21,7 @@ from ..transactions.notifier import announce_waiting
 from ..transactions.notifier.wakeup import Wakeup
 from ..types import UNFINISHED
 from ..utils.platforms import system
+from .lookup import message_of_task
 from .support.base import get_model
 
 if TYPE_CHECKING:
@@ -200,7 +201,7 @@ class Watcher:
             is_overdue = waiter.deadline <= now
             if states.get(waiter.message or 0) in UNFINISHED and not is_overdue:
                 continue
-            message = messages.of_task(waiter.task_id, waiter.queue)
+            message = message_of_task(self._using, waiter.task_id, waiter.queue)
             if message is None or message.state not in UNFINISHED or is_overdue:
                 waiter.end(message)
             else:

@@ -16,6 +16,7 @@ from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
+from ..queue.lookup import message_of_task
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
 from ..utils.first_use import LazyModule
@@ -158,7 +159,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         if (message := self._message()) is None:
             return False
         is_discarded = _model().objects.discard(message.pk)
-        if message := _model().objects.of_task(self.id, self.task.queue_name):
+        if message := message_of_task(_model().objects.database, self.id, self.task.queue_name):
             self._copy(_result_of(message))
         return is_discarded
 
@@ -182,7 +183,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
             yield
 
     def _message(self) -> "Message | None":
-        message = _model().objects.of_task(self.id, self.task.queue_name)
+        message = message_of_task(_model().objects.database, self.id, self.task.queue_name)
         return message if message and self._is_same_call(_result_of(message)) else None
 
     def _is_same_call(self, current: "MqliteTaskResult") -> bool:
@@ -279,7 +280,9 @@ def _of_own_queue(task: AnyTask, result: Any) -> MqliteTaskResult:
     is_elsewhere = (
         isinstance(result, MqliteTaskResult) and result.task.queue_name != task.queue_name
     )
-    if is_elsewhere and (message := _model().objects.of_task(result.id, task.queue_name)):
+    if is_elsewhere and (
+        message := message_of_task(_model().objects.database, result.id, task.queue_name)
+    ):
         return _result_of(message)
     return cast(MqliteTaskResult, result)
 

@@ -14,6 +14,7 @@ from django.utils.asyncio import async_unsafe
 from .. import timing
 from ..exceptions import TransactionRefused
 from ..models import Message
+from ..queue.delivery.claim import claimable_limits
 from ..queue.waiting import await_task, wait_for_task
 from ..queue.workers import LIVE_WITHIN_MS, registered_workers
 from ..timing import Duration, epoch_ms, milliseconds
@@ -150,7 +151,7 @@ def _due_in(message: Message, *, since: int) -> float | None:
         due = epoch_ms(message.visible_at)
     else:
         messages = Message.objects.db_manager(message._state.db)
-        limit = messages.claimable_limits().get(message.queue)
+        limit = claimable_limits(messages.database).get(message.queue)
         due = limit.opens_at if limit and limit.free_leases > 0 else 0
         of_key = messages.filter(AWAITS_TOKEN, queue=message.queue, limit_key=message.limit_key)
         due = max([due, *map(epoch_ms, of_key.values_list("visible_at", flat=True))])

@@ -17,6 +17,7 @@ from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
+from ..queue.delivery.claim import claimable_limits
 from ..queue.upkeep.copies import refuse_copy
 from ..recurrence import Schedule
 from ..schedules.dispatcher import Dispatcher
@@ -206,7 +207,7 @@ def _next_queue(
     while True:
         if any(run_round(urgent_sweeps(), using).values()):
             continue  # more messages may be due
-        limits = Message.objects.db_manager(using).claimable_limits()
+        limits = claimable_limits(using)
         waiting = {queue: limits[queue] for queue in queues if queue in limits}
         for queue, limit in waiting.items():
             if limit.opens_at <= clock.ms:

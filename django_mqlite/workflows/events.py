@@ -7,6 +7,7 @@ from uuid import UUID
 from asgiref.sync import sync_to_async
 
 from ..models import Message
+from ..queue.lookup import message_of_task
 from ..queue.support.decorator import operation
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
@@ -104,4 +105,4 @@ def _message_of(run: Any) -> Message | None:
     if not isinstance(run_id, str | UUID):
         raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
     queue = getattr(getattr(run, "task", None), "queue_name", None)
-    return Message.objects.of_task(str(run_id), queue)
+    return message_of_task(Message.objects.database, str(run_id), queue)

@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite.models import AccessKey, Message, Schedule, Subscription
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Completion, State
 
 from .site import ALIAS, QUEUE
@@ -48,7 +49,9 @@ def addresses(site, shop) -> Iterator[list[str]]:  # noqa: F811
         site.enqueue(group_id=f"customer-00000004711-{number}", **long)
     site.claim().reject("TaxServiceUnavailable", ERROR)
     site.claim().abandon(delay=600, error=ConnectionResetError(ERROR))
-    messages.settle(site.claim(), Completion(result=f'"{ERROR}"', retain_ms=10**7))
+    settle_message(
+        messages.database, site.claim(), Completion(result=f'"{ERROR}"', retain_ms=10**7)
+    )
     for name in SCHEDULES:
         options = {"cron": "30 7 * * 1-5", "timezone": "America/Argentina/Buenos_Aires"}
         schedules.create_schedule(name, queue="reports", data={"url": ERROR}, **options)

@@ -6,8 +6,9 @@ import pytest
 
 from django_mqlite import timing
 from django_mqlite.message import TASK
-from django_mqlite.models import Message, Task
+from django_mqlite.models import Task
 from django_mqlite.monitoring.statistics.task_counter import TaskCounter
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Completion
 from tests.support.task_runs import PLANTED, SIX_TASKS, json_call, write
 
@@ -53,7 +54,7 @@ def settled(site, n):
     if n % 10 in (1, 4, 8):
         message.abandon(delay=3_600, error=TimeoutError("the image service did not answer"))
     else:
-        Message.objects.db_manager(ALIAS).settle(message, Completion(retain_ms=3_600_000))
+        settle_message(ALIAS, message, Completion(retain_ms=3_600_000))
     return message.pk
 
 

@@ -15,6 +15,7 @@ from django_mqlite.celery.models import Record
 from django_mqlite.celery.results.sweep import RETRY_MS, sweep
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue.delivery import under_lease
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import claim_as_worker, outage
@@ -47,7 +48,7 @@ def run_as_worker(message=None):
     message = message or claim_as_worker("celery")[0]
     result = Executor(handlers={}, using="default").run(message)
     if not result.settled:
-        Message.objects.settle(message, result.outcome, error=result.error)
+        settle_message("default", message, result.outcome, error=result.error)
 
 
 def fail_commits(monkeypatch, times, *, after=False, error=None):

@@ -11,12 +11,12 @@ from django_mqlite.celery import backend, envelope
 from django_mqlite.celery.models import Record
 from django_mqlite.celery.sending import writes
 from django_mqlite.exceptions import MigrationRequired
-from django_mqlite.managers import MessageManager
 from django_mqlite.migrations import _0005_postgresql
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue import waiting
 from django_mqlite.testing import drain
 from django_mqlite.transactions.notifier import BY_VENDOR
+from django_mqlite.worker.claiming import pending_settles
 from django_mqlite.worker.claiming.pending_settles import POSTPONE_FOR
 from django_mqlite.worker.claiming.startup import check_writable
 from tests.support.engines import Running, execute
@@ -198,7 +198,7 @@ def test_batch_that_gets_no_answer_hands_over_once(
 ):
     first = note.si("a") if canvas == "chain" else group(note.si("a"), note.si("a"))
     (first | note.si("b")).delay()
-    worker, call = make_worker("celery"), MessageManager.settle_and_claim
+    worker, call = make_worker("celery"), pending_settles.settle_and_claim
 
     def lose(*args, **options):
         if lost == "reply":
@@ -206,7 +206,7 @@ def test_batch_that_gets_no_answer_hands_over_once(
         raise outage()
 
     with monkeypatch.context() as patch:
-        patch.setattr(MessageManager, "settle_and_claim", lose)
+        patch.setattr(pending_settles, "settle_and_claim", lose)
         worker.step()
     worker.poll()
     finish(worker)

@@ -2,6 +2,7 @@
 
 import sys
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -9,6 +10,7 @@ from django.db import OperationalError, connection, connections, transaction
 
 from django_mqlite import QueueNotFound, TopicNotFound, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.timing import moment, use_clock
 from django_mqlite.transactions import write_transaction
 from tests.support.operations import (
@@ -29,7 +31,7 @@ OPERATIONS = {
     "claim one": lambda: Message.objects.claim("jobs"),
     "claim a batch": lambda: Message.objects.claim("jobs", limit=100),
     "claim nothing": lambda: Message.objects.claim("empty"),
-    "claimable": Message.objects.claimable,
+    "claimable": partial(claimable, "default"),
     "complete": lambda: enqueue_and_claim("jobs").complete(),
     "complete many": lambda: Message.objects.complete_many(Message.objects.claim("jobs", limit=9)),
     "abandon": lambda: enqueue_and_claim("jobs").abandon(error=ValueError("x")),

@@ -17,6 +17,7 @@ from django.db import connections
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import check_server
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import LISTENERS
 from django_mqlite.transactions import service_connection
@@ -328,7 +329,9 @@ def test_functions_leave_nothing_in_the_sessions_of_a_pooler(database, pooler):
         for _ in range(8):
             settlements = [Settlement(message, Completion()) for message in claimed]
             message = messages.enqueue("jobs", None, group_id="a")
-            held, claimed = messages.settle_and_claim(settlements, ["jobs"], limit=2, worker="w")
+            held, claimed = settle_and_claim(
+                messages.database, settlements, ["jobs"], limit=2, worker="w"
+            )
             assert (all(held), claimed) == (True, [message])
 
     here = "(SELECT oid FROM pg_database WHERE datname = current_database())"

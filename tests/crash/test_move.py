@@ -13,6 +13,8 @@ from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription
 from django_mqlite.operations.move import Move
 from django_mqlite.operations.store import move as store
+from django_mqlite.queue.delivery.settle import settle_message
+from django_mqlite.queue.lookup import newest_id
 from django_mqlite.types import Completion
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support import engines
@@ -72,7 +74,7 @@ def interrupt_after(rows):
 
 def test_every_row_arrives_and_the_source_is_unchanged():
     completed = claimed()
-    old.settle(completed, Completion(result='{"z": 1.10, "a": 1e400}'))
+    settle_message(old.database, completed, Completion(result='{"z": 1.10, "a": 1e400}'))
     claimed().reject("Broken", "a\nb", error=KeyError("template\0"))
     claimed().abandon(delay=600, error="later")
     claimed(unique_key="one").defer()
@@ -105,7 +107,7 @@ def test_moved_table_still_follows_replicated_ids(database):
             "INSERT INTO mqlite_messages (id, queue, enqueued_at, body) VALUES (70, 'jobs', 1, '')"
         )
 
-    assert new.newest_id() == 70
+    assert newest_id(new.database) == 70
 
 
 def test_group_keeps_a_head_that_is_not_its_first_message():

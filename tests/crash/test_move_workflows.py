@@ -7,6 +7,7 @@ from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
 from django_mqlite.operations.move import Move
 from django_mqlite.operations.store import move as store
+from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, batch, cancel, send
 from django_mqlite.workflows.models import Step
@@ -64,7 +65,7 @@ def steps_in(alias):
 
 def outcome(result):
     result.refresh()
-    message = Message.objects.of_task(result.id)
+    message = message_of_task(Message.objects.database, result.id)
     return message.dead_letter_reason or result.return_value
 
 

@@ -24,9 +24,7 @@ NEEDS_TASKS = {"task"}
 WITHOUT_PROMISE = {
     "Message": "claimed_at claimed_token delivery run_wait save",
     "Queue": "save",
-    "MessageManager": """claimable claimable_limits connection data_version database
-        get_queryset newest_id of_leases of_task renew_leases
-        settle settle_and_claim settle_each unfinished_ids_of_class""",
+    "MessageManager": "connection database get_queryset unfinished_ids_of_class",
     "DeadLetterManager": "connection database get_queryset matching",
     "QueueManager": """check_deletable connection database declare get_queryset oldest_enqueued_at
         set_paused""",

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import claimable
 from tests.model.machine import rate_option
 from tests.model.sending import Sending
 from tests.model.strategies import (
@@ -51,7 +52,7 @@ class Claiming(Sending):
             lambda tokens: self.model.claim(queue, limit, lock, attempt, tokens),
         )
         if claimed == [] and attempt is None:
-            assert queue not in Message.objects.claimable(), "a worker would claim without a pause"
+            assert queue not in claimable("default"), "a worker would claim without a pause"
         self.end_all()
 
     @rule(priorities=st.lists(st.integers(-1, 2), min_size=2, max_size=4), leased=st.booleans())

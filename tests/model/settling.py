@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Abandonment, Completion, Deferral, Rejection
 from tests.model.claiming import Claiming
@@ -176,8 +177,8 @@ class Settling(Claiming):
         found: list[bool] = []
 
         def real() -> list[Message]:
-            held, claimed = Message.objects.settle_and_claim(
-                settlements, [queue], limit=limit, worker="worker"
+            held, claimed = settle_and_claim(
+                "default", settlements, [queue], limit=limit, worker="worker"
             )
             found.extend(held)
             return claimed

@@ -12,6 +12,8 @@ from django.db import connection, transaction
 from django_mqlite import LockLost, MqliteError
 from django_mqlite.models import Message
 from django_mqlite.operations.store.move import CONTINUE_IDS
+from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.testing import FakeClock
 from django_mqlite.timing import epoch_ms
 from django_mqlite.types import Abandonment
@@ -178,7 +180,7 @@ class World:
                 message.abandon(delay=seconds(arguments[0]), error="as drawn")
             elif operation == "snooze":
                 outcome = Abandonment(delay_ms=arguments[0], counts=False)
-                if not Message.objects.settle(message, outcome):
+                if not settle_message("default", message, outcome):
                     raise LockLost(message.queue, message.pk, "abandon")
             else:
                 getattr(message, operation)(*arguments)
@@ -262,7 +264,7 @@ class World:
         queues = [queue for queue in self.model.queues if self.model.room(queue)]
         at_least = {queue for queue in queues if self.model.owed(queue)}
         at_most = {queue for queue in queues if self.model.claimable(queue)}
-        assert at_least <= Message.objects.claimable() <= at_most
+        assert at_least <= claimable("default") <= at_most
 
     def compare_claimable(self) -> None:
         """Compare the claimable messages and their order: claim all of them, and roll back."""

@@ -4,6 +4,7 @@ BEGIN and COMMIT are counted; statements of triggers are not.
 """
 
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +13,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
@@ -34,7 +36,7 @@ def counted(expected):
 def _known(queue):
     """Read the schema version, once for the process, and store messages to claim."""
     Message.objects.enqueue_many("jobs", BODIES * 3)
-    assert Message.objects.claimable() == {"jobs"}
+    assert claimable("default") == {"jobs"}
 
 
 @pytest.mark.sample
@@ -47,7 +49,7 @@ def _known(queue):
         (lambda: Message.objects.enqueue_many("jobs", BODIES), 4),
         (lambda: Message.objects.claim("jobs"), 3),
         (lambda: Message.objects.claim("jobs", limit=64), 3),
-        (Message.objects.claimable, 1),
+        (partial(claimable, "default"), 1),
     ],
     ids=["enqueue", "enqueue_many", "claim", "claim 64", "claimable"],
 )
@@ -83,7 +85,7 @@ def test_only_limits_cost_an_idle_worker_a_second_read(options, expected):
     Queue.objects.configure("jobs", **options)
 
     with counted(expected):
-        assert Message.objects.claimable() == {"jobs"}
+        assert claimable("default") == {"jobs"}
 
 
 @pytest.mark.rule("17.7")
@@ -175,9 +177,7 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
     settlements = [Settlement(message=message, outcome=Completion()) for message in claimed]
 
     with counted(5):
-        held, messages = Message.objects.settle_and_claim(
-            settlements, ["jobs"], limit=limit, worker="w"
-        )
+        held, messages = settle_and_claim("default", settlements, ["jobs"], limit=limit, worker="w")
 
     assert (held, len(messages)) == ([True] * limit, limit)
 

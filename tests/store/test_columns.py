@@ -4,6 +4,7 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.types import Abandonment
 from tests.support.operations import activate, claim_one, reap, row_of
@@ -76,7 +77,7 @@ CASES = {
     ),
     "retry uncounted": (
         claimed,
-        lambda m: Message.objects.settle(m, Abandonment(delay_ms=1, counts=False)),
+        lambda m: settle_message("default", m, Abandonment(delay_ms=1, counts=False)),
         LEASE | {"visible_at", "delivery_count", "uncounted_retries", "errors"},
     ),
     "set progress": (claimed, lambda m: m.set_progress(0.5), {"progress"}),

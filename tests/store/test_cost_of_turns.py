@@ -1,12 +1,14 @@
 """A queue with keys does the same work however many messages wait and however many keys it has."""
 
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.reads import reads
@@ -53,7 +55,7 @@ def work_behind(queue: str, keys: list[str]) -> dict[str, int]:
     held: list[Message] = []
     operations = {
         "claim": lambda: held.extend(messages.claim(queue, limit=2)),
-        "idle check": messages.claimable,
+        "idle check": partial(claimable, "default"),
         "claim at the limit": lambda: messages.claim(queue),
         "completion": lambda: messages.complete_many(held[:1]),
         "claim of the successor": lambda: messages.claim(queue),

@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Abandonment, Completion, Deferral, Rejection
 from tests.support.operations import claim_one, enqueue_and_claim, reap
 
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.django_db
 
 
 def settle_as(outcome, error=None):
-    return lambda message: Message.objects.settle(message, outcome, error=error)
+    return lambda message: settle_message("default", message, outcome, error=error)
 
 
 OPERATIONS = {

@@ -24,6 +24,7 @@ from django_mqlite.message import TASK
 from django_mqlite.models import AccessKey, Message, Queue, Subscription
 from django_mqlite.monitoring.health import lasting_problems
 from django_mqlite.operations.causes import Cause, Group
+from django_mqlite.queue.lookup import newest_id
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep.reaper import Reaper
@@ -77,22 +78,22 @@ class OldSite:
 
     def grow_to(self, results: int) -> None:
         """Add results that are a day old, with steps and results of Celery."""
-        now, newest = timing.now_ms(), Message.objects.newest_id()
+        now, newest = timing.now_ms(), newest_id("default")
         values = {"first": self.results, "end": results, "at": now - DAY, "until": now + 6 * DAY}
         call = {"path": PATH, "type": TASK, "body": b'{"args":[123456],"kwargs":{}}'}
         with connection.cursor() as cursor:
             for sql in (RESULTS, STEPS, CELERY_RESULTS):
                 cursor.execute(sql, {**values, **call, "newest": newest})
-        self.results, self.result = results, Message.objects.newest_id()
+        self.results, self.result = results, newest_id("default")
 
     def add_work(self) -> None:
         """Add three failed and three ready tasks."""
         for order in range(3):
             charge.enqueue(order)
-            self.failed = Message.objects.newest_id()
+            self.failed = newest_id("default")
             Message.objects.discard(self.failed)
             charge.enqueue(order)
-        self.ready = Message.objects.newest_id()
+        self.ready = newest_id("default")
         # A retry of all matches skips the discarded ones.
         overwrite(Message.objects.filter(pk=self.failed), dead_letter_reason="Broken")
 

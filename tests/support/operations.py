@@ -9,6 +9,7 @@ from django.db import OperationalError, connection, models
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.queue.workers import register
 from django_mqlite.store import for_connection
@@ -26,13 +27,13 @@ def claim_one(queue: Queue | str, **options: Any) -> Message:
 
 def claim_as_worker(queue: Queue | str, limit: int = 1) -> list[Message]:
     options = {"limit": limit, "worker": "w1", "secret": new_secret()}
-    return Message.objects.settle_and_claim([], [str(queue)], **options)[1]
+    return settle_and_claim("default", [], [str(queue)], **options)[1]
 
 
 def give_back(*messages: Message, outcome: NotStarted | None = None) -> list[bool | None]:
     """Return claimed messages that have not started, as a worker does."""
     settlements = [Settlement(message, outcome or NotStarted()) for message in messages]
-    return list(Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")[0])
+    return list(settle_and_claim("default", settlements, [], limit=0, worker="w1")[0])
 
 
 def outage() -> OperationalError:

@@ -8,6 +8,7 @@ from django_mqlite import timing
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.monitoring.statistics.task_counter import TaskCounter
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.transactions import write_transaction
 from django_mqlite.types import Completion
 from django_mqlite.worker.options import WorkerOptions
@@ -38,7 +39,7 @@ def deliver(
     (message,) = Message.objects.claim(queue)
     clock.advance(ms / 1000)
     if error is None:
-        Message.objects.settle(message, Completion(retain_ms=86_400_000))
+        settle_message("default", message, Completion(retain_ms=86_400_000))
     else:
         message.abandon(delay=86_400, error=error)
     entry.observer.delivery_ended(message)

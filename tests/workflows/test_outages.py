@@ -6,8 +6,8 @@ from itertools import count
 import pytest
 from django.db import connection
 
-from django_mqlite.models import Message
 from django_mqlite.queue.delivery import under_lease
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.workflows import Cancelled, batch, cancel, send
 from django_mqlite.workflows.sweep import sweep
@@ -32,7 +32,7 @@ def work():
     while messages := claim_as_worker("default"):
         result = Executor(handlers={}, using="default").run(messages[0])
         assert result.error is None
-        assert result.settled or Message.objects.settle(result.message, result.outcome)
+        assert result.settled or settle_message("default", result.message, result.outcome)
         sweep("default", limit=100)
 
 

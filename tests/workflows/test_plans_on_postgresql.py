@@ -8,6 +8,7 @@ from django.db import connection, transaction
 
 from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline.worker import claim
@@ -91,7 +92,7 @@ def use_statements():
     assert not send(runs[0], "event")
     assert send(runs[0], "event", append=True)
     waiting[1].discard()
-    assert steps_of(connection).progress(Message.objects.of_task(waiting[0].id).pk).failed == 3
+    assert steps_of(connection).progress(message_of_task("default", waiting[0].id).pk).failed == 3
     drain()
     assert DeadLetter.objects.redrive([runs[0].id]) == 1
     drain()

@@ -10,7 +10,8 @@ from django.db import connection, transaction
 from django_mqlite import LockLost
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.operations.store.dead_letters.postgresql import PostgreSQLDeadLetters
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.store.base.postgresql_locks import (
     LOCK_MESSAGES_TO_DELETE,
     LOCK_MESSAGES_TO_UPDATE,
@@ -112,9 +113,9 @@ def test_settles_with_children_of_two_runs_do_not_wait_for_each_other():
     deliver_next(2)
     a1, a2, b1, b2 = Message.objects.claim("default", limit=4)
 
-    other = left_open(*(partial(Message.objects.settle, child, KEPT) for child in (a1, b1)))
+    other = left_open(*(partial(settle_message, "default", child, KEPT) for child in (a1, b1)))
     with transaction.atomic():
-        assert all(Message.objects.settle(child, KEPT) for child in (b2, a2))
+        assert all(settle_message("default", child, KEPT) for child in (b2, a2))
     sweep_once()
     assert [stored(run).state for run in runs] == ["deferred"] * 2
     other.commit()
@@ -237,7 +238,7 @@ REQUESTS = {"send": lambda run: send(run, "event"), "cancel": cancel}
 
 
 def complete_and_delete(message):
-    assert Message.objects.settle(message, Completion(retain_ms=0))
+    assert settle_message("default", message, Completion(retain_ms=0))
 
 
 def discard_and_purge(message):
@@ -248,7 +249,7 @@ def discard_and_purge(message):
 @pytest.mark.parametrize("request_", REQUESTS)
 @pytest.mark.parametrize(
     "end",
-    [discard_and_purge, lambda message: Message.objects.settle(message, KEPT)],
+    [discard_and_purge, lambda message: settle_message("default", message, KEPT)],
     ids=["purge", "completion"],
 )
 def test_request_to_a_run_that_is_ending_is_refused(request_, end):
@@ -703,7 +704,7 @@ def test_no_run_is_stuck_if_six_connections_complete_children_in_batches(count):
             claimed = Message.objects.claim("default", limit=chance.randint(1, 8))
             chance.shuffle(claimed)
             children = [Settlement(message, KEPT) for message in claimed if message.reply_to]
-            assert all(Message.objects.settle_and_claim(children, [], limit=0, worker="w")[0])
+            assert all(settle_and_claim("default", children, [], limit=0, worker="w")[0])
             for parent in (message for message in claimed if not message.reply_to):
                 assert deliver(parent, {}, "default") is None
             if not sweep_once() and not claimed:

@@ -7,6 +7,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep.retention import prune_completed
 from django_mqlite.testing import drain
 from django_mqlite.types import Completion
@@ -83,7 +84,7 @@ def test_members_that_end_together_make_the_callback_due_once():
     members = [claim() for _ in range(5)]
     with transaction.atomic():
         for member in members:
-            Message.objects.settle(member, Completion(result="null", retain_ms=1))
+            settle_message("default", member, Completion(result="null", retain_ms=1))
 
     for _ in range(5):  # each member's worker sweeps, also after the callback has started
         sweep("default", limit=1)

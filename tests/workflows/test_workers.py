@@ -5,6 +5,7 @@ from django.core.management import call_command
 from django.test import override_settings
 
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.workflows import Call, batch, cancel, resume, send
 from tests.support import workers
 from tests.support.waiting import HOUR, PATIENCE, wait_until
@@ -49,7 +50,9 @@ def without_polls(set_constants):
 
 
 def wait_state(result, state):
-    wait_until(lambda: Message.objects.of_task(result.id).state == state, f"the run to be {state}")
+    wait_until(
+        lambda: message_of_task(workers.ALIAS, result.id).state == state, f"the run to be {state}"
+    )
 
 
 def effects(database):
@@ -257,7 +260,7 @@ def test_freed_slot_wakes_a_worker_for_a_run_and_its_children(database, without_
     run = with_key.using(limit_key="{key}").enqueue("tenant")
     worker = database.start("--threads=4").wait_ready()
     assert double.enqueue(1).wait(PATIENCE).return_value == 2
-    assert Message.objects.of_task(run.id).delivery_count == 0
+    assert message_of_task(workers.ALIAS, run.id).delivery_count == 0
 
     held.complete()
 
@@ -277,7 +280,7 @@ def test_freed_slot_wakes_a_worker_for_a_run_and_its_children(database, without_
 def test_resumed_run_waits_for_the_step_of_its_discarded_delivery(database, long_grace, options):
     database.queue("default", lock_duration=HOUR)
     run = one_slow_step.enqueue(str(database.beside))
-    id, steps = Message.objects.of_task(run.id).pk, database.beside / "steps"
+    id, steps = message_of_task(workers.ALIAS, run.id).pk, database.beside / "steps"
     database.start(*options)
     database.wait_started()
 
@@ -308,4 +311,7 @@ def test_shutdown_does_not_repeat_a_step_that_has_one_attempt(database, flow, st
     database.go_on()
 
     assert database.start("--burst").exit_code() == 0
-    assert (effects(database), Message.objects.of_task(result.id).state) == (["begin"], state)
+    assert (effects(database), message_of_task(workers.ALIAS, result.id).state) == (
+        ["begin"],
+        state,
+    )

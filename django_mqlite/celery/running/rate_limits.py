@@ -6,8 +6,7 @@ from functools import partial
 from celery.utils.time import rate
 
 from ...exceptions import Reject
-from ...models import Message
-from ...queue.delivery.settle import NotStarted, Settlement, restoring_states
+from ...queue.delivery.settle import NotStarted, Settlement, restoring_states, settle_message
 from ...queue.delivery.under_lease import holds_lease, retrying
 from ...queue.support.decorator import operation
 from ...transactions import write_transaction
@@ -59,6 +58,6 @@ def _postpone(using: str, run: TaskRun, interval: int) -> bool:
         records.forget_postponements(message.pk)
         reason = f"the task's rate_limit is {run.task.rate_limit}"
         run.outcome = NotStarted(delay_ms=math.ceil((retry_at - now) / 1000), reason=reason)
-        Message.objects.db_manager(using).settle(message, run.outcome)
+        settle_message(using, message, run.outcome)
     message.delivery.mark_settled(suspended=True)
     return True

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from ...exceptions import LockLost
+from ...queue.delivery.leases import renew_leases
 from ...types import Lease
 from ..errors import invalid_argument
 from ..wire import Integer, OkResponse, Request, Response
@@ -71,7 +72,7 @@ def renew_batch(request: LeaseBatchRequest, context: Context) -> LeaseBatchRespo
             f"RenewBatch renews at most {MAX_RENEWED} leases, not {len(request.messages)}."
         )
     leases = [lease_of(request.queue, item) for item in request.messages]
-    until = context.messages.renew_leases(leases)
+    until = renew_leases(context.using, leases)
     return LeaseBatchResponse(
         results=[
             LeaseResult(seq_number=lease.id, ok=lease in until, locked_until_ms=until.get(lease, 0))
@@ -106,7 +107,7 @@ def _renew(
 ) -> int:
     """Return the new deadline of the lease; raise QueueNotFound or LockLost."""
     lease = lease_of(request.queue, request)
-    until = context.messages.renew_leases([lease], lock_duration)
+    until = renew_leases(context.using, [lease], lock_duration)
     if lease not in until:
         context.queues.named(queue_of(request))
         raise LockLost(request.queue, request.seq_number, "renew")

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from ...exceptions import LeaseOperation, LockLost
+from ...queue.delivery.settle import settle_each
 from ...types import Abandonment, Completion, Deferral, Outcome, Rejection
 from ..errors import invalid_argument
 from ..limits import MAX_FAILED
@@ -53,7 +54,7 @@ def _settle(
     request: SettleRequest, context: Context, operation: LeaseOperation, outcome: Outcome
 ) -> OkResponse:
     lease = lease_of(request.queue, request)
-    if not context.messages.settle_each([(lease, outcome, None)])[0]:
+    if not settle_each(context.using, [(lease, outcome, None)])[0]:
         raise LockLost(request.queue, request.seq_number, operation)
     return OkResponse(ok=True)
 
@@ -62,7 +63,7 @@ def _settle(
 def complete_batch(request: LeaseBatchRequest, context: Context) -> LeaseBatchResponse:
     """Complete many messages in one transaction."""
     deliveries = [(lease_of(request.queue, item), Completion(), None) for item in request.messages]
-    return _results(request.messages, context.messages.settle_each(deliveries))
+    return _results(request.messages, settle_each(context.using, deliveries))
 
 
 class AbandonedLease(LeaseItem):
@@ -95,7 +96,7 @@ def abandon_batch(request: AbandonBatchRequest, context: Context) -> LeaseBatchR
         (lease_of(request.queue, item), _abandonment(item), item.error or None)
         for item in request.messages
     ]
-    return _results(request.messages, context.messages.settle_each(deliveries))
+    return _results(request.messages, settle_each(context.using, deliveries))
 
 
 def _abandonment(item: AbandonedLease) -> Abandonment:
@@ -131,7 +132,7 @@ def reject_batch(request: RejectBatchRequest, context: Context) -> LeaseBatchRes
     deliveries = [
         (lease_of(request.queue, item), _rejection(item), None) for item in request.messages
     ]
-    return _results(request.messages, context.messages.settle_each(deliveries))
+    return _results(request.messages, settle_each(context.using, deliveries))
 
 
 def _rejection(item: RejectedLease | SettleRequest) -> Rejection:

@@ -15,6 +15,7 @@ from ...handlers.known_tasks import CallSkipped, Enqueue, KnownTask
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...message.former_names import all_paths, current_path, original_path
 from ...models import Message
+from ...queue.lookup import message_of_task
 from ...queue.sending.idempotency import enqueue_once
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
@@ -205,7 +206,7 @@ def get_task_result(request: GetTaskResultRequest, context: Context) -> TaskResu
     has finished or the time is up.
     """
     _check_may_call(context.key)
-    result = _readable(context.messages.of_task(checked_text(request.id, "id")), context.key)
+    result = _readable(message_of_task(context.using, checked_text(request.id, "id")), context.key)
     if result is None:
         raise Refusal(
             404,

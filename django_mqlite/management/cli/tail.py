@@ -7,6 +7,7 @@ from contextlib import suppress
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.find import arrivals
+from django_mqlite.queue import lookup
 from django_mqlite.types import State
 from django_mqlite.utils.formatting import TASK_TYPES, format_cause
 
@@ -59,7 +60,7 @@ class Arrivals:
     def __init__(self, messages: MessageManager[Message], queue: str | None) -> None:
         self._messages = messages
         self._queue = queue
-        self._last = messages.newest_id()
+        self._last = lookup.newest_id(messages.database)
         arrivals(messages.database, self._last, queue=queue)  # raises QueueNotFound before polling
 
     def take(self) -> Iterator[Message]:

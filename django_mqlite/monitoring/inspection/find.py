@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -16,8 +16,7 @@ from django.utils.translation import gettext
 from ...extensions.tasks import extension_for
 from ...message import CELERY
 from ...message.mail import has_address, recipients_of
-from ...models import Message
-from ...queue.support.base import M, checked_connection, from_rows, require_queue
+from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
 from ...queue.support.message_ids import sequence_number
 from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING, state_name
 from ...queue.support.task_names import IS_TASK, AnyTask, of_task, searched_tasks, task_path
@@ -38,6 +37,9 @@ from ..store.find.lists import LAST_CHARACTER, MAIL_SECTION, Criteria, FrequentS
 from ..store.queue_counts import queue_counts_store
 from .explain.message import explain
 from .plain_states import page_of, waiting_parts
+
+if TYPE_CHECKING:
+    from ...models import Message
 
 MAX_SEARCHED = 10_000
 """Maximum messages whose contents are searched for one page."""
@@ -107,7 +109,7 @@ class LastErrorText(Func):
         return self.as_sql(compiler, connection, template=template, **context)
 
 
-def browse(model: type[M], using: str, queue: str, *, state: str | None, **bounds: int) -> list[M]:
+def browse(using: str, model: type[M], queue: str, *, state: str | None, **bounds: int) -> list[M]:
     connection = checked_connection(using)
     rows = find_store(connection).browse(queue, state=_optional_state(state), **bounds)
     if not rows:
@@ -299,7 +301,7 @@ def heads_of(using: str, ids: Iterable[int]) -> dict[int, int]:
 
 def arrivals(
     using: str, after: int, *, queue: str | None = None, limit: int = 100
-) -> list[Message]:
+) -> list["Message"]:
     """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""
     queue = optional_text(queue, "queue")
     limit = checked_integer(limit, "limit")
@@ -308,7 +310,7 @@ def arrivals(
     if queue is not None:
         require_queue(connection, queue)
     rows = find_store(connection).arrivals(queue, after=after, limit=limit)
-    return from_rows(Message, using, rows)
+    return from_rows(get_model("Message"), using, rows)
 
 
 def _explain_unknown() -> Explanation:

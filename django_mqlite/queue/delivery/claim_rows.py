@@ -13,11 +13,9 @@ from ...limits import NO_LIMIT
 from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
 from ...store.base.rules import LARGE_BYTES
+from ..support.base import MAX_CLAIM_BYTES
 from .cancellation_leases import without_followers
 from .turns import TakeChosen, TurnTaker
-
-MAX_BYTES = 64 * 1024 * 1024
-"""The default size of the bodies of a claim, because other writers wait while it reads them."""
 
 
 class ClaimOptions(NamedTuple):
@@ -35,7 +33,7 @@ class ClaimOptions(NamedTuple):
     lock_ms: int | None = None
     secret: str | None = None
     attempt_id: str | None = None
-    max_bytes: int = MAX_BYTES
+    max_bytes: int = MAX_CLAIM_BYTES
     wait: bool = True
     prefetch: int = 0
     with_large: bool = True
@@ -257,6 +255,6 @@ def _take_within(claim: ClaimOptions, take: Callable[..., Claimed], step: int) -
     return Claimed(rows=rows, in_flight_limited=in_flight_limited)
 
 
-def most_per_statement(max_bytes: int = MAX_BYTES) -> int:
+def most_per_statement(max_bytes: int = MAX_CLAIM_BYTES) -> int:
     """Return the largest claim in which only the last message can exceed `max_bytes` in total."""
     return max_bytes // LARGE_BYTES + 1

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -15,8 +15,8 @@ from ...transactions import beside_callers_transaction, would_hold_rows, write_t
 from ...types import UNFINISHED, WORKER_TOKEN, Lease, fingerprint
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_integer, checked_text
-from ..support.base import MessageT, Operations, lock_ms
-from ..support.decorator import async_twin, operation
+from ..support.base import checked_connection, get_model, lock_ms
+from ..support.decorator import operation
 from ..support.message_ids import sequence_number
 
 if TYPE_CHECKING:
@@ -49,107 +49,79 @@ def refuse_iterator(values: object, name: str) -> None:
         raise TypeError(f"{name} must be a list, not {safe_repr(values)}")
 
 
-class LeaseOperations(Operations[MessageT]):
-    @operation
-    def renew_many(
-        self,
-        messages: Sequence["Message"],
-        lock_duration: Duration | None = None,
-        *,
-        at_least_ms: int = 0,
-        wait: bool = True,
-    ) -> list[bool]:
-        """Renew the leases in one statement; return for each whether it was still held.
+def renew_many(
+    using: str, messages: Sequence["Message"], lock_duration: Duration | None, **options: Any
+) -> list[bool]:
+    check_messages(using, messages)
+    leases = [lease for message in messages if (lease := message.lease)]
+    until = renew_leases(using, leases, lock_duration, **options)
+    for message in messages:
+        if message.lease in until:
+            message.locked_until = moment(until[message.lease])
+    return [message.lease in until for message in messages]
 
-        The new lease lasts `lock_duration` (timedelta or seconds) from now, by default the queue's,
-        and is stored in `locked_until`. A lease is never shortened, and an expired one of claim()
-        is never renewed. Repeating the call renews again. Unless `wait`, a message that another
-        transaction holds keeps its deadline. Raises ValueError for messages of another database.
-        """
-        self._check_messages(messages)
-        leases = [lease for message in messages if (lease := message.lease)]
-        until = self.renew_leases(leases, lock_duration, at_least_ms=at_least_ms, wait=wait)
-        for message in messages:
-            if message.lease in until:
-                message.locked_until = moment(until[message.lease])
-        return [message.lease in until for message in messages]
 
-    arenew_many = async_twin(renew_many)
+@operation(retries=True)
+def renew_leases(
+    using: str,
+    leases: Sequence[Lease],
+    lock_duration: Duration | None = None,
+    *,
+    at_least_ms: int = 0,
+    wait: bool = True,
+) -> dict[Lease, int]:
+    """Renew leases without their messages; return the deadlines of those still held.
 
-    @operation(retries=True)
-    def renew_leases(
-        self,
-        leases: Sequence[Lease],
-        lock_duration: Duration | None = None,
-        *,
-        at_least_ms: int = 0,
-        wait: bool = True,
-    ) -> dict[Lease, int]:
-        """Renew leases without their messages; return the deadlines of those still held.
+    On PostgreSQL this is not part of the caller's transaction, which would hold the rows.
+    """
+    refuse_iterator(leases, "leases")
+    lock_duration_ms = lock_ms(lock_duration)
+    at_least_ms = checked_integer(at_least_ms, "at_least_ms", minimum=0, maximum=MAX_DURATION_MS)
+    if not isinstance(wait, bool):
+        raise TypeError(f"wait must be a bool, not {safe_repr(wait)}")
 
-        On PostgreSQL this is not part of the caller's transaction, which would hold the rows.
-        """
-        refuse_iterator(leases, "leases")
-        lock_duration_ms = lock_ms(lock_duration)
-        at_least_ms = checked_integer(
-            at_least_ms, "at_least_ms", minimum=0, maximum=MAX_DURATION_MS
-        )
-        if not isinstance(wait, bool):
-            raise TypeError(f"wait must be a bool, not {safe_repr(wait)}")
-
-        def renew(leases: Sequence[Lease]) -> dict[Lease, int]:
-            with write_transaction(self.database) as (connection, now):
-                store = for_connection(connection)
-                write = store.leases.renew if wait else partial(renew_free, connection)
-                return write(leases, now=now, lock_duration=lock_duration_ms, at_least=at_least_ms)
-
-        if not would_hold_rows(self.database):
-            return renew(leases)
-        until = {}
-        with suppress(Error), beside_callers_transaction(self.database):
-            until = renew(leases)
-        # The others are lost, or the caller's transaction holds their rows already.
-        others = [lease for lease in leases if lease not in until]
-        return until | renew(others) if others else until
-
-    @operation(retries=True)
-    def release(self, id: int | str, *, seen: str, reason: str = "released manually") -> bool:
-        """End a lease, so that the message can be delivered again at once.
-
-        `seen` is the `lease_fingerprint` that the operator saw. If the message has no lease or
-        another one by now, return False and change nothing.
-
-        The delivery counts: at its delivery limit the message becomes a dead letter. `reason` is
-        recorded in `errors`. The previous holder gets LockLost when it settles the message.
-        """
-        number, using = sequence_number(self.connection, id, UNFINISHED), self.database
-        reason = checked_text(reason, "reason")
-        if not isinstance(seen, str):
-            raise TypeError(f"seen must be a str, not {safe_repr(seen)}")
-        if number is None:
-            return False
+    def renew(leases: Sequence[Lease]) -> dict[Lease, int]:
         with write_transaction(using) as (connection, now):
             store = for_connection(connection)
-            lease = store.leases.held_lease(number)
-            if lease is None or fingerprint(lease.lock_token) != seen:
-                return False
-            released = store.leases.release_lease(lease, reason=reason, now=now)
-            send_released_after_commit(using, released, sender=self.model, now=now, reason=reason)
-        return bool(released)
+            write = store.leases.renew if wait else partial(renew_free, connection)
+            return write(leases, now=now, lock_duration=lock_duration_ms, at_least=at_least_ms)
 
-    arelease = async_twin(release)
+    if not would_hold_rows(using):
+        return renew(leases)
+    until = {}
+    with suppress(Error), beside_callers_transaction(using):
+        until = renew(leases)
+    # The others are lost, or the caller's transaction holds their rows already.
+    others = [lease for lease in leases if lease not in until]
+    return until | renew(others) if others else until
 
-    def _check_messages(self, messages: Sequence["Message"]) -> None:
-        model, databases = self.model._meta.concrete_model or (), (None, self.database)
-        if not isinstance(messages, Sequence) or not all(
-            isinstance(message, model) for message in messages
-        ):
-            raise TypeError(
-                f"messages must be a list of claimed messages, not {safe_repr(messages)}"
+
+def release(using: str, model: type["Message"], id: int | str, *, seen: str, reason: str) -> bool:
+    number = sequence_number(checked_connection(using), id, UNFINISHED)
+    reason = checked_text(reason, "reason")
+    if not isinstance(seen, str):
+        raise TypeError(f"seen must be a str, not {safe_repr(seen)}")
+    if number is None:
+        return False
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        lease = store.leases.held_lease(number)
+        if lease is None or fingerprint(lease.lock_token) != seen:
+            return False
+        released = store.leases.release_lease(lease, reason=reason, now=now)
+        send_released_after_commit(using, released, sender=model, now=now, reason=reason)
+    return bool(released)
+
+
+def check_messages(using: str, messages: Sequence["Message"]) -> None:
+    model, databases = get_model("Message"), (None, using)
+    if not isinstance(messages, Sequence) or not all(
+        isinstance(message, model) for message in messages
+    ):
+        raise TypeError(f"messages must be a list of claimed messages, not {safe_repr(messages)}")
+    for message in messages:
+        if message._state.db not in databases:
+            raise ValueError(
+                f"{message} is in database {message._state.db!r}: use "
+                f"Message.objects.db_manager({message._state.db!r})"
             )
-        for message in messages:
-            if message._state.db not in databases:
-                raise ValueError(
-                    f"{message} is in database {message._state.db!r}: use "
-                    f"Message.objects.db_manager({message._state.db!r})"
-                )

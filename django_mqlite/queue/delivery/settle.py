@@ -36,12 +36,12 @@ from ...utils.error_text import (
     is_requested,
     stored_failures,
 )
-from ..support.base import MessageT, get_model
-from ..support.decorator import async_twin, operation
+from ..support.base import get_model
+from ..support.decorator import operation
 from .arguments import check_outcome, checked_leases
 from .continuations import store_continuations
 from .failure_logs import traceback_for_log, traceback_if_new
-from .leases import LeaseOperations, refuse_iterator, renew_free
+from .leases import check_messages, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
 from .progress import keep_newest_progress
 from .refunds import refund_tokens
@@ -434,64 +434,51 @@ def _description(settlement: Settlement) -> str:
     return (settlement.details.short if settlement.details else "") or "no reason given"
 
 
-class SettleOperations(LeaseOperations[MessageT]):
-    @operation(retries=True, deletes=True)
-    def settle(
-        self,
-        message: "Message",
-        outcome: Outcome,
-        *,
-        error: BaseException | str | None = None,
-        details: ErrorDetails | None = None,
-    ) -> bool:
-        """Settle the message's lease by `outcome`; return False and write nothing if it is lost."""
-        settlement = Settlement(message=message, outcome=outcome, error=error, details=details)
-        may_hold_rows = would_hold_rows(self.database)
-        with restoring_states([settlement]), write_transaction(self.database) as (connection, now):
-            if may_hold_rows and isinstance(outcome, Completion | Rejection):
-                end_without_waiting(connection, message, now=now)
-            return settle(connection, [settlement], now=now)[0]
+@operation(retries=True, deletes=True)
+def settle_message(
+    using: str,
+    message: "Message",
+    outcome: Outcome,
+    *,
+    error: BaseException | str | None = None,
+    details: ErrorDetails | None = None,
+) -> bool:
+    """Settle the message's lease by `outcome`; return False and write nothing if it is lost."""
+    settlement = Settlement(message=message, outcome=outcome, error=error, details=details)
+    may_hold_rows = would_hold_rows(using)
+    with restoring_states([settlement]), write_transaction(using) as (connection, now):
+        if may_hold_rows and isinstance(outcome, Completion | Rejection):
+            end_without_waiting(connection, message, now=now)
+        return settle(connection, [settlement], now=now)[0]
 
-    @operation
-    def settle_leases(self, leases: Sequence[Lease], outcome: Outcome) -> list[bool]:
-        """Settle leases without their messages; return for each whether it was still held.
 
-        Repeating the call within 30 minutes returns True again and changes nothing.
-        """
-        check_outcome(outcome)
-        return self.settle_each([(lease, outcome, None) for lease in checked_leases(leases)])
+def settle_leases(using: str, leases: Sequence[Lease], outcome: Outcome) -> list[bool]:
+    check_outcome(outcome)
+    return settle_each(using, [(lease, outcome, None) for lease in checked_leases(leases)])
 
-    asettle_leases = async_twin(settle_leases)
 
-    @operation(retries=True, deletes=True)
-    def settle_each(self, deliveries: Sequence[tuple[Lease, Outcome, str | None]]) -> list[bool]:
-        """Settle each lease by its own outcome, with an error to record; all in one transaction.
+@operation(retries=True, deletes=True)
+def settle_each(using: str, deliveries: Sequence[tuple[Lease, Outcome, str | None]]) -> list[bool]:
+    """Settle each lease by its own outcome, with an error to record; all in one transaction.
 
-        Returns the same as settle_leases().
-        """
-        refuse_iterator(deliveries, "deliveries")
-        with write_transaction(self.database) as (connection, now):
-            messages = _leased_messages(connection, [lease for lease, _, _ in deliveries])
-            settlements = [
-                Settlement(message=message, outcome=outcome, error=error)
-                for message, (_, outcome, error) in zip(messages, deliveries, strict=True)
-            ]
-            return settle(connection, settlements, now=now)
+    Returns for each whether it was still held.
+    """
+    refuse_iterator(deliveries, "deliveries")
+    with write_transaction(using) as (connection, now):
+        messages = _leased_messages(connection, [lease for lease, _, _ in deliveries])
+        settlements = [
+            Settlement(message=message, outcome=outcome, error=error)
+            for message, (_, outcome, error) in zip(messages, deliveries, strict=True)
+        ]
+        return settle(connection, settlements, now=now)
 
-    @operation(retries=True, deletes=True)
-    def complete_many(self, messages: Sequence["Message"]) -> list[bool]:
-        """Complete the messages in one commit; return for each whether its lease was still held.
 
-        Repeating the call within 30 minutes returns True again and changes nothing. Raises
-        ValueError for messages of another database.
-        """
-        self._check_messages(messages)
-        completion = Completion()
-        settlements = [Settlement(message, completion) for message in messages]
-        with restoring_states(settlements), write_transaction(self.database) as (connection, now):
-            return settle(connection, settlements, now=now)
-
-    acomplete_many = async_twin(complete_many)
+def complete_many(using: str, messages: Sequence["Message"]) -> list[bool]:
+    check_messages(using, messages)
+    completion = Completion()
+    settlements = [Settlement(message, completion) for message in messages]
+    with restoring_states(settlements), write_transaction(using) as (connection, now):
+        return settle(connection, settlements, now=now)
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Enqueue messages, and make a scheduled one due."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any
 
 from ...conf import get_settings
 from ...exceptions import DuplicateConflict
@@ -16,10 +16,9 @@ from ...types import UNFINISHED, NewMessage
 from ...utils.first_use import LazyModule
 from ...utils.foreign_code import safe_repr
 from ...utils.tracing import current_trace, with_trace
-from ...utils.validation import checked_text, suggestion
-from ..support.base import MessageT, Operations, duplicate_of, from_rows, from_stored
-from ..support.decorator import async_twin, operation
-from .destination import prepare_destination
+from ...utils.validation import suggestion
+from ..support.base import MessageT, checked_connection, duplicate_of, from_rows, from_stored
+from ..support.decorator import operation
 from .enqueue_rows import (
     Duplicate,
     size_of,
@@ -36,106 +35,60 @@ else:
 OPTIONS = frozenset(MessageOptions.__annotations__)
 
 
-class EnqueueOperations(Operations[MessageT]):
-    _runs_middleware = True
-    """False in the copy that without_middleware() returns."""
-
-    @operation(sends=True)
-    def enqueue(self, queue: str, data: Any, **options: Unpack[MessageOptions]) -> MessageT:
-        """Store a message in `queue`, in the caller's transaction if there is one.
-
-        `data` is bytes, stored as they are, str, stored as UTF-8 text, or any other value, stored
-        as strict JSON. Options: `delay` or `visible_at` to schedule the message, `ttl`, `priority`,
-        `group_id`, `max_attempts`, `message_id`, `unique_key`, `debounce`, `debounce_max`,
-        `limit_key`, `correlation_id`, `reply_to`, `subject`, `content_type` and `properties`.
-        Durations are timedeltas or seconds. Returns the stored message with its `id`.
-
-        Calling it twice stores two messages, unless the queue has a deduplication window or an
-        unfinished message has the `unique_key`: then the second call stores nothing and returns
-        the first message with `duplicate` set to True. With `debounce`, it replaces the contents of
-        the first message until that is due.
-
-        Raises QueueNotFound, MessageTooLarge, GroupRequired, PriorityRefused, LimitKeyRefused,
-        DuplicateConflict, or a ValueError or TypeError that names the argument, each before
-        anything is written.
-        """
-        new = checked_message(queue, data, options, current_trace(), self._runs_middleware)
-        prepare_destination(self)
-        return self._store_one(new)
-
-    aenqueue = async_twin(enqueue)
-
-    @operation(retries=True)
-    def _store_one(self, new: NewMessage) -> MessageT:
-        """Store a message that is already encoded, because encoding may consume an iterator."""
-        stored: Stored | Duplicate | None
-        size = size_of(new)
-        is_one_statement = new.unique_key is None and new.limit_key is None and size <= LARGE_WRITE
-        begin = write_lock if is_one_statement else write_transaction
-        with begin(self.database) as (connection, now):
+@operation(retries=True)
+def store_message(using: str, model: type[MessageT], new: NewMessage) -> MessageT:
+    """Store a message that is already encoded, because encoding may consume an iterator."""
+    stored: Stored | Duplicate | None
+    size = size_of(new)
+    is_one_statement = new.unique_key is None and new.limit_key is None and size <= LARGE_WRITE
+    begin = write_lock if is_one_statement else write_transaction
+    with begin(using) as (connection, now):
+        allow_time_for(connection, size)
+        stored = store_in_one_statement(connection, new, now=now)
+    if stored is None:
+        with write_transaction(using) as (connection, now):
             allow_time_for(connection, size)
-            stored = store_in_one_statement(connection, new, now=now)
-        if stored is None:
-            with write_transaction(self.database) as (connection, now):
-                allow_time_for(connection, size)
-                stored = store_unless_duplicate(connection, new, now=now)
-        if not isinstance(stored, Stored) or stored.is_awaited:
+            stored = store_unless_duplicate(connection, new, now=now)
+    if not isinstance(stored, Stored) or stored.is_awaited:
+        notify_after_commit(connection)
+    return instance_of(model, connection.alias, new, stored)
+
+
+@operation(retries=True)
+def _store_many(
+    using: str, queue: str, messages: Sequence[NewMessage]
+) -> list[Stored | Duplicate | DuplicateConflict]:
+    with write_transaction(using) as (connection, now):
+        return store_many(connection, queue, messages, now=now)
+
+
+def enqueue_many(
+    using: str, model: type[MessageT], queue: str, messages: Sequence[NewMessage]
+) -> list[MessageT | DuplicateConflict]:
+    pairs = zip(messages, _store_many(using, queue, messages), strict=True)
+    notify_after_commit(checked_connection(using))
+    return [instance_or_conflict(model, using, new, stored) for new, stored in pairs]
+
+
+def run_now(using: str, id: int | str) -> bool:
+    if (number := message_ids.sequence_number(checked_connection(using), id, UNFINISHED)) is None:
+        return False
+    with write_transaction(using) as (connection, now):
+        activated = for_connection(connection).sweeps.run_now(number, now=now)
+        if activated:
             notify_after_commit(connection)
-        return instance_of(self.model, connection.alias, new, stored)
+    return activated
 
-    @operation(sends=True)
-    def enqueue_many(
-        self, queue: str, items: Iterable[Any], **common: Unpack[MessageOptions]
-    ) -> list[MessageT | DuplicateConflict]:
-        """Store many messages in `queue` atomically, with ascending ids.
 
-        Each item is the data of a message, or a Draft whose options override `common`. With a
-        deduplication window, a key that was used with different data does not stop the others: the
-        result contains a DuplicateConflict in its place. Raises the errors of enqueue().
-        """
-        queue = checked_text(queue, "queue")
-        new_messages = new_messages_of(queue, items, common, middleware=self._runs_middleware)
-        prepare_destination(self)
-        stored = self._store_many(queue, new_messages)
-        notify_after_commit(self.connection)
-        using = self.database
-        return [
-            self._instance_or_conflict(using, new, result)
-            for new, result in zip(new_messages, stored, strict=True)
-        ]
-
-    aenqueue_many = async_twin(enqueue_many)
-
-    @operation(retries=True)
-    def run_now(self, id: int | str) -> bool:
-        """Make a scheduled message due now; return False if the message is not scheduled.
-
-        This includes messages that wait for a retry. The message keeps its place in its group and
-        its expiry time.
-        """
-        if (number := message_ids.sequence_number(self.connection, id, UNFINISHED)) is None:
-            return False
-        with write_transaction(self.database) as (connection, now):
-            activated = for_connection(connection).sweeps.run_now(number, now=now)
-            if activated:
-                notify_after_commit(self.connection)
-        return activated
-
-    arun_now = async_twin(run_now)
-
-    @operation(retries=True)
-    def _store_many(
-        self, queue: str, messages: Sequence[NewMessage]
-    ) -> list[Stored | Duplicate | DuplicateConflict]:
-        with write_transaction(self.database) as (connection, now):
-            return store_many(connection, queue, messages, now=now)
-
-    def _instance_or_conflict(
-        self, using: str, new: NewMessage, stored: Stored | Duplicate | DuplicateConflict
-    ) -> MessageT | DuplicateConflict:
-        if isinstance(stored, DuplicateConflict):
-            return stored
-        return instance_of(self.model, using, new, stored)
+def instance_or_conflict(
+    model: type[MessageT],
+    using: str,
+    new: NewMessage,
+    stored: Stored | Duplicate | DuplicateConflict,
+) -> MessageT | DuplicateConflict:
+    if isinstance(stored, DuplicateConflict):
+        return stored
+    return instance_of(model, using, new, stored)
 
 
 def instance_of(

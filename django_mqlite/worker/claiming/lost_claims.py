@@ -5,6 +5,7 @@ import secrets
 import time
 
 from ...models import Message
+from ...queue.delivery.claim import of_leases
 from ...queue.workers import held_leases
 from ...types import WORKER_TOKEN
 
@@ -47,7 +48,7 @@ class LostClaims:
             return []
         held = [held.lease for held in held_leases(self._using, [self._worker])]
         leases = [lease for lease in held if lease.lock_token.startswith(tuple(self._checks_left))]
-        messages = Message.objects.db_manager(self._using).of_leases(leases)
+        messages = of_leases(self._using, leases)
         self._checks_left = {
             secret: left - 1
             for secret, left in self._checks_left.items()

@@ -17,8 +17,8 @@ from django.db import connections
 
 from ... import timing
 from ...limits import UNLIMITED, QueueLimits
-from ...models import Message
-from ...queue.delivery.claim import Shares
+from ...queue import lookup
+from ...queue.delivery.claim import Shares, claimable_limits
 from ...queue.delivery.claim_rows import most_per_statement
 from ...queue.delivery.scan_positions import ScanPositions
 from ...queue.delivery.settle import Settlement
@@ -78,7 +78,7 @@ class QueueChoice:
         self._rotation = 0
         self._empty_claims = 0
         self._has_backlog = False
-        self._messages = Message.objects.db_manager(options.using)
+        self._using = options.using
 
     def plan(
         self,
@@ -205,7 +205,7 @@ class QueueChoice:
     def _notice_commit(self) -> None:
         """Query whether another connection has committed since the last call."""
         self._guess_until = time.monotonic() + GUESS_FOR
-        version, known = self._messages.data_version(), self._version
+        version, known = lookup.data_version(self._using), self._version
         self._version = version
         if version != known:
             self.dormant.notice_commit()
@@ -261,20 +261,20 @@ class QueueChoice:
 
     def _claimable_limits(self) -> dict[str, QueueLimits]:
         if not self._has_round_trip:
-            return self._messages.claimable_limits()
+            return claimable_limits(self._using)
         positions, own = self.positions, (*self.dormant.served, *self.dormant.waiting)
         ranges = positions.ranges(own)
         # Reading these queues from their start is slow, because of dead index entries. The next
         # claim does it anyway, so assume that they have messages instead of reading them twice.
         unread = {queue for queue in own if positions.is_at_beginning(queue)}
-        limits = self._messages.claimable_limits(
-            [scan for scan in ranges if scan.queue not in unread]
+        limits = claimable_limits(
+            self._using, [scan for scan in ranges if scan.queue not in unread]
         )
         may_end = self._options.burst and unread.union(limits).issubset(self.dormant.waiting)
         if may_end and any(map(positions.covers, own)):
             # Before a burst ends, read the whole queues: a scan position may have skipped a
             # message.
-            limits = self._messages.claimable_limits()
+            limits = claimable_limits(self._using)
             positions.start_again()
         self._modes.record_query(limits, now=time.monotonic())
         return dict.fromkeys(unread, UNLIMITED) | limits

@@ -13,6 +13,8 @@ from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message, filter_task_logs
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
+from ...queue.delivery.settle import settle_message
+from ...queue.lookup import message_of_task
 from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
@@ -103,10 +105,10 @@ class InlineWorker:
         sweeps = urgent_sweeps(keep=list)  # the leases of workers are left to their reapers
         while any(run_round(sweeps, self._messages.database).values()):
             pass  # more messages may be due
-        message = self._messages.of_task(task_id, queue)
+        message = message_of_task(self._messages.database, task_id, queue)
         is_debounced = message and message.debounce_until and message.unique_key
         if message and (message.delivery_count > 0 or is_debounced) and self._skip_backoff(message):
-            return self._messages.of_task(task_id, queue)
+            return message_of_task(self._messages.database, task_id, queue)
         return message
 
     @worker_connections()
@@ -168,11 +170,11 @@ def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
 
 @worker_connections()
 def _settle(result: DeliveryResult, using: str) -> None:
-    message, messages = result.message, Message.objects.db_manager(using)
+    message = result.message
     sync_state_from_database(message)
-    if not result.settled and not messages.settle(
-        message, result.outcome, error=result.error, details=result.details
+    if not result.settled and not settle_message(
+        using, message, result.outcome, error=result.error, details=result.details
     ):
         # The lease has ended: the message was discarded or released, for example.
-        states = messages.using(using).filter(pk=message.pk).values_list("state", flat=True)
+        states = Message.objects.using(using).filter(pk=message.pk).values_list("state", flat=True)
         message.state = states.first() or message.state

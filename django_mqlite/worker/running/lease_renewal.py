@@ -10,6 +10,7 @@ from django.db import Error, connections
 
 from ... import timing
 from ...models import Message
+from ...queue import lookup
 from ...queue.delivery.progress import PROGRESS_INTERVAL_MS, write_newest_progress
 from ...queue.workers import ended_leases
 from ...timing import EPOCH
@@ -134,7 +135,7 @@ class LeaseRenewer:
         if not held or time.monotonic() < self._notice_at:
             return
         self._notice_at = time.monotonic() + self._notice_pause
-        version = Message.objects.db_manager(self._using).data_version()
+        version = lookup.data_version(self._using)
         if version == self._version:
             return
         self._version = version

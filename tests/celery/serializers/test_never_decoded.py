@@ -24,6 +24,7 @@ from django_mqlite.http.rpcs import RPCS
 from django_mqlite.management.cli import SUBCOMMANDS
 from django_mqlite.message.opaque import is_opaque
 from django_mqlite.models import AccessKey, Message, Subscription
+from django_mqlite.queue import lookup
 from django_mqlite.testing import drain
 from django_mqlite.types import State
 from django_mqlite.utils.engines import engine_of
@@ -213,7 +214,7 @@ def run_sweeps(clock):
 @pytest.mark.sample
 def test_only_a_worker_decodes(ids, decoded, admin_client, clock, tmp_path, monkeypatch):
     monkeypatch.setattr(SLEEP, Mock(side_effect=KeyboardInterrupt))
-    monkeypatch.setattr(type(Message.objects), "newest_id", lambda self: 0)  # tail shows all
+    monkeypatch.setattr(lookup, "newest_id", lambda using: 0)  # tail shows all
 
     for steps in (
         visit_pages(admin_client, ids),

@@ -6,10 +6,10 @@ from threading import Event
 
 from django_mqlite.celery import runs
 from django_mqlite.celery.results import sweep
-from django_mqlite.managers import MessageManager
 from django_mqlite.queue.delivery.under_lease import settle_in_transaction
 from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.transactions import write_transaction
+from django_mqlite.worker.claiming import pending_settles
 from tests.support.waiting import wait_until
 
 from .project import add, file, note, task
@@ -70,19 +70,19 @@ def _commit_with_points(settlement, write, commit=runs.commit):
     at("after commit")
 
 
-def _settle_with_points(manager, settlements, *args, call=MessageManager.settle_and_claim, **kw):
+def _settle_with_points(using, settlements, *args, call=pending_settles.settle_and_claim, **kw):
     """Claim nothing with a continuation, so that the kill hits only the task under test."""
     messages = [s.message for s in settlements if isinstance(s.outcome, Continuation)]
     if not messages:
-        return call(manager, settlements, *args, **kw)
+        return call(using, settlements, *args, **kw)
 
     def at(point):
         for message in messages:
             reach(point, message.subject, message.correlation_id)
 
     at("before commit")
-    with write_transaction(manager.database):
-        result = call(manager, settlements, [], **kw)
+    with write_transaction(using):
+        result = call(using, settlements, [], **kw)
         at("inside commit")
     at("after commit")
     return result
@@ -96,4 +96,4 @@ def _pass_on_with_point(*args, pass_on=sweep._pass_on):
 
 if KILL_AT in os.environ:
     runs.commit, sweep._pass_on = _commit_with_points, _pass_on_with_point
-    MessageManager.settle_and_claim = _settle_with_points
+    pending_settles.settle_and_claim = _settle_with_points

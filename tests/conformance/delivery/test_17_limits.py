@@ -9,7 +9,8 @@ from django.db import transaction
 from django_mqlite import QueueNotFound, enqueue
 from django_mqlite.limits import Rate
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.testing import drain
 from django_mqlite.types import Abandonment, Completion
@@ -87,7 +88,7 @@ def test_no_claim_exceeds_the_leases(two_at_once):
     assert len(claim_ids("jobs", limit=1)) == 1
     assert len(claim_ids("jobs", limit=5)) == 1
     assert claim_ids("jobs") == []
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
 
 
 @pytest.mark.rule("17.2")
@@ -106,8 +107,8 @@ def test_deferred_messages_are_claimed_within_the_leases_in_the_given_order(cloc
 def test_worker_settles_before_it_claims_again(two_at_once):
     first, second = Message.objects.claim("jobs", limit=2)
 
-    _, messages = Message.objects.settle_and_claim(
-        [Settlement(message=first, outcome=Completion())], ["jobs"], limit=5, worker="w"
+    _, messages = settle_and_claim(
+        "default", [Settlement(message=first, outcome=Completion())], ["jobs"], limit=5, worker="w"
     )
 
     assert len(messages) == 1
@@ -207,7 +208,7 @@ def test_bucket_holds_a_tenth_of_the_count_and_refills_evenly(three_tokens, cloc
 def test_every_way_to_claim_takes_tokens(three_tokens):
     claim_one("jobs").defer()
     (again,) = Message.objects.claim_deferred("jobs", Message.objects.values_list("pk", flat=True))
-    _, messages = Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="w")
+    _, messages = settle_and_claim("default", [], ["jobs"], limit=1, worker="w")
 
     assert (again.delivery_count, len(messages), tokens()) == (2, 1, 0)
     assert claim_ids("jobs") == Message.objects.claim_and_delete("jobs") == []
@@ -252,7 +253,7 @@ def test_both_limits_apply(clock, make_queue):
         lambda message: message.abandon(delay=0),
         lambda message: Message.objects.release(message.pk, seen=message.lease_fingerprint),
         lambda message: sweeps.interrupt("default", [message.lease], reason="stopped"),
-        lambda message: Message.objects.settle(message, Abandonment(delay_ms=1, counts=False)),
+        lambda message: settle_message("default", message, Abandonment(delay_ms=1, counts=False)),
         lambda message: message.defer(),
     ],
     ids=["abandon", "release", "interrupt", "uncounted retry", "defer"],

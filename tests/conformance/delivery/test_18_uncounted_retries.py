@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite import LockLost, Retry, handlers
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.store.base.rules import MAX_UNCOUNTED_RETRIES
 from django_mqlite.testing import TooManyAttempts, drain
 from django_mqlite.types import Abandonment
@@ -30,7 +31,7 @@ DELAY = 60
 
 def snooze(message, error="closed for maintenance", delay=DELAY):
     outcome = Abandonment(delay_ms=delay * 1_000, counts=False)
-    return Message.objects.settle(message, outcome, error=error)
+    return settle_message("default", message, outcome, error=error)
 
 
 def retried(message):

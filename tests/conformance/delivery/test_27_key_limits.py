@@ -10,7 +10,8 @@ from django.db import connection, transaction
 from django_mqlite import Draft, LimitKeyRefused, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.operations.export_import import Import, export_dead_letters
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.types import Abandonment, Completion
 from django_mqlite.worker.upkeep.reaper import run_all
@@ -51,7 +52,7 @@ def test_each_key_gets_its_limit_and_no_key_gets_no_limit(clock, make_queue, fai
     claimed = [id for _ in range(10) for id in claim_ids("jobs", batch)]
 
     assert sorted(claimed) == [1, 2, 4, 5, 7, 8, 9, 10]
-    assert messages.claimable() == set()
+    assert claimable(messages.database) == set()
 
 
 @pytest.mark.rule("27.1")
@@ -134,12 +135,15 @@ def test_expired_lease_keeps_its_slot_until_it_is_released(one_per_key, clock):
 
 ENDS = {
     "complete": (2, lambda m: m.complete()),
-    "retain": (2, lambda m: messages.settle(m, Completion(retain_ms=60_000))),
+    "retain": (2, lambda m: settle_message(messages.database, m, Completion(retain_ms=60_000))),
     "reject": (2, lambda m: m.reject("Broken")),
     "defer": (2, lambda m: m.defer()),
     "discard": (2, lambda m: messages.discard(m.pk)),
     "retry later": (2, lambda m: m.abandon(delay=5)),
-    "uncounted retry": (2, lambda m: messages.settle(m, Abandonment(delay_ms=5, counts=False))),
+    "uncounted retry": (
+        2,
+        lambda m: settle_message(messages.database, m, Abandonment(delay_ms=5, counts=False)),
+    ),
     "retry now": (1, lambda m: m.abandon(delay=0)),
     "release": (1, lambda m: messages.release(m.pk, seen=m.lease_fingerprint)),
     "interrupt": (1, lambda m: interrupt("default", [m.lease], reason="stopped")),
@@ -151,11 +155,11 @@ ENDS = {
 def test_end_of_a_lease_frees_one_slot(one_per_key, next_id, end):
     send("aaa")
     held = claim_one("jobs")
-    assert messages.claimable() == set()
+    assert claimable(messages.database) == set()
 
     end(held)
 
-    assert messages.claimable() == {"jobs"}
+    assert claimable(messages.database) == {"jobs"}
     assert claim_ids("jobs") == [next_id]
 
 
@@ -164,7 +168,7 @@ def test_worker_refills_a_slot_in_the_transaction_that_frees_it(one_per_key):
     send("aaa")
     done = Settlement(claim_one("jobs"), Completion())
 
-    held, claimed = messages.settle_and_claim([done], ["jobs"], limit=9, worker="w")
+    held, claimed = settle_and_claim(messages.database, [done], ["jobs"], limit=9, worker="w")
 
     assert (list(held), [message.pk for message in claimed]) == ([True], [2])
 

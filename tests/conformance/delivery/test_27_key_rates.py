@@ -8,6 +8,7 @@ from django.db import transaction
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import turns
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.operations import activate, claim_ids, claim_one, deferred, state_of
 
@@ -31,7 +32,7 @@ def ids_after(clock, seconds):
 
 def test_one_message_is_scheduled_for_the_next_token_of_its_key(spent, clock):
     assert list(Message.objects.filter(state="scheduled")) == [spent]
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
     assert ids_after(clock, 9.999) == []
     assert ids_after(clock, 0.001) == [3]
     assert ids_after(clock, 1_000) == [4, 5]

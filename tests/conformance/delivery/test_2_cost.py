@@ -10,6 +10,8 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
 from django_mqlite.queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
 from django_mqlite.queue.upkeep.sweeps import (
@@ -88,8 +90,8 @@ def claim_of_nothing(clock):
     return lambda: Message.objects.claim("jobs", limit=10)
 
 
-def claimable(clock):
-    return Message.objects.claimable
+def claimable_queues(clock):
+    return partial(claimable, "default")
 
 
 def enqueue_one(clock):
@@ -107,12 +109,12 @@ def complete(clock):
 def complete_with_a_result(clock):
     message = enqueue_and_claim("jobs")
     done = Completion(result="null", retain_ms=YEAR_MS)
-    return lambda: Message.objects.settle(message, done)
+    return lambda: settle_message("default", message, done)
 
 
 def prune(clock):
     message = enqueue_and_claim("jobs")
-    Message.objects.settle(message, Completion(result="null", retain_ms=1))
+    settle_message("default", message, Completion(result="null", retain_ms=1))
     clock.advance(1)
     return lambda: prune_completed("default", limit=100)
 
@@ -181,7 +183,7 @@ OPERATIONS = [
     claim,
     claim_and_delete,
     claim_of_nothing,
-    claimable,
+    claimable_queues,
     enqueue_one,
     enqueue_behind_others,
     complete,

@@ -5,7 +5,9 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.queue.delivery.claim_rows import MAX_BYTES, most_per_statement
+from django_mqlite.queue.delivery.claim import claimable, claimable_limits, settle_and_claim
+from django_mqlite.queue.delivery.claim_rows import most_per_statement
+from django_mqlite.queue.support.base import MAX_CLAIM_BYTES
 from django_mqlite.store.base.rules import LARGE_BYTES
 from django_mqlite.store.round_trip import ScanRange
 from django_mqlite.timing import epoch_ms, now_ms
@@ -21,7 +23,7 @@ def _large_bodies(settings):
 
 
 def claim(queues=("jobs",), **options):
-    return Message.objects.settle_and_claim([], queues, worker="w", **options)[1]
+    return settle_and_claim("default", [], queues, worker="w", **options)[1]
 
 
 def discard_running(**options):
@@ -74,7 +76,7 @@ def test_large_message_ends_the_claim_or_is_skipped(make_queue, options, with_la
 def test_statement_claims_at_most_64_mib_and_one_more_message():
     assert [most_per_statement(size) for size in (LARGE_BYTES - 1, LARGE_BYTES)] == [1, 2]
     assert most_per_statement() == 65
-    assert MAX_BYTES == 2**26
+    assert MAX_CLAIM_BYTES == 2**26
 
 
 @pytest.mark.parametrize(("first", "count"), [(b"small", 2), (LARGE, 1)])
@@ -161,10 +163,10 @@ def test_last_free_slot_makes_a_queue_claimable(make_queue):
     make_queue("jobs", max_in_flight=1)
     enqueue_many("jobs", [1, 2])
 
-    assert Message.objects.claimable() == {"jobs"}
-    assert list(Message.objects.claimable_limits([ScanRange("jobs")])) == ["jobs"]
+    assert claimable("default") == {"jobs"}
+    assert list(claimable_limits("default", [ScanRange("jobs")])) == ["jobs"]
     claim(limit=1)
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
 
 
 def test_deleting_claim_takes_a_large_message_in_its_turn(make_queue):

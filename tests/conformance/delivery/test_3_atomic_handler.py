@@ -6,6 +6,7 @@ from django.contrib.auth.models import Group
 from django_mqlite import LockLost, Reject, enqueue, handler, handlers
 from django_mqlite.handlers.retries import outcome_of
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import claim_one, enqueue_and_claim, reap, state_of
 from tests.support.transactions import another_connection, committed_messages
@@ -55,7 +56,7 @@ def test_handler_that_raises_changes_nothing_and_keeps_its_lease(clock, queue, r
 
     assert (result.error, result.settled) == (error, False)
     assert (committed_effects(), state_of(message)) == (0, "locked")
-    assert Message.objects.settle(message, outcome_of(result.error), error=result.error)
+    assert settle_message("default", message, outcome_of(result.error), error=result.error)
 
 
 def test_changes_of_a_handler_whose_lease_expired_are_rolled_back(clock, queue, run):

@@ -8,8 +8,9 @@ from django.db import connections
 from django_mqlite import QueueNotFound, enqueue, enqueue_many, signals
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.round_trip import mark_successors
-from django_mqlite.queue.delivery.settle import NotStarted, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement, settle_each, settle_message
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rules import MAX_ERRORS
 from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
@@ -22,7 +23,7 @@ REJECTED = Rejection(reason="Broken", description="")
 
 
 def settle_together(*settlements):
-    return Message.objects.settle_and_claim(settlements, [], limit=1, worker="w")[0]
+    return settle_and_claim("default", settlements, [], limit=1, worker="w")[0]
 
 
 @pytest.fixture
@@ -67,7 +68,7 @@ def test_reported_dead_letter_has_the_stored_errors(queue, monkeypatch, earlier)
     (message,), error = claim_as_worker("jobs"), KeyError()
     monkeypatch.setattr(signals, "send_dead_letter_now", send := Mock())
 
-    Message.objects.settle(message, REJECTED, error=error)
+    settle_message("default", message, REJECTED, error=error)
 
     failed = send.call_args.args[1]
     assert (failed.exception, failed.letter.errors) == (error, row_of(message)["errors"])
@@ -136,7 +137,7 @@ def test_several_statements_lock_their_messages_first(
     store = for_connection(connections["default"])
     monkeypatch.setattr(store, "settle", spy := Mock(wraps=store.settle))
 
-    assert all(Message.objects.settle_each(deliveries))
+    assert all(settle_each("default", deliveries))
     assert (spy.mock_calls[0][0] == "lock_messages") is is_locked_first
 
 
@@ -148,7 +149,7 @@ def test_task_that_is_rejected_by_its_lease_is_reported(queue, receive):
     message, ids = enqueue_and_claim("jobs", NewMessage("jobs", b"{}", TASK)), []
     receive(signals.message_dead_lettered, lambda id, **_: ids.append(id))
 
-    Message.objects.settle_each([(message.lease, REJECTED, "failed")])
+    settle_each("default", [(message.lease, REJECTED, "failed")])
 
     assert ids == [message.pk]
 

@@ -7,7 +7,8 @@ from django.db import IntegrityError, InternalError, connection, transaction
 from django_mqlite import enqueue
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.queue.delivery.under_lease import commit
 from django_mqlite.queue.sending.idempotency import enqueue_once
 from django_mqlite.transactions import TransactionConflict, write_transaction
@@ -21,10 +22,10 @@ messages, DONE = Message.objects, Completion()
 DELETING = {
     "claim_and_delete": lambda m: messages.claim_and_delete("jobs"),
     "complete_many": lambda m: messages.complete_many([m]),
-    "settle": lambda m: messages.settle(m, DONE),
+    "settle": lambda m: settle_message(messages.database, m, DONE),
     "settle_leases": lambda m: messages.settle_leases([m.lease], DONE),
-    "settle_and_claim": lambda m: messages.settle_and_claim(
-        [Settlement(m, DONE)], [], limit=1, worker="w"
+    "settle_and_claim": lambda m: settle_and_claim(
+        messages.database, [Settlement(m, DONE)], [], limit=1, worker="w"
     ),
 }
 OPERATIONS = DELETING | {

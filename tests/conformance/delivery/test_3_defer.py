@@ -7,6 +7,7 @@ from django.db import transaction
 
 from django_mqlite import LockLost, TransactionRefused, enqueue
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.claim import claimable
 from tests.support.operations import activate, claim_ids, enqueue_and_claim, reap, row_of, state_of
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("3.4")]
@@ -32,7 +33,7 @@ def test_deferred_message_is_not_claimed_or_swept(clock, queue):
 
     assert state_of(message) == "deferred"
     assert claim_ids("jobs") == []
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
 
 
 def test_deferred_message_is_claimed_by_id_with_a_new_lease(clock, queue):

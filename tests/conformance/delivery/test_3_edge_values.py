@@ -9,6 +9,7 @@ from django_mqlite import enqueue_many
 from django_mqlite.limits import Bucket, Rate
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import claim_rows
+from django_mqlite.queue.delivery.leases import renew_leases
 from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.types import Abandonment, Completion
 from tests.support.engines import execute
@@ -34,7 +35,7 @@ def test_lease_with_an_empty_text_is_not_held(field):
     [
         lambda lease, ms: Message.objects.settle_leases([lease], Completion(retain_ms=ms)),
         lambda lease, ms: Message.objects.settle_leases([lease], Abandonment(delay_ms=ms)),
-        lambda lease, ms: Message.objects.renew_leases([lease], at_least_ms=ms),
+        lambda lease, ms: renew_leases("default", [lease], at_least_ms=ms),
     ],
     ids=["retention", "delay", "renewal"],
 )
@@ -99,4 +100,4 @@ def test_refund_shrinks_with_the_refill_since_its_claim(taken_at, level):
 def test_lease_is_renewed_without_options():
     lease = enqueue_and_claim("jobs").lease
 
-    assert list(Message.objects.renew_leases([lease])) == [lease]
+    assert list(renew_leases("default", [lease])) == [lease]

@@ -9,6 +9,7 @@ from django_mqlite import Retry, enqueue
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.message.mail import MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Abandonment, NewMessage, Rejection
 from tests.support.operations import claim_one
 
@@ -34,7 +35,7 @@ def fail(queue, make_queue, caplog, django_capture_on_commit_callbacks):
         Message.objects.run_now(message.pk)
         caplog.clear()
         with django_capture_on_commit_callbacks(execute=True):
-            Message.objects.settle(claim_one(message.queue), outcome, error=error)
+            settle_message("default", claim_one(message.queue), outcome, error=error)
         (record,) = (record for record in caplog.records if hasattr(record, "delivery"))
         return record
 

@@ -4,6 +4,8 @@ import pytest
 
 from django_mqlite import enqueue, signals
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.leases import renew_leases
+from django_mqlite.queue.delivery.settle import settle_each
 from django_mqlite.types import Abandonment, Completion, Deferral, Lease, Rejection
 from tests.support.operations import claim_one, enqueue_and_claim, state_of
 
@@ -117,7 +119,7 @@ def test_many_leases_are_settled_in_one_transaction(clock, queue):
     assert not Message.objects.exists()
 
 
-@pytest.mark.parametrize("operation", ["renew_leases", "settle_each"])
+@pytest.mark.parametrize("operation", [renew_leases, settle_each])
 def test_iterator_of_leases_is_refused(queue, operation):
     with pytest.raises(TypeError, match="must be a list"):
-        getattr(Message.objects, operation)(iter([]))
+        operation("default", iter([]))

@@ -1,5 +1,7 @@
 """An operation wakes the workers if a message may have become claimable, and otherwise does not."""
 
+from functools import partial
+
 import pytest
 from django.db import connection
 
@@ -7,8 +9,9 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
+from django_mqlite.queue.delivery.claim import of_leases, settle_and_claim
 from django_mqlite.queue.delivery.continuations import replacing_completion
-from django_mqlite.queue.delivery.settle import NotStarted, Settlement
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement, settle_each
 from django_mqlite.queue.delivery.turns import recall
 from django_mqlite.transactions.notifier import BY_VENDOR
 from django_mqlite.types import Abandonment, Completion, Deferral, NewMessage
@@ -36,7 +39,7 @@ def woken_by(monkeypatch):
 
 
 def as_worker(message, outcome):
-    Message.objects.settle_and_claim([Settlement(message, outcome)], [], limit=1, worker="w")
+    settle_and_claim("default", [Settlement(message, outcome)], [], limit=1, worker="w")
 
 
 def by_lease(message, outcome):
@@ -70,7 +73,7 @@ def test_settle_wakes_those_who_wait(make_queue, woken_by, settle, options, fiel
 
 def test_recovered_claim_may_have_filled_a_limit(queue, woken_by):
     enqueue("jobs", 1)
-    (message,) = Message.objects.of_leases([claim_one("jobs").lease])
+    (message,) = of_leases("default", [claim_one("jobs").lease])
 
     assert woken_by(message.complete) == WORKERS
 
@@ -109,4 +112,4 @@ def test_end_of_a_task_wakes_waiters_beside_a_continuation(queue, woken_by):
     continued = replacing_completion(b"", [NewMessage("jobs", b"")])
     deliveries = [(first.lease, DONE, None), (second.lease, continued, None)]
 
-    assert woken_by(Message.objects.settle_each, deliveries) == WORKERS | WAITERS
+    assert woken_by(partial(settle_each, "default"), deliveries) == WORKERS | WAITERS

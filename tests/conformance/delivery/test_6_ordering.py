@@ -4,6 +4,7 @@ import pytest
 
 from django_mqlite import Draft, GroupRequired, PriorityRefused, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.upkeep import sweeps
 from tests.support.operations import activate, claim_ids, claim_one, reap
 
@@ -93,7 +94,7 @@ def test_blocked_messages_are_not_claimable(clock, group_queue):
     enqueue_many("groups", [Draft(n, group_id="g") for n in range(50)])
     claim_one("groups")
 
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
     assert claim_ids("groups") == []
 
 

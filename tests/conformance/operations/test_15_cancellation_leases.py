@@ -11,6 +11,7 @@ from django_mqlite.queue.delivery.cancellation_leases import (
     end_cancellations,
     renew_cancellations,
 )
+from django_mqlite.queue.delivery.claim import claimable, of_leases
 from django_mqlite.queue.upkeep.sweeps import next_event_in, release_expired_leases
 from django_mqlite.queue.workers import ended_leases, held_leases
 from django_mqlite.transactions.outages import may_have_committed
@@ -96,10 +97,10 @@ def test_follower_starts_when_the_discarded_code_has_stopped(make_pair, kind, cl
         old.complete()
 
     assert claim("jobs") == []
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
     stop(old)
 
-    assert Message.objects.claimable() == {"jobs"}
+    assert claimable("default") == {"jobs"}
     assert claim("jobs") == [new.pk]
     row = row_of(new)
     assert (row["delivery_count"], row["uncounted_retries"], row["errors"]) == (1, 0, None)
@@ -399,4 +400,4 @@ def test_claim_whose_check_fails_is_recovered_without_its_follower(make_pair):
 
     assert may_have_committed(raised.value)
     leases = [held.lease for held in held_leases("default", ["w1"])]
-    assert Message.objects.of_leases(leases) == [other]
+    assert of_leases("default", leases) == [other]

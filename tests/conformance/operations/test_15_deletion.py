@@ -7,6 +7,7 @@ from django.db import connection, transaction
 
 from django_mqlite import QueueNotFound, enqueue, signals
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Completion
 from tests.support.operations import claim_one, dead_letter, deferred, enqueue_and_claim, state_of
 
@@ -35,7 +36,7 @@ def refer_to():
 def completed(queue="jobs", *, retain=24 * HOUR):
     message = enqueue_and_claim(queue)
     retain_ms = retain // timedelta(milliseconds=1)
-    Message.objects.settle(message, Completion(result="7", retain_ms=retain_ms))
+    settle_message("default", message, Completion(result="7", retain_ms=retain_ms))
     return message
 
 

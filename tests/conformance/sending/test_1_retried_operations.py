@@ -8,6 +8,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, publish
 from django_mqlite.models import DeadLetter, Message, Subscription
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.transactions import TransactionConflict
 from tests.support.operations import enqueue_and_claim
 
@@ -40,7 +41,7 @@ def test_retried_turn_of_a_worker_claims_from_the_queues_of_an_iterator(queue):
     message = enqueue("jobs", None)
 
     with failing_once():
-        _, claimed = Message.objects.settle_and_claim([], iter(["jobs"]), limit=1, worker="w")
+        _, claimed = settle_and_claim("default", [], iter(["jobs"]), limit=1, worker="w")
 
     assert claimed == [message]
 

@@ -8,6 +8,7 @@ from django.db import connection
 
 from django_mqlite.exceptions import LockLost
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import claimable_limits
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.utils.engines import engine_of
 from django_mqlite.worker.upkeep import late_leases, reaper
@@ -87,7 +88,7 @@ def test_late_lease_keeps_its_slot(make_queue, clock, limit):
     clock.advance(LEASE)
 
     assert claim_ids("jobs") == []
-    assert all(own.opens_at > clock.ms for own in Message.objects.claimable_limits().values())
+    assert all(own.opens_at > clock.ms for own in claimable_limits("default").values())
     late.complete()
     assert claim_ids("jobs") == [waiting.pk]
 

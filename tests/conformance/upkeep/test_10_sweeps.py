@@ -9,6 +9,7 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep import retention, sweeps
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
 from django_mqlite.store.base.rules import BATCH_BYTES
@@ -136,7 +137,7 @@ def test_large_messages_are_swept_in_small_batches(
 def test_large_results_are_pruned_in_small_batches(clock, queue):
     for _ in range(3):
         done = Completion(result=f'"{Random(0).randbytes(BATCH_BYTES // 4).hex()}"', retain_ms=1)
-        Message.objects.settle(enqueue_and_claim(queue), done)
+        settle_message("default", enqueue_and_claim(queue), done)
     clock.advance(1)
 
     assert [retention.prune_completed("default", limit=100) for _ in range(2)] == [2, 1]

@@ -1,11 +1,14 @@
 """11.1 The file records its schema version, and a newer one is refused."""
 
+from functools import partial
+
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.store.base.rules import SCHEMA
 from django_mqlite.transactions import schema_check
 from tests.support.operations import enqueue_and_claim
@@ -19,7 +22,7 @@ OPERATIONS = {
     "claim": lambda: Message.objects.claim("jobs"),
     "claim_deferred": lambda: Message.objects.claim_deferred("jobs", [1]),
     "claim_and_delete": lambda: Message.objects.claim_and_delete("jobs"),
-    "claimable": Message.objects.claimable,
+    "claimable": partial(claimable, "default"),
     "cancel": lambda: Message.objects.cancel(1),
     "peek": lambda: Message.objects.peek("jobs"),
     "redrive": lambda: DeadLetter.objects.redrive([1]),

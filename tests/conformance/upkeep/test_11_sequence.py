@@ -10,7 +10,8 @@ from django.core.management import call_command
 from django.db import connection, connections, transaction
 
 from django_mqlite import enqueue
-from django_mqlite.models import Dedup, Message
+from django_mqlite.models import Dedup
+from django_mqlite.queue.lookup import newest_id
 from django_mqlite.store.database import ids as store
 from django_mqlite.transactions import ids
 from django_mqlite.worker.claiming.startup import check_writable
@@ -39,10 +40,6 @@ def set_sequence(last: int, using: str = "default") -> None:
     execute(connections[using], f"SELECT setval('mqlite_messages_id_seq', {last})")
 
 
-def newest_id(using: str = "default") -> int:
-    return Message.objects.db_manager(using).newest_id()
-
-
 @pytest.fixture
 def behind(queue):
     """Return a function that stores a message with this id, and sets the sequence back to 1."""
@@ -61,7 +58,7 @@ def test_id_of_a_deleted_message_is_not_reused_while_referenced(queue, row):
     execute(connection, NAMING_ROWS[row])
 
     assert "(sequence_behind)" in failed("doctor", "--quick")
-    assert newest_id() == 1
+    assert newest_id("default") == 1
     check_writable("default")
 
     assert enqueue("jobs", 1).pk == 71
@@ -94,7 +91,7 @@ def test_migrate_advances_the_sequence(behind):
 
     call_command("migrate", verbosity=0, skip_checks=True)
 
-    assert newest_id() == 50
+    assert newest_id("default") == 50
 
 
 @on_postgresql

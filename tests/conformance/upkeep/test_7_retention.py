@@ -7,7 +7,8 @@ from django.db import OperationalError, connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
 from django_mqlite.queue.upkeep.retention import prune_completed, prune_dead_letters
 from django_mqlite.store.base.rules import BATCH_BYTES
@@ -212,7 +213,7 @@ def test_completion_may_set_its_own_retention(clock, make_queue, retain, of_the_
     make_queue("jobs", retain_completed=of_the_queue)
     message = enqueue_and_claim("jobs")
 
-    assert Message.objects.settle(message, Completion(result='{"a": 1}', retain_ms=retain))
+    assert settle_message("default", message, Completion(result='{"a": 1}', retain_ms=retain))
 
     if kept_for is None:
         assert state_of(message) == "gone"
@@ -241,7 +242,7 @@ def test_completions_with_and_without_a_result_are_settled_together(clock, make_
         for message, outcome in zip(messages, outcomes, strict=True)
     ]
 
-    held, _ = Message.objects.settle_and_claim(settlements, [], limit=0, worker="w")
+    held, _ = settle_and_claim("default", settlements, [], limit=0, worker="w")
 
     assert held == [True, True, True]
     assert [(m.pk, m.result) for m in Message.objects.order_by("pk")] == [

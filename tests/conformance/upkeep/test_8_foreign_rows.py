@@ -16,6 +16,7 @@ from django_mqlite.fields import DocumentField, EpochMillisecondsField
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.monitoring.inspection.find import arrivals
+from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
 from django_mqlite.queue.workers import register
 from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backends
 from django_mqlite.task_facts import NotATask
@@ -234,13 +235,11 @@ READERS = {
     "arrivals": lambda client: arrivals("default", 0, limit=1_000),
     "find": lambda client: [Message.objects.find(), Message.objects.find(queue="jobs")],
     "explain": lambda client: [Message.objects.explain(id) for id in ids()],
-    "claimable": lambda client: Message.objects.claimable(),
+    "claimable": lambda client: claimable("default"),
     "claim": lambda client: Message.objects.claim("jobs", limit=1_000),
     "claim_deferred": lambda client: Message.objects.claim_deferred("jobs", ids()),
     "claim_and_delete": lambda client: Message.objects.claim_and_delete("jobs", limit=1_000),
-    "round_trip": lambda client: Message.objects.settle_and_claim(
-        [], ["jobs"], limit=1_000, worker="w"
-    ),
+    "round_trip": lambda client: settle_and_claim("default", [], ["jobs"], limit=1_000, worker="w"),
     "worker": lambda client: drain(),
     "reaper": lambda client: [run_all("default"), release_dead_workers("default")],
     "redrive": lambda client: DeadLetter.objects.redrive_queue("jobs"),
@@ -263,7 +262,7 @@ def test_foreign_row_breaks_no_reader(damaged, admin_client, subtests):
 
 CLAIMS = {
     "claim": lambda: Message.objects.claim("jobs", limit=3),
-    "round_trip": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
+    "round_trip": lambda: settle_and_claim("default", [], ["jobs"], limit=3, worker="w")[1],
 }
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.upkeep import sweeps
 from tests.support.operations import (
     activate,
@@ -99,11 +100,11 @@ def test_scheduled_message_expires_after_its_delivery_time(clock, queue):
 def test_expired_message_is_not_delivered_swept_or_not(clock, queue):
     enqueue("jobs", None, ttl=60)
     clock.advance(59.999)
-    assert Message.objects.claimable() == {"jobs"}
+    assert claimable("default") == {"jobs"}
 
     clock.advance(0.001)
 
-    assert Message.objects.claimable() == set()
+    assert claimable("default") == set()
     assert claim_ids("jobs") == []
     assert Message.objects.claim_and_delete("jobs") == []
 

@@ -17,6 +17,7 @@ from django_mqlite.models import (
     Subscription,
 )
 from django_mqlite.monitoring.health import find_problems
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.testing import drain
 from django_mqlite.timing import FIRST, LAST
 from django_mqlite.utils.engines import engine_of
@@ -119,7 +120,7 @@ if not engine_of(connection).is_remote:  # servers refuse it
 
 CLAIMS = {
     "claim": lambda: Message.objects.claim("jobs", limit=3),
-    "round_trip": lambda: Message.objects.settle_and_claim([], ["jobs"], limit=3, worker="w")[1],
+    "round_trip": lambda: settle_and_claim("default", [], ["jobs"], limit=3, worker="w")[1],
     "drain": None,
 }
 

@@ -5,7 +5,8 @@ from django.db import OperationalError
 
 from django_mqlite import Retry, task
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.queue.delivery.settle import NotStarted
+from django_mqlite.queue.delivery.settle import NotStarted, settle_message
+from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline import worker as inline
 from django_mqlite.workflows import Call, batch, cancel
@@ -115,7 +116,7 @@ def test_child_that_was_given_back_does_not_start(kind):
     cancel(run)
     drain()
 
-    assert Message.objects.settle(claimed, NotStarted())
+    assert settle_message("default", claimed, NotStarted())
     work_without_sweep()
 
     assert done == []
@@ -297,4 +298,4 @@ def test_atomic_child_that_has_waited_for_the_lock_does_not_start(kind):
     assert [Message.objects.get(pk=id).dead_letter_reason for id in children_of(run)] == [
         "Discarded"
     ]
-    assert Message.objects.of_task(run.id).dead_letter_reason == "Cancelled"
+    assert message_of_task("default", run.id).dead_letter_reason == "Cancelled"

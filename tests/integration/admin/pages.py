@@ -13,6 +13,7 @@ from django.urls import reverse
 from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import UNFINISHED, Completion
 from django_mqlite.utils.engines import engine_of
 from tests.support.operations import dead_letter, deferred, enqueue_and_claim
@@ -21,7 +22,7 @@ from tests.support.operations import dead_letter, deferred, enqueue_and_claim
 def completed(queue: Any = "jobs") -> Message:
     """Return a completed message whose result is kept for an hour."""
     message = enqueue_and_claim(queue)
-    Message.objects.settle(message, Completion(result="7", retain_ms=3_600_000))
+    settle_message("default", message, Completion(result="7", retain_ms=3_600_000))
     return message
 
 

@@ -8,6 +8,7 @@ from django.urls import reverse
 from django_mqlite.message import TASK
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Schedule, Subscription
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.workers import register
 from django_mqlite.types import Completion, State
 from django_mqlite.utils.formatting import escape_bidi
@@ -43,7 +44,7 @@ def addresses(make_queue, clock):
     """The addresses of pages that show the control."""
     make_queue("jobs", max_in_flight_per_key=5)
     claimed().reject(TEXT, TEXT)
-    Message.objects.settle(claimed(), Completion(result=f'"{TEXT}"', retain_ms=10**9))
+    settle_message("default", claimed(), Completion(result=f'"{TEXT}"', retain_ms=10**9))
     claimed("limit_key").abandon(delay=3_600, error=type(TEXT, (Exception,), {})(TEXT))
     entry = new_entry()
     enqueue_call(f"shop.{TEXT}", TEXT)

@@ -23,6 +23,7 @@ from django_mqlite.monitoring.alerts import Alerts
 from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import find_problems, lasting_problems
 from django_mqlite.monitoring.health.rules import Problem
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep.storage import oldest_transaction
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register, unregister
@@ -230,7 +231,7 @@ def test_single_mail_is_a_problem_only_if_the_server_is_at_fault(clock, error, e
 def test_long_pause_of_mail_stays_a_problem_while_the_mail_is_offered_again(clock, pause, expected):
     enqueue("jobs", None, subject="mail")
     claim_one("jobs").abandon(delay=0, error=ConnectionRefusedError())
-    Message.objects.settle(claim_one("jobs"), Abandonment(delay_ms=pause * 1_000, counts=False))
+    settle_message("default", claim_one("jobs"), Abandonment(delay_ms=pause * 1_000, counts=False))
     overwrite(Message.objects.all(), content_type=MAIL)
     clock.advance(61)
 

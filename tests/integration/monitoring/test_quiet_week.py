@@ -12,6 +12,7 @@ from django.test import RequestFactory
 from django_mqlite import enqueue
 from django_mqlite.http import health as view
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.worker.claiming.lost_claims import new_secret
@@ -50,7 +51,7 @@ class Worker:
             if self.is_stopping or len(self.ends) == SLOTS[self.queue]:
                 break
             options = {"limit": 1, "worker": self.name, "secret": new_secret()}
-            if not (calls := Message.objects.settle_and_claim([], [self.queue], **options)[1]):
+            if not (calls := settle_and_claim("default", [], [self.queue], **options)[1]):
                 break
             self.ends[calls[0]] = now + 1_000 * self.site.durations.get(calls[0].pk, 0)
         self.entry._write(len(self.ends), {})

@@ -10,6 +10,7 @@ import pytest
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import settle
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
 from django_mqlite.task_backend.compat import task
@@ -65,7 +66,7 @@ def declare(monkeypatch, clock, make_queue, of_call, of_task, of_queue):
 
 
 def write(settlement):
-    Message.objects.settle_and_claim([settlement], [], limit=0, worker="w1")
+    settle_and_claim("default", [settlement], [], limit=0, worker="w1")
 
 
 def interrupt_too_often(message):

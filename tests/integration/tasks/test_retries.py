@@ -6,6 +6,7 @@ from django.db import IntegrityError
 
 from django_mqlite import LockLost, Reject, Retry
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus, task
 from django_mqlite.testing import drain
@@ -176,8 +177,8 @@ def test_backoff_function_gets_the_exception_and_the_result(tasks_queue, clock, 
 
     *facts, traceback = calls.failures[0]
     assert (facts, traceback.strip().endswith("OSError: 90")) == ([later.id, [90], 1], True)
-    assert epoch_ms(Message.objects.of_task(later.id).visible_at) == clock.ms + 90_000
-    assert Message.objects.of_task(never.id).dead_letter_reason == "NotRetried"
+    assert epoch_ms(message_of_task("default", later.id).visible_at) == clock.ms + 90_000
+    assert message_of_task("default", never.id).dead_letter_reason == "NotRetried"
 
 
 def test_call_cannot_set_a_backoff_function():

@@ -12,6 +12,7 @@ from django.db import transaction
 
 from django_mqlite.exceptions import Discarded
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.compat import signals, task
@@ -111,7 +112,7 @@ def test_task_finished_reports_the_failure_that_it_follows(tasks_queue, clock, c
         received.append(task_result)
 
     with receiving("task_finished", receive), commit():
-        Message.objects.settle(message, Rejection(reason="First"), error=KeyError())
+        settle_message("default", message, Rejection(reason="First"), error=KeyError())
         failed = calls.note.get_result(message.message_id)
         clock.advance(1)
         if meanwhile == "deleted":
@@ -121,7 +122,7 @@ def test_task_finished_reports_the_failure_that_it_follows(tasks_queue, clock, c
         if meanwhile in ("succeeded", "failed again"):
             (again,) = Message.objects.claim("default")
             ends = {"succeeded": Completion(retain_ms=1_000)}
-            Message.objects.settle(again, ends.get(meanwhile, Rejection(reason="Second")))
+            settle_message("default", again, ends.get(meanwhile, Rejection(reason="Second")))
 
     assert received[0].status == "FAILED"
     assert received[0] == failed
@@ -144,7 +145,7 @@ def test_task_finished_is_not_sent_after_a_lost_lease(tasks_queue, sent, clock, 
     outcome = handler_of(message).function(message).outcome
     clock.advance(30)
     with commit():
-        assert not Message.objects.settle(message, outcome)
+        assert not settle_message("default", message, outcome)
 
     assert names(sent) == ["task_started"]
 

@@ -12,7 +12,8 @@ from django.dispatch import Signal
 from django_tasks import signals as package_signals
 
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.task_backend import results
 from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import handler_of
@@ -235,7 +236,7 @@ def test_completed_message_is_freed_without_a_garbage_collection(tasks_queue, re
     request.addfinalizer(gc.enable)
     gc.disable()
 
-    Message.objects.settle(message, handler_of(message).function(message).outcome)
+    settle_message("default", message, handler_of(message).function(message).outcome)
     del message
 
     assert reference() is None
@@ -254,7 +255,7 @@ def test_receiver_that_exits_does_not_stop_the_signals_of_its_batch(tasks_queue,
         raise SystemExit
 
     signals.task_finished.connect(receive)
-    Message.objects.settle_and_claim(settlements, [], limit=0, worker="worker")
+    settle_and_claim("default", settlements, [], limit=0, worker="worker")
     signals.task_finished.disconnect(receive)
 
     assert sorted(received) == sorted(ids)

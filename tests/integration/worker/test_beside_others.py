@@ -9,6 +9,7 @@ from django.db import connection, transaction
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.settle import settle_each
 from django_mqlite.queue.upkeep.sweeps import interrupt
 from django_mqlite.signals import message_completed
 from django_mqlite.transactions import service_connection, write_transaction
@@ -290,7 +291,7 @@ def test_batch_of_mixed_outcomes_locks_its_rows_in_order(queue):
     caller = Caller()
 
     with holding(low):
-        caller.start(lambda: Message.objects.settle_each(batch))
+        caller.start(lambda: settle_each("default", batch))
         caller.wait_for_lock()
 
         assert seen_by_others(high, "state") == "locked"

@@ -15,10 +15,11 @@ from types import SimpleNamespace
 import pytest
 from django.db import OperationalError, ProgrammingError, connection
 
-from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.queue import lookup
 from django_mqlite.utils.database_advice import advice
 from django_mqlite.worker import database_errors
+from django_mqlite.worker.claiming import pending_settles
 from django_mqlite.worker.processes.process import ProcessResult
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.upkeep.watchdogs import CHECK_INTERVAL, DatabaseFiles
@@ -78,19 +79,19 @@ def test_full_disk_while_settling_delays_the_settle_whole(database):
 def test_read_only_database_is_logged_and_settled_when_writable(queue, monkeypatch, caplog):
     message = Message.objects.enqueue("jobs", None)
     ran, refusals = [], []
-    settle_and_claim = MessageManager.settle_and_claim
+    settle_and_claim = pending_settles.settle_and_claim
 
-    def settle_unless_read_only(manager, settlements, *arguments, **options):
+    def settle_unless_read_only(using, settlements, *arguments, **options):
         read_only = bool(settlements) and len(refusals) < 2
         # The connection is the consumer's: it runs in the test's thread.
         connection.connection.execute(f"PRAGMA query_only = {int(read_only)}")
         try:
-            return settle_and_claim(manager, settlements, *arguments, **options)
+            return settle_and_claim(using, settlements, *arguments, **options)
         except OperationalError as error:
             refusals.append((error, state_of(message)))
             raise
 
-    monkeypatch.setattr(MessageManager, "settle_and_claim", settle_unless_read_only)
+    monkeypatch.setattr(pending_settles, "settle_and_claim", settle_unless_read_only)
 
     assert run_handler(lambda message: ran.append(message.pk)) == ProcessResult()
 
@@ -229,14 +230,14 @@ def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch
     caplog.set_level(logging.INFO)
     attempts = []
 
-    def fail(manager):
-        attempts.append(manager)
+    def fail(using):
+        attempts.append(using)
         raise OperationalError("disk I/O error")
 
     time = SimpleNamespace(monotonic=lambda: 25 * len(attempts))
     monkeypatch.setattr(database_errors, "time", time)
     monkeypatch.setattr(database_errors, "FIRST_RETRY_DELAY", 0.001)
-    monkeypatch.setattr(MessageManager, "data_version", fail)
+    monkeypatch.setattr(lookup, "data_version", fail)
 
     result = run_handler(print, burst=False)
 
@@ -252,7 +253,7 @@ def test_failing_database_is_logged_once_and_ends_the_process(queue, monkeypatch
 
 @pytest.mark.django_db(transaction=True)
 def test_programming_error_ends_the_process(queue, monkeypatch):
-    monkeypatch.setattr(MessageManager, "data_version", raising(ZeroDivisionError))
+    monkeypatch.setattr(lookup, "data_version", raising(ZeroDivisionError))
 
     with pytest.raises(ZeroDivisionError):
         run_handler(print, burst=False)

@@ -7,6 +7,7 @@ import pytest
 from django.db import connection
 
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
 
@@ -15,7 +16,7 @@ def round_trip(messages: Sequence[Message] = (), queues: Sequence[str] = ("jobs"
     """Complete the messages and claim, as a worker does."""
     settlements = [Settlement(message, Completion()) for message in messages]
     options = {"limit": 8, "worker": "worker", **options}
-    return Message.objects.settle_and_claim(settlements, queues, **options)
+    return settle_and_claim("default", settlements, queues, **options)
 
 
 def states() -> list[str]:

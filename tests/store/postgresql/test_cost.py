@@ -7,6 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.upkeep.dead_letter_limits import STEP, Retention
 from django_mqlite.queue.upkeep.retention import prune_dead_letters
 from django_mqlite.queue.upkeep.sweeps import next_event_in
@@ -45,7 +46,7 @@ def rows_read(operation) -> int:
 
 
 def handle_eight():
-    assert Message.objects.claimable() == {"jobs"}
+    assert claimable("default") == {"jobs"}
     claimed = Message.objects.claim("jobs", limit=8)
     Message.objects.renew_many(claimed)
     assert Message.objects.complete_many(claimed) == [True] * 8

@@ -10,7 +10,8 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.statistics.unfinished_calls import MAX_COUNTED
 from django_mqlite.monitoring.store.calls import ORDERS, PostgreSQLCalls
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
-from django_mqlite.queue.delivery.settle import NotStarted, Settlement
+from django_mqlite.queue.delivery.claim import claimable_limits, settle_and_claim
+from django_mqlite.queue.delivery.settle import NotStarted, Settlement, settle_message
 from django_mqlite.queue.upkeep.sweeps import interrupt, release_worker
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import MessageRow
@@ -98,7 +99,7 @@ def round_trip(
     claimed=(),
 ):
     settlements = [Settlement(m, Completion(retain_ms=m.pk % 2 * 1_000)) for m in claimed]
-    held, claimed = messages.settle_and_claim(settlements, ["jobs"], limit=8, worker="w")
+    held, claimed = settle_and_claim("default", settlements, ["jobs"], limit=8, worker="w")
     assert all(held)
     return claimed
 
@@ -110,7 +111,7 @@ def use_functions():
         enqueue("jobs", n, unique_key=f"key {n}", priority=n % 3)
     claimed = round_trip()
     while claimed:
-        messages.claimable_limits([ScanRange("jobs")])
+        claimable_limits("default", [ScanRange("jobs")])
         if retried := [m for m in claimed if m.group_id and m.delivery_count == 1]:
             retried[0].abandon(delay=0)
         claimed = round_trip([m for m in claimed if m not in retried])
@@ -137,7 +138,7 @@ def use_statements(clock):
     assert store.leases.held_lease(claimed[0].pk)
     for _ in range(2):
         assert messages.complete_many(claimed[:2]) == [True, True]
-    messages.settle(claimed[2], Completion(retain_ms=1_000))
+    settle_message("default", claimed[2], Completion(retain_ms=1_000))
     claimed[3].abandon(delay=1)
     claimed[4].defer()
     assert messages.claim_deferred("jobs", [claimed[4].pk])
@@ -159,10 +160,10 @@ def use_statements(clock):
 def use_prefetch():
     """Prefetch from the oldest end of the table, with other queues' messages behind it."""
     enqueue_many("jobs", range(6))
-    _, claimed = messages.settle_and_claim([], ["jobs"], limit=2, worker="w", prefetch=64)
+    _, claimed = settle_and_claim("default", [], ["jobs"], limit=2, worker="w", prefetch=64)
     assert len(claimed) == 6
     unstarted = [Settlement(message, NotStarted()) for message in claimed]
-    assert all(messages.settle_and_claim(unstarted, [], limit=0, worker="w")[0])
+    assert all(settle_and_claim("default", unstarted, [], limit=0, worker="w")[0])
     with write_transaction("default") as (_, now):
         first = MessageRow(id=0, queue="unique", state="locked")
         store = for_connection(connection)

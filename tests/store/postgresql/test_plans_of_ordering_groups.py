@@ -5,6 +5,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
 from tests.support.engines import execute
@@ -25,7 +26,7 @@ RETAINED_RESULTS = """
 
 
 def complete_in_one_round_trip(message):
-    Message.objects.settle_and_claim([Settlement(message, Completion())], [], limit=0, worker="w")
+    settle_and_claim("default", [Settlement(message, Completion())], [], limit=0, worker="w")
 
 
 def test_long_group_advances_without_reading_retained_results(strict_queue):

@@ -7,6 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
 from tests.support.engines import execute
@@ -64,7 +65,7 @@ def use_functions():
     for n in range(3):
         for options in ({"limit_key": "busy"}, {"limit_key": f"key {n}"}, {"group_id": "group"}):
             enqueue("jobs", n, **options)
-        messages.claimable()
+        claimable("default")
         assert messages.complete_many(messages.claim("jobs", limit=3)) == [True] * 3
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from tests.support.operations import claim_as_worker, claim_ids, give_back
 from tests.support.sessions import Caller
@@ -42,9 +43,9 @@ def test_refund_is_postponed_after_a_lock_timeout(unstarted):
     settlements, claimer = [Settlement(unstarted, NotStarted(), skips_row_in_use=True)], Caller()
     claimer.inside(take_two_tokens)
 
-    during, _ = Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")
+    during, _ = settle_and_claim("default", settlements, [], limit=0, worker="w1")
     claimer.commit()
-    after, _ = Message.objects.settle_and_claim(settlements, [], limit=0, worker="w1")
+    after, _ = settle_and_claim("default", settlements, [], limit=0, worker="w1")
 
     assert (during, after) == ([None], [True])
     assert claim_ids("jobs") == [unstarted.pk]

@@ -9,6 +9,7 @@ from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.exceptions import MessageReferenced
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import claim_rows
+from django_mqlite.queue.delivery.claim import claimable_limits, settle_and_claim
 from django_mqlite.queue.delivery.scan_positions import MANY_ENTRIES, ScanPositions
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import GROUPS
@@ -303,9 +304,9 @@ def test_functions_survive_columns_that_a_later_release_adds(message):
         execute(connection, f"ALTER TABLE mqlite_{table} ADD COLUMN {name} TEXT")
     try:
         enqueue("jobs", 3, unique_key="k")
-        limits = Message.objects.claimable_limits(ScanPositions().ranges(["jobs"]))
+        limits = claimable_limits("default", ScanPositions().ranges(["jobs"]))
         kept = [Settlement(claimed[0], Completion(retain_ms=5))]
-        held, (third,) = Message.objects.settle_and_claim(kept, ["jobs"], limit=1, worker="w")
+        held, (third,) = settle_and_claim("default", kept, ["jobs"], limit=1, worker="w")
     finally:
         for table, name in columns:
             execute(connection, f"ALTER TABLE mqlite_{table} DROP COLUMN {name}")

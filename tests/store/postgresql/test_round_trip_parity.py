@@ -14,6 +14,7 @@ from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.migrations import _0005_postgresql as functions
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery import claim
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base import postgresql_locks as locks
 from django_mqlite.store.base.rules import RECEIPT_LIFE_MS, UNFINISHED
@@ -299,9 +300,7 @@ def outcome_of(arrange, *, is_general: bool) -> dict[str, Any]:
         signals.message_completed.connect(receive)
         try:
             options = {"limit": 8, "worker": "worker", **call.options}
-            held, claimed = Message.objects.settle_and_claim(
-                call.settlements, call.queues, **options
-            )
+            held, claimed = settle_and_claim("default", call.settlements, call.queues, **options)
         except QueueNotFound as error:
             held, claimed = str(error), []
         finally:

@@ -6,6 +6,8 @@ from django.db import OperationalError, connection, transaction
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
+from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.leases import renew_leases
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.queue.delivery.under_lease import commit, confirm_lease, retrying
 from django_mqlite.timing import epoch_ms, now_ms
@@ -62,7 +64,7 @@ def test_renewal_waits_for_the_row_by_default(message, first):
         with pytest.raises(OperationalError):
             Message.objects.renew_many([message])
         with pytest.raises(OperationalError):
-            Message.objects.renew_leases([message.lease])
+            renew_leases("default", [message.lease])
 
 
 def test_postponed_settle_keeps_its_lease_for_five_seconds(message, sender, clock):
@@ -132,7 +134,7 @@ def test_completion_of_a_row_that_is_being_referenced_is_postponed(queue, first)
     first.sql("SELECT FROM mqlite_messages FOR KEY SHARE")
 
     with short_lock_waits("default"):
-        assert Message.objects.settle_and_claim([settlement], [], limit=1, worker="w")[0] == [None]
+        assert settle_and_claim("default", [settlement], [], limit=1, worker="w")[0] == [None]
 
 
 def test_renewer_sees_a_message_as_completed_during_its_round_trip(message):

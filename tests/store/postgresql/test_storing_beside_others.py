@@ -11,6 +11,7 @@ from django.db import IntegrityError, connection, transaction
 
 from django_mqlite import Draft, TransactionRefused, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.claim_rows import ClaimOptions, claim_rows
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.timing import now_ms
@@ -301,7 +302,7 @@ def test_rollback_of_a_claim_in_a_transaction_would_undo_a_lease_in_use(jobs, fi
 def test_group_commits_of_two_workers_do_not_wait_for_each_other(jobs):
     ids = [message.pk for message in enqueue_many("jobs", range(4))]
     held = [Settlement(message=claim_one("jobs"), outcome=Completion()) for _ in range(2)]
-    turn = partial(Message.objects.settle_and_claim, queues=["jobs"], limit=1, worker="worker")
+    turn = partial(settle_and_claim, "default", queues=["jobs"], limit=1, worker="worker")
     other = Caller()
 
     results = [other.inside(lambda: turn(held[:1])), turn(held[1:])]

@@ -7,6 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.delivery.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.operations import activate, claim_ids, claim_one
@@ -56,10 +57,10 @@ def isolation(level):
 def drain():
     """Complete all messages as a worker would, one of the key at a time; return them."""
     delivered = []
-    while messages.claimable():
+    while claimable("default"):
         claimed = messages.claim("jobs", limit=9)
         assert len(claimed) <= 1
-        assert claimed or not messages.claimable()
+        assert claimed or not claimable("default")
         messages.complete_many(claimed)
         delivered += claimed
     return delivered

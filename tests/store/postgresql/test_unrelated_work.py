@@ -5,6 +5,7 @@ from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.queue.upkeep.retention import prune_records
 from django_mqlite.queue.upkeep.sweeps import expire, release_expired_leases
@@ -38,7 +39,7 @@ def other():
 
 def turn(*queues):
     """Return the ids that a worker claims from the queues."""
-    _, messages = Message.objects.settle_and_claim([], queues, limit=8, worker="worker")
+    _, messages = settle_and_claim("default", [], queues, limit=8, worker="worker")
     return [message.pk for message in messages]
 
 
@@ -89,7 +90,7 @@ def test_open_import_delays_no_other_group_or_key(clock, other):
 
     assert locks < 2 * 1_024 + 40  # the buckets of both kinds, and no lock for each name
     settlements = [Settlement(message, Completion()) for message in held[::2]]
-    settled, _ = Message.objects.settle_and_claim(settlements, [], limit=0, worker="worker")
+    settled, _ = settle_and_claim("default", settlements, [], limit=0, worker="worker")
     assert settled == [True] * 20
     for queue in queues:
         assert len(Message.objects.claim_and_delete(queue, limit=40)) == 20

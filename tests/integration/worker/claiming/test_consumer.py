@@ -12,7 +12,6 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
 from django_mqlite.limits import UNLIMITED
-from django_mqlite.managers import MessageManager
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.workers import registered_workers
@@ -225,7 +224,7 @@ def test_queue_deleted_before_the_claim_does_not_stop_the_others(
     consumer = make_consumer(queues=("ghost", "jobs"))
     with monkeypatch.context() as patched:
         claimable = dict.fromkeys(("ghost", "jobs"), UNLIMITED)
-        patched.setattr(MessageManager, "claimable_limits", lambda *arguments: claimable)
+        patched.setattr(queue_choice, "claimable_limits", lambda *arguments: claimable)
         assert consumer.poll() == 0
     assert pool.running == []
 
@@ -387,13 +386,13 @@ def test_claim_that_outlasts_a_shutdown_request_starts_nothing(
     make_consumer, shutdown, queue, clock, monkeypatch
 ):
     enqueue(queue, 1)
-    write = MessageManager.settle_and_claim
+    write = pending_settles.settle_and_claim
 
     def write_after_request(*args, **kwargs):
         shutdown.request()
         return write(*args, **kwargs)
 
-    monkeypatch.setattr(MessageManager, "settle_and_claim", write_after_request)
+    monkeypatch.setattr(pending_settles, "settle_and_claim", write_after_request)
 
     make_consumer(shutdown_timeout=0).run()
 
@@ -440,7 +439,7 @@ def test_messages_of_a_claim_without_a_reply_start_once(
 ):
     consumer, calls = make_consumer(), []
     enqueue(queue, 2)
-    write = MessageManager.settle_and_claim
+    write = pending_settles.settle_and_claim
     monkeypatch.setattr(lost_claims, "CHECK_INTERVAL", 0)
 
     def lose_reply(*args, **options):
@@ -448,7 +447,7 @@ def test_messages_of_a_claim_without_a_reply_start_once(
         raise outage()
 
     with monkeypatch.context() as patch:
-        patch.setattr(MessageManager, "settle_and_claim", lose_reply)
+        patch.setattr(pending_settles, "settle_and_claim", lose_reply)
         consumer.poll()
     if commits_late:
         consumer.poll(claim=False)
@@ -573,13 +572,13 @@ def test_claims_delay_a_sweep_that_is_due_for_a_short_time(
 @pytest.fixture
 def reads(monkeypatch):
     """The reads of claimable queues."""
-    reads, read = [], MessageManager.claimable_limits
+    reads, read = [], queue_choice.claimable_limits
 
-    def counted(manager, *ranges):
-        reads.append(manager)
-        return read(manager, *ranges)
+    def counted(using, *ranges):
+        reads.append(using)
+        return read(using, *ranges)
 
-    monkeypatch.setattr(MessageManager, "claimable_limits", counted)
+    monkeypatch.setattr(queue_choice, "claimable_limits", counted)
     return reads
 
 

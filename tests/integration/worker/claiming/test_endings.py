@@ -11,9 +11,9 @@ import pytest
 from django.db import OperationalError, connection
 
 from django_mqlite.handlers.retries import NOT_RETRIED
-from django_mqlite.managers import MessageManager
 from django_mqlite.message import new_message
 from django_mqlite.models import Message
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement, WriteResult
 from django_mqlite.store import for_connection
 from django_mqlite.store.settle.continuations import Continuation
@@ -320,7 +320,7 @@ def test_lost_claim_is_sought_each_second_for_a_minute(
 
     for seconds in (step / 2 for step in range(124)):
         if seconds == commits_after:
-            Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="w1", secret=secret)
+            settle_and_claim("default", [], ["jobs"], limit=1, worker="w1", secret=secret)
         found += [seconds for _ in claims.recover()]
         clock.advance(0.5)
 
@@ -551,7 +551,7 @@ def test_settle_that_times_out_on_a_lock_keeps_its_lease(start_one, pool, clock,
     monkeypatch.setattr(pending_settles, "concerns_some_rows", bool)
     monkeypatch.setattr(pending_settles, "is_lock_conflict", bool)
 
-    with patch.object(MessageManager, "settle_and_claim", side_effect=OperationalError):
+    with patch.object(pending_settles, "settle_and_claim", side_effect=OperationalError):
         consumer.poll(claim=False)
 
     (postponed,) = consumer.settles.postponed

@@ -8,8 +8,8 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue import lookup
 from django_mqlite.queue.delivery import scan_positions
 from django_mqlite.queue.delivery.claim_modes import WATCH_INTERVAL
 from django_mqlite.transactions.notifier import postgresql as notifier
@@ -73,11 +73,11 @@ def wake(consumer) -> float:
 @pytest.fixture
 def statements(monkeypatch):
     """Record the statements of a block by their function or first word."""
-    read_version = MessageManager.data_version
+    read_version = lookup.data_version
 
-    def data_version(manager):
+    def data_version(using):
         connection.queries_log.append({"sql": "version"})  # it bypasses Django's cursor
-        return read_version(manager)
+        return read_version(using)
 
     @contextmanager
     def recorded():
@@ -88,7 +88,7 @@ def statements(monkeypatch):
             function = re.search(r"FROM mqlite_(\w+)\(", query["sql"])
             names.append(function[1] if function else query["sql"].split()[0])
 
-    monkeypatch.setattr(MessageManager, "data_version", data_version)
+    monkeypatch.setattr(lookup, "data_version", data_version)
     return recorded
 
 

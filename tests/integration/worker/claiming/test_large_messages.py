@@ -5,6 +5,7 @@ import pytest
 
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.scan_positions import ScanPositions
 from django_mqlite.store.base.rules import LARGE_BYTES
 from django_mqlite.types import NewMessage
@@ -41,7 +42,7 @@ def row_of(id):
 
 
 def claim_as_worker(*queues, **options):
-    return Message.objects.settle_and_claim([], queues, limit=8, worker="w", **options)[1]
+    return settle_and_claim("default", [], queues, limit=8, worker="w", **options)[1]
 
 
 @pytest.fixture
@@ -102,7 +103,7 @@ def test_large_message_ends_the_transaction_of_a_worker(queue, make_queue, optio
 def test_large_message_does_not_prefetch_other_large_ones(queue):
     large, *_ = store("LLs")
 
-    _, claimed = Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="w", prefetch=4)
+    _, claimed = settle_and_claim("default", [], ["jobs"], limit=1, worker="w", prefetch=4)
 
     assert ids(claimed) == [large]
 

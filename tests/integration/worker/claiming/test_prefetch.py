@@ -8,12 +8,12 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many, signals
 from django_mqlite.handlers import Handler
-from django_mqlite.managers import MessageManager
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.statistics.slots import BusySlots, leases_in_slots
 from django_mqlite.queue.workers import registered_workers
 from django_mqlite.store import for_connection
+from django_mqlite.worker.claiming import pending_settles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.running.prefetch import PATIENCE_MS, PAUSE_MS
@@ -130,14 +130,14 @@ def test_slot_that_became_free_during_the_claim_is_filled(start, queue, handled,
     enqueue_many("jobs", range(20))
     worker = start("jobs")
     worker.pool._deliver(worker.pool._waiting.popleft())
-    claim = MessageManager.settle_and_claim
+    claim = pending_settles.settle_and_claim
 
     def claim_slowly(*arguments, **options):
-        monkeypatch.setattr(MessageManager, "settle_and_claim", claim)
+        monkeypatch.setattr(pending_settles, "settle_and_claim", claim)
         worker.run_handlers()
         return claim(*arguments, **options)
 
-    monkeypatch.setattr(MessageManager, "settle_and_claim", claim_slowly)
+    monkeypatch.setattr(pending_settles, "settle_and_claim", claim_slowly)
     worker.poll()
     worker.poll()
 
@@ -400,14 +400,14 @@ def test_paused_queue_stops_with_the_prefetched_messages(worker, handled):
 
 def test_lost_reply_starts_no_more_messages_than_there_are_slots(start, queue, monkeypatch):
     enqueue_many("jobs", range(20))
-    worker, claim = start("jobs"), MessageManager.settle_and_claim
+    worker, claim = start("jobs"), pending_settles.settle_and_claim
 
     def lose_reply(*arguments, **options):
-        monkeypatch.setattr(MessageManager, "settle_and_claim", claim)
+        monkeypatch.setattr(pending_settles, "settle_and_claim", claim)
         claim(*arguments, **options)
         raise outage()
 
-    monkeypatch.setattr(MessageManager, "settle_and_claim", lose_reply)
+    monkeypatch.setattr(pending_settles, "settle_and_claim", lose_reply)
     monkeypatch.setattr(
         "django_mqlite.worker.claiming.pending_settles.may_have_committed", lambda error: True
     )

@@ -9,7 +9,8 @@ import pytest
 from django.db import connections, transaction
 
 from django_mqlite import enqueue
-from django_mqlite.models import Message, Queue
+from django_mqlite.models import Queue
+from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.transactions.notifier import sqlite as notifier_module
 from django_mqlite.transactions.notifier.postgresql import CHANNEL
 from django_mqlite.transactions.notifier.sqlite import FAST_POLL, SLOW_POLL, notifier_path
@@ -88,7 +89,7 @@ NOTIFIES = {
     "enqueue in a transaction": (lambda message: enqueue_twice_in_transaction(), True),
     "rollback": (lambda message: roll_back(), False),
     "rollback to a savepoint": (lambda message: roll_back_savepoint(), False),
-    "read": (lambda message: Message.objects.claimable(), False),
+    "read": (lambda message: claimable("default"), False),
     "claim": (lambda message: claim_one("jobs"), False),
     "complete": (lambda message: message.complete(), False),
     "abandon": (lambda message: message.abandon(delay=0), True),

@@ -10,6 +10,7 @@ from django.db.models.signals import post_init
 
 from django_mqlite import Retry
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.signals import message_dead_lettered
 from django_mqlite.timing import monotonic_ms
 from django_mqlite.types import Abandonment, Completion, Rejection
@@ -251,7 +252,7 @@ def test_unreadable_message_fails_without_reaching_a_child(worker):
 
     post_init.connect(fail, sender=Message)
     try:
-        _, (message,) = Message.objects.settle_and_claim([], ["jobs"], limit=1, worker="worker")
+        _, (message,) = settle_and_claim("default", [], ["jobs"], limit=1, worker="worker")
     finally:
         post_init.disconnect(fail, sender=Message)
 

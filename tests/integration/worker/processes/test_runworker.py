@@ -15,8 +15,8 @@ from django.db import OperationalError, connections
 
 from django_mqlite import enqueue, enqueue_many, handlers
 from django_mqlite.handlers import Handler
-from django_mqlite.managers import MessageManager
 from django_mqlite.models import Queue
+from django_mqlite.queue import lookup
 from django_mqlite.worker import database_errors
 from django_mqlite.worker.shutdown import SIGNALS, Shutdown, shutdown_on_signals
 from django_mqlite.worker.upkeep.reaper import Reaper
@@ -149,10 +149,10 @@ def break_database(monkeypatch):
     """Make the database fail from the call on, without any retries."""
     monkeypatch.setattr(database_errors, "GIVE_UP_AFTER", -1)
 
-    def fail(manager):
+    def fail(using):
         raise OperationalError("disk I/O error")
 
-    return lambda *_: monkeypatch.setattr(MessageManager, "data_version", fail)
+    return lambda *_: monkeypatch.setattr(lookup, "data_version", fail)
 
 
 @in_process

@@ -10,9 +10,9 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring import alerts, observer
+from django_mqlite.queue import lookup
 from django_mqlite.queue.upkeep import copies
 from django_mqlite.queue.workers import LIVE_WITHIN_MS, register, registered_workers
 from django_mqlite.schedules import dispatcher
@@ -75,7 +75,7 @@ def test_idle_worker_sends_at_most_two_statements_a_second(run_for, make_queue, 
     Queue.objects.get(name="paused").pause()
     run_for(IDLE_AFTER + 1)
     versions = Mock(side_effect=range(1_000))  # a busy site; the query log lacks these reads
-    monkeypatch.setattr(MessageManager, "data_version", versions)
+    monkeypatch.setattr(lookup, "data_version", versions)
 
     with CaptureQueriesContext(connection) as captured:
         run_for(120)
