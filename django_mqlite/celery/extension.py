@@ -1,10 +1,11 @@
 """The hooks through which the core runs Celery's tasks."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections
+from kombu.utils.json import dumps
 
 from ..extensions.base import Extension, FailedTask, ShutdownEvents
 from ..handlers import Handler
@@ -61,6 +62,9 @@ class CeleryExtension(Extension):
         app = app_of_task(message.subject, sender_in(body := bytes(message.body)))
         call = request_of(body, message.queue) | accepted_call(body, app)
         return {**call, "args": list(call["args"])}
+
+    def argument_encoders(self) -> list[Callable[[Any, str], str]]:
+        return [lambda value, name: dumps(value, allow_nan=False)]
 
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""

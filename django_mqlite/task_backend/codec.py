@@ -73,6 +73,11 @@ def _naming_argument(
     return error
 
 
+def encoded_argument(conversion: Conversion, value: object, name: str) -> str:
+    """Return the JSON that a call has for this argument. Raises TypeError or ValueError."""
+    return encode_json(Encoder(conversion, name).plain(value), name)
+
+
 def encoded_result(value: object, name: str, conversion: Conversion, *, max_bytes: int) -> str:
     """Return a result as JSON. Raises TypeError, or ValueError, also if it is far too large."""
     if value is None:

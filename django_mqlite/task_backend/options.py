@@ -12,8 +12,11 @@ from asgiref.sync import sync_to_async
 from .. import timing
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff, retry_policy
+from ..message import TASK
 from ..message.former_names import register_former_paths
+from ..queue.support.base import get_model
 from ..timing import Duration, milliseconds, moment
+from ..utils.first_use import LazyModule
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text
@@ -25,6 +28,10 @@ from .spellings import TASK_METHODS, option_advice, refuses_foreign_options
 
 if TYPE_CHECKING:
     from ..models import Message
+    from ..querysets import MessageQuerySet
+    from ..queue.support import task_names
+else:
+    task_names = LazyModule("django_mqlite.queue.support.task_names")
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -257,6 +264,16 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     async def aget_result(self, result_id: str) -> MqliteTaskResult[R_co]:
         """Call get_result() from async code."""
         return self._own(await astored_result(self, result_id))
+
+    @property
+    def calls(self) -> "MessageQuerySet[Message]":
+        """A new query set of the task's stored calls, in any state and queue.
+
+        It includes those under its former names, and the members of batches and workflows.
+        """
+        messages = get_model("Message").objects
+        calls = messages.filter(task_names.of_task(self.module_path), content_type=TASK)
+        return cast("MessageQuerySet[Message]", calls)
 
     def _own(self, result: MqliteTaskResult) -> MqliteTaskResult[R_co]:
         if result.task.func != self.func:

@@ -1,7 +1,7 @@
 """Compare the arguments of a stored call with those that a test expects."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from inspect import Parameter
 from itertools import takewhile
 from typing import Any
@@ -9,9 +9,8 @@ from typing import Any
 from ..conf import get_settings
 from ..message import encode_json
 from ..models import Message
-from ..monitoring.inspection.shown_calls import parameters_of
+from ..queue.support.task_names import parameters_of
 from ..utils.signatures import VARIADIC
-from ..utils.validation import suggestion
 
 ANYTHING: Any = object()
 """The default of an argument that is not compared."""
@@ -46,17 +45,6 @@ def has_arguments(
     return all(
         key in actual and key in expected and equals(actual[key], expected[key]) for key in compared
     )
-
-
-def check_names(content_type: str, task: str, names: Iterable[str]) -> None:
-    """Raise TypeError for a keyword that the task is known not to take."""
-    parameters = [p for found in parameters_of(task, content_type, 0) for p in found]
-    if not parameters or any(p.kind == p.VAR_KEYWORD for p in parameters):
-        return
-    known = [p.name for p in parameters]
-    for name in names:
-        if name not in known:
-            raise TypeError(f"{task} has no parameter {name!r}{suggestion(name, known)}")
 
 
 def equals(stored: object, expected: object) -> bool:

@@ -10,10 +10,11 @@ from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..monitoring.inspection.shown_calls import format_call, is_call
+from ..queue.support.task_names import check_names
 from ..types import State
 from ..utils.foreign_code import safe_repr
 from ..utils.formatting import listed_state_label
-from .arguments import ANYTHING, check_names, equals, has_arguments
+from .arguments import ANYTHING, equals, has_arguments
 
 P = ParamSpec("P")
 

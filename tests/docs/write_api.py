@@ -41,7 +41,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite.task_backend": {
         "MqliteBackend": "",
         "task_options": "",
-        "MqliteTask": "using enqueue enqueue_many",
+        "MqliteTask": "using enqueue enqueue_many calls",
         "Draft": "",
         "MqliteTaskResult": "",
         "MqliteTaskContext": "",
@@ -76,11 +76,12 @@ PUBLIC: dict[str, dict[str, str]] = {
         "Schedule": "",
         "AccessKey": "status allows revoke",
     },
+    "django_mqlite.querysets": {"MessageQuerySet": "with_arguments results"},
     "django_mqlite.managers": {
         "MessageManager": """enqueue enqueue_many publish publish_many claim claim_deferred
             claim_and_delete complete_many settle_leases renew_many cancel run_now release discard
             discard_many discard_queue activate activate_many activate_queue empty_queue
-            delete_waiting prune_completed prune peek browse find explain""",
+            delete_waiting prune_completed prune peek browse find explain with_arguments results""",
         "DeadLetterManager": """peek count_by_error redrive redrive_queue redrive_with purge
             purge_queue""",
         "QueueManager": """create_queue configure create_or_configure delete_queue sync named limits

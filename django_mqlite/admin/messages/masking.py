@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Any
 
 from ...message import CELERY, TASK
-from ...monitoring.inspection.shown_calls import parameters_of
+from ...queue.support.task_names import parameters_of
 from ...utils.json_walk import walk
 
 MASK = "********"

@@ -15,6 +15,7 @@ from django.utils.translation import gettext
 
 from ...extensions.tasks import extension_for
 from ...message import CELERY
+from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
 from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
 from ...queue.support.message_ids import sequence_number
@@ -166,7 +167,7 @@ def find(  # noqa: PLR0913 - criteria, and a page
     path, named = task_path(connection, task), searched_tasks(connection, text)
     if path and text:
         among = (messages if among is None else among).filter(of_task(path))
-    tasks = (path,) if path and not text else named.paths
+    tasks = all_paths(path) if path and not text else named.paths
     wants_mail = bool(match_recipients and text and "@" in text)
     criteria = Criteria(queue, state, group, text or None, first, end, tasks)._replace(
         since=epoch_ms(since) if since else 0,
@@ -213,7 +214,7 @@ def _page(
     text, tasks = criteria.text, criteria.tasks
     read = partial(_page, messages, containing=containing, limit=limit)
     if (text or tasks) and isinstance(after, str) and after.startswith(BY_FILTERS):
-        condition = text_condition(text, tasks) if text else of_task(tasks[0])
+        condition = text_condition(text, tasks) if text else of_task(tasks[-1])
         among = (messages if among is None else among).filter(condition)
         page = read(criteria._replace(text=None, tasks=()), among=among, after=after[1:])
         return replace(page, next=page.next and BY_FILTERS + page.next)

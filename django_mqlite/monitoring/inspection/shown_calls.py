@@ -1,27 +1,20 @@
 """Write the call of a task on one line, such as `approve(expense_id=7)`."""
 
 import json
-import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from django.core.exceptions import ImproperlyConfigured
 from django.db.models.functions import Length
 from django.db.models.lookups import LessThanOrEqual
 
-from ...exceptions import MqliteError
-from ...extensions.tasks import extension_for
-from ...handlers.discovery import task_modules
 from ...message import CELERY, TASK
-from ...message.former_names import current_path
 from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
-from ...utils.foreign_code import signature_of
-from ...utils.signatures import has_room_for, parameter_lists
+from ...queue.support.task_names import parameters_of
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -99,26 +92,3 @@ def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
     """Return `name=` for each positional argument, if all of them have a name."""
     names = [f"{p.name}=" for p in parameters[:count] if p.kind <= p.POSITIONAL_OR_KEYWORD]
     return names if len(names) == count else [""] * count
-
-
-def parameters_of(name: str, content_type: str | None, count: int) -> list[list[Parameter]]:
-    """Return each list of parameters that `count` positional arguments of a task may fill.
-
-    There are several if the task has decorators, and an empty one if this process lacks the task.
-    The name comes from a message, so it must not choose a module to import.
-    """
-    if content_type == CELERY:
-        extension = extension_for(CELERY)
-        with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-            if extension and (signature := extension.signature_named(name)):
-                return [list(signature.parameters.values())]
-        return [[]]
-    task_modules()
-    for path in (name, current_path(name)):
-        module, _dot, attribute = path.rpartition(".")
-        task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
-        with suppress(AttributeError, TypeError, ValueError):
-            lists = parameter_lists(task.func, task.takes_context)
-            innermost = list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
-            return [*(list(p.values()) for p in lists if has_room_for(p, count)), innermost]
-    return [[]]

@@ -1,20 +1,32 @@
-"""Find the paths of the tasks that a name stands for, and select the messages of a task.
+"""Find the paths and the parameters of the tasks that a name stands for, and select their calls.
 
 A name is compared with the stored subjects and the tasks of the task modules; it is never imported.
 """
 
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from inspect import Parameter
 from typing import Any, NamedTuple, Protocol
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models.lookups import Exact
+from django.db.models.expressions import Col
+from django.db.models.lookups import Exact, In
+from django.db.models.sql.where import WhereNode
 
+from ...exceptions import MqliteError
 from ...extensions import extensions
-from ...extensions.tasks import get_known_tasks, task_content_types, type_and_name_of
+from ...extensions.tasks import extension_for, get_known_tasks, task_content_types, type_and_name_of
+from ...handlers.discovery import task_modules
 from ...message import CELERY, TASK
+from ...message.former_names import all_paths, current_path
 from ...store import for_connection
-from ...utils.foreign_code import safe_repr
-from ...utils.validation import checked_text, is_dotted_path, suggestion_sentence
+from ...types import State
+from ...utils.foreign_code import safe_repr, signature_of
+from ...utils.signatures import has_room_for, parameter_lists
+from ...utils.validation import checked_text, is_dotted_path, suggestion, suggestion_sentence
 from .base import get_model
 
 MAX_SUBJECTS = 5_000
@@ -132,10 +144,78 @@ def _refuse_misspelled_path(connection: BaseDatabaseWrapper, path: str) -> None:
             raise ValueError(f"There is no task {path!r}, and no call of it.{similar}")
 
 
-def of_task(path: str) -> models.Q:
-    """Return the condition for the messages of a task, for a query that an index of a state serves.
+class OfTask(In):  # type: ignore[type-arg]
+    """The condition that the subject is one of a task's paths.
 
-    The expression rules out the index of the subjects, which has all of the task's results.
+    The index of the subjects has all of the task's results. So this rules it out if the query has
+    a condition whose index is usually smaller, which a planner without statistics cannot know.
     """
-    subject = models.Func("subject", template="(%(expressions)s || '')")
-    return models.Q(Exact(subject, path)) & IS_TASK
+
+    def process_lhs(self, compiler: Any, connection: BaseDatabaseWrapper, lhs: Any = None) -> Any:
+        sql, params = super().process_lhs(compiler, connection, lhs)
+        has_better_index = any(map(_has_small_index, _conditions(compiler.query.where)))
+        return f"coalesce({sql}, '')" if has_better_index else sql, params
+
+
+def _conditions(where: Any) -> Iterator[Any]:
+    """Yield the conditions that every row of a query satisfies."""
+    if not isinstance(where, WhereNode):
+        yield where
+    elif not where.negated and (where.connector == "AND" or len(where.children) == 1):
+        for child in where.children:
+            yield from _conditions(child)
+
+
+def _has_small_index(condition: Any) -> bool:
+    if not (isinstance(condition, Exact | In) and isinstance(condition.lhs, Col)):
+        return False
+    if (column := condition.lhs.target.name) == "state":
+        return isinstance(condition, Exact) and condition.rhs != State.COMPLETED
+    return column in ("id", "correlation_id", "group_id", "message_id")
+
+
+def of_task(path: str) -> models.Q:
+    """Return the condition for the calls of a task, also those under its former names."""
+    task_modules()  # they register the former names
+    return models.Q(OfTask(models.F("subject"), all_paths(path))) & IS_TASK
+
+
+def selected_task(messages: models.QuerySet[Any]) -> str | None:
+    """Return the path for which the query set has the condition of_task(), or None."""
+    paths = (c.rhs[-1] for c in _conditions(messages.query.where) if isinstance(c, OfTask))
+    return next(paths, None)
+
+
+def parameters_of(name: str, content_type: str | None, count: int) -> list[list[Parameter]]:
+    """Return each list of parameters that `count` positional arguments of a task may fill.
+
+    There are several if the task has decorators, and an empty one if this process lacks the task.
+    The name comes from a message, so it must not choose a module to import.
+    """
+    if content_type == CELERY:
+        extension = extension_for(CELERY)
+        with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
+            if extension and (signature := extension.signature_named(name)):
+                return [list(signature.parameters.values())]
+        return [[]]
+    task_modules()
+    for path in (name, current_path(name)):
+        module, _dot, attribute = path.rpartition(".")
+        task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
+        with suppress(AttributeError, TypeError, ValueError):
+            lists = parameter_lists(task.func, task.takes_context)
+            innermost = list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
+            return [*(list(p.values()) for p in lists if has_room_for(p, count)), innermost]
+    return [[]]
+
+
+def check_names(content_type: str, task: str, names: Iterable[str]) -> None:
+    """Raise TypeError for a name of an argument that the task is known not to take."""
+    lists = parameters_of(task, content_type, 0)
+    parameters = [p for found in lists for p in found]
+    if lists == [[]] or any(p.kind == p.VAR_KEYWORD for p in parameters):
+        return
+    known = [p.name for p in parameters if p.kind != p.VAR_POSITIONAL]
+    for name in names:
+        if name not in known:
+            raise TypeError(f"{task} has no parameter {name!r}{suggestion(name, known)}")

@@ -1,0 +1,1 @@
+"""The conditions with which query sets select messages by their contents."""
