@@ -82,15 +82,18 @@ def _declared(task: AnyTask, option: str) -> object:
     return getattr(getattr(sys.modules.get(module), name, None), option, None)
 
 
-def _patterns(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
-    """Return the options from which each call derives a key.
+def _is_declared(task: AnyTask, option: str) -> bool:
+    """Return False for a value from using(), which is literal: a computed id may contain braces."""
+    return getattr(task, option, None) in (None, _declared(task, option))
 
-    A `group_id` from using() is literal: it is usually computed, and may contain any braces.
-    """
+
+def _patterns(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
+    """Return the options from which each call derives a key."""
     patterns = {option: value for option in KEY_FIELDS if (value := getattr(options, option))}
-    is_declared = getattr(task, "group_id", None) in (None, _declared(task, "group_id"))
-    if options.group_id and is_declared and is_pattern(task, options.group_id):
+    if options.group_id and _is_declared(task, "group_id") and is_pattern(task, options.group_id):
         patterns["group_id"] = options.group_id
+    if options.correlation_id and _is_declared(task, "correlation_id"):
+        patterns["correlation_id"] = options.correlation_id
     return patterns
 
 
@@ -184,6 +187,8 @@ class MqliteBackend(BaseTaskBackend):
         for option in KEY_FIELDS:
             if isinstance(pattern := getattr(options, option), str):
                 check_pattern(task, option, pattern)
+        if options.correlation_id and _is_declared(task, "correlation_id"):
+            check_pattern(task, "correlation_id", options.correlation_id)
         if options.group_id is not None and task.priority != 0:
             raise InvalidTask(
                 "A task with a group_id cannot have a priority: tasks of a group run in order."
@@ -304,6 +309,7 @@ class MqliteBackend(BaseTaskBackend):
             subject=task.module_path,
             priority=int(task.priority),
             group_id=options.group_id,
+            correlation_id=options.correlation_id,
             message_id=options.message_id,
             max_attempts=options.max_attempts,
             ttl=options.ttl,

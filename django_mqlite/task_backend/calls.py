@@ -13,6 +13,7 @@ class SharedOptions(TypedDict, total=False):
 
     max_attempts: int | None
     group_id: str | None
+    correlation_id: str | None
     ttl: Duration | None
     unique: bool | str | None
     timeout: Duration | Literal[False] | None

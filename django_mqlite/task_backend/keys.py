@@ -1,4 +1,4 @@
-"""The keys that `unique`, `limit_key` and `group_id` derive from the arguments of a call."""
+"""The keys that `unique`, `limit_key`, `group_id` and `correlation_id` derive from arguments."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -49,6 +49,7 @@ class TaskOptions:
     max_attempts: int | None = None
     backoff: Backoff | None = None
     group_id: str | None = None
+    correlation_id: str | None = None
     message_id: str | None = None
     ttl: Duration | None = None
     unique: bool | str | None = None
@@ -82,6 +83,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     retry_on: ExceptionClasses | None = None,
     give_up_on: ExceptionClasses | None = None,
     group_id: str | None = None,
+    correlation_id: str | None = None,
     ttl: Duration | None = None,
     unique: bool | str | None = None,
     timeout: Duration | Literal[False] | None = None,
@@ -103,6 +105,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     the others never; otherwise the task is FAILED at once.
     `group_id`: tasks of a group run one after the other, in the order in which they were enqueued.
     It may be a format string, such as "account-{account_id}", but not in `.using()`.
+    `correlation_id`: a label by which related calls are found. It is a format string, such as
+    "order-{order_id}", but not in `.using()`. The children of a workflow or a batch inherit it.
     `ttl`: a timedelta or seconds; a task not started this long after it became due is FAILED.
     `unique`: while a call of the task with the same arguments is unfinished, another one returns
     its result and stores nothing. Pass True, or a format string for the arguments, such as
@@ -187,6 +191,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
     max_attempts: int | None = None
     backoff: Duration | None = None
     group_id: str | None = None
+    correlation_id: str | None = None
     message_id: str | None = None
     ttl: Duration | None = None
     unique: bool | str | None = None
@@ -428,7 +433,7 @@ def _check_values(options: TaskOptions) -> None:
     for name in DURATIONS:
         if name != "backoff" and _is_duration(name, getattr(options, name)):  # see retry_policy()
             milliseconds(getattr(options, name), name, minimum=1)
-    for name in ("group_id", "message_id"):
+    for name in ("group_id", "correlation_id", "message_id"):
         value = getattr(options, name)
         if value is not None and not (isinstance(value, str) and 0 < len(value) <= 1024):
             raise ValueError(f"{name} must be a str of 1 to 1024 characters, not {value!r}")

@@ -136,7 +136,7 @@ def _store(using: str, draft: NewMessage, members: Children) -> Message:
             steps = steps_of(connection)
             steps.reach(message.pk, Row(BATCH, "gather", "open", ordinal=1, started_at=now))
             if members:
-                members.store(using, message.pk, BATCH, key=message.limit_key, now=now)
+                members.store(using, message, BATCH, now=now)
                 steps.park(message.pk)
     return message
 

@@ -120,12 +120,11 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
                 "enqueue it in a new batch()."
             )
         run, name, _ = parent
-        key = (
-            Message.objects.using(using).filter(pk=run).values_list("limit_key", flat=True).first()
-        )
+        batch = Message.objects.using(using).only("limit_key", "correlation_id").filter(pk=run)
+        inherited = batch.first() or Message(pk=run)  # another transaction may have deleted it
         for children in siblings:
             with as_misuse(name):
-                children.store(using, run, name, key=key, now=now, new=False)
+                children.store(using, inherited, name, now=now, new=False)
         discard_unstarted(using, run, limit=MAX_CHILDREN)
         settle_in_transaction(settlement, now=now)
 

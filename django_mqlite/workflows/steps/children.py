@@ -76,13 +76,15 @@ class Children:
     def __len__(self) -> int:
         return len(self._calls)
 
-    def store(
-        self, using: str, run: int, name: str, *, key: str | None, now: int, new: bool = True
-    ) -> None:
-        """Enqueue the calls in the open transaction, as children of a run with this limit key."""
-        reply_to = f"{REPLY_TO}{run}"
+    def store(self, using: str, parent: Message, name: str, *, now: int, new: bool = True) -> None:
+        """Enqueue the calls in the open transaction, as children of this run."""
+        run = parent.pk
         drafts = [
-            draft._replace(reply_to=reply_to, limit_key=key if inherits else draft.limit_key)
+            draft._replace(
+                reply_to=f"{REPLY_TO}{run}",
+                limit_key=parent.limit_key if inherits else draft.limit_key,
+                correlation_id=draft.correlation_id or parent.correlation_id,
+            )
             for draft, inherits in zip(self._drafts, self._inherits_key, strict=True)
         ]
         self._messages = stored = insert_drafts(Message.objects.db_manager(using), drafts, now=now)

@@ -33,8 +33,7 @@ def record_gather(journal: Journal, step: Row, children: Children) -> Row:
         if not children:
             return journal.record(step._replace(state="done", finished_at=step.started_at))
         with write_transaction(journal.using) as (_, now):
-            key = journal.message.limit_key
-            children.store(journal.using, journal.run, step.name, key=key, now=now)
+            children.store(journal.using, journal.message, step.name, now=now)
             return journal.record(step)
 
     recorded = journal.retrying(write, partial(journal.find_recorded, step.name))

@@ -17,6 +17,7 @@ from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.selection import results as reading
 from django_mqlite.queue.selection.arguments import with_argument_texts
+from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.workflows import Call, batch, workflow
 from tests.support.engines import execute
 from tests.support.reads import work_of
@@ -58,6 +59,16 @@ def connected(function):
 @connected
 def export(connection, customer_id, pages):
     pass
+
+
+@task(correlation_id="order-{order_id}")
+def ship(order_id):
+    pass
+
+
+@task(takes_context=True)
+def split(context):
+    context.batch.add([Call(charge, 2)])
 
 
 def ids(messages):
@@ -237,6 +248,41 @@ def test_results_work_in_templates_and_coroutines():
 
     assert template.render(Context({"task": charge})) == result.id
     assert [r.id for r in async_to_sync(charge.calls.aresults)()] == [result.id]
+
+
+def test_correlation_id_is_a_format_string_only_in_the_decorator(run_all):
+    ship.enqueue(17)
+    literal = ship.using(correlation_id="{order_id}{").enqueue(17)
+    charge.enqueue(17)
+    run_all()
+
+    labels = Message.objects.order_by("pk").values_list("correlation_id", flat=True)
+    assert list(labels) == ["order-17", "{order_id}{", None]
+    assert ship.get_result(literal.id).status == "SUCCESSFUL"
+
+
+@pytest.mark.parametrize("pattern", ["order-{id}", "order-{", "", 17])
+def test_invalid_correlation_id_is_refused(pattern):
+    def deliver(order_id):
+        pass
+
+    deliver.__qualname__ = "deliver"
+
+    with pytest.raises(InvalidTask, match="correlation_id"):
+        task(correlation_id=pattern)(deliver)
+
+
+def test_children_inherit_the_correlation_id_unless_they_have_one(run_all):
+    onboard.using(correlation_id="run").enqueue(1)
+    batch([Call(split), Call(ship, 17)], then=Call(calls.bare.using(correlation_id="batch")))
+    run_all()
+
+    def names(label):
+        return [r.task.name for r in Message.objects.filter(correlation_id=label).results()]
+
+    assert names("run") == ["onboard", "charge"]
+    assert names("batch") == ["bare", "split", "charge"]
+    assert names("order-17") == ["ship"]
 
 
 @pytest.mark.parametrize("has_statistics", [False, True])
