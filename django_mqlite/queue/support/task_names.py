@@ -159,6 +159,8 @@ class OfTask(In):  # type: ignore[type-arg]
 
 def _conditions(where: Any) -> Iterator[Any]:
     """Yield the conditions that every row of a query satisfies."""
+    if isinstance(where, Exact) and where.rhs is True:  # a part of a state, such as "retrying"
+        where = where.lhs
     if not isinstance(where, WhereNode):
         yield where
     elif not where.negated and (where.connector == "AND" or len(where.children) == 1):

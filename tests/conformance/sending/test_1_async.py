@@ -139,7 +139,9 @@ def own_twins(cls):
     ],
 )
 def test_tables_of_this_module_name_every_async_twin(cls, operations):
-    assert own_twins(cls) == {f"a{name}" for name, _, _ in operations}
+    of_query_sets = {"aresults"}  # its method is lazy, so it does not raise in an event loop
+
+    assert own_twins(cls) - of_query_sets == {f"a{name}" for name, _, _ in operations}
 
 
 def test_every_documented_operation_has_an_async_twin():

@@ -307,7 +307,8 @@ def test_selections_do_not_read_the_kept_results(has_statistics):
     for selection in (
         refund.calls.with_arguments(customer_id=42),
         refund.calls.with_arguments(customer_id=42).filter(state=state),
-        charge.calls.filter(state="dead_lettered"),
+        charge.calls.filter(state="failed"),
+        charge.calls.filter(state="retrying"),
         charge.calls.with_arguments(customer_id=42).filter(state="active"),
         charge.calls.filter(group_id="7"),
     ):
