@@ -4,18 +4,17 @@ import hmac
 import json
 import re
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from asgiref.sync import sync_to_async
 from django.db import DatabaseError
+from django.db.models import QuerySet
 from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
 from ..queue.support.base import KeyT, Operations
-from ..queue.support.decorator import async_twin, operation
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
@@ -53,142 +52,85 @@ class NewKey(NamedTuple):
     secret: str
 
 
-class KeyOperations(Operations[KeyT]):
-    @sensitive_variables()
-    @operation
-    def create_key(  # noqa: PLR0913 - a keyword for each right
-        self,
-        name: str,
-        *,
-        send: Iterable[str] = (),
-        listen: Iterable[str] = (),
-        manage: Iterable[str] = (),
-        tasks: Iterable[str] = (),
-        monitor: Iterable[str] = (),
-        call: Iterable[str] = (),
-        expires_in: Duration | None = None,
-    ) -> NewKey:
-        """Create an access key; return it and its secret, which is not stored.
-
-        `send`, `listen`, `manage`, `tasks` and `monitor` are patterns of queue and topic names,
-        such as "orders*". `call` has patterns of task paths, such as "shop.tasks.*": the key may
-        call these tasks and read their results. A key needs at least one right.
-        `expires_in`: a timedelta or seconds; None means that the key does not expire.
-
-        Raises AccessKeyExists if the name is taken, TypeError or ValueError for an invalid name or
-        pattern.
-        """
-        name = checked_name(name, "access key")
-        given = zip(RIGHTS, (send, listen, manage, tasks, monitor, call), strict=True)
-        rights = {right: checked_patterns(patterns, right) for right, patterns in given}
-        if not any(rights.values()):
-            raise ValueError(
-                f"Access key {name!r} needs a right: pass queue names or patterns to send, listen, "
-                "manage or monitor, or task paths to call."
-            )
-        lifetime = (
-            expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
+@sensitive_variables()
+def create_key(
+    keys: QuerySet[Any], name: str, given: Sequence[Iterable[str]], expires_in: Duration | None
+) -> NewKey:
+    """Create a key. `given` has the patterns of each of RIGHTS."""
+    name = checked_name(name, "access key")
+    pairs = zip(RIGHTS, given, strict=True)
+    rights = {right: checked_patterns(patterns, right) for right, patterns in pairs}
+    if not any(rights.values()):
+        raise ValueError(
+            f"Access key {name!r} needs a right: pass queue names or patterns to send, listen, "
+            "manage or monitor, or task paths to call."
         )
-        secret = f"mqk_{secrets.token_hex(32)}"
-        with write_transaction(self.database) as (connection, now):
-            added = access_keys_store(connection).add(
-                name,
-                digest_of(secret),
-                rights=json.dumps({right: names for right, names in rights.items() if names}),
-                expires_at=0 if lifetime is None else now + lifetime,
-                now=now,
-            )
-        if not added:
-            raise AccessKeyExists(name)
-        return NewKey(self.get(name=name), secret)
+    lifetime = (
+        expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
+    )
+    secret = f"mqk_{secrets.token_hex(32)}"
+    with write_transaction(keys.db) as (connection, now):
+        added = access_keys_store(connection).add(
+            name,
+            digest_of(secret),
+            rights=json.dumps({right: names for right, names in rights.items() if names}),
+            expires_at=0 if lifetime is None else now + lifetime,
+            now=now,
+        )
+    if not added:
+        raise AccessKeyExists(name)
+    return NewKey(keys.get(name=name), secret)
 
-    acreate_key = async_twin(create_key)
 
-    @sensitive_variables()
-    @operation
-    def authenticate(self, secret: str) -> KeyT | None:
-        """Return the valid access key with this secret; None if there is none.
+@sensitive_variables()
+def find_key(keys: Operations[KeyT], secret: str) -> KeyT | None:
+    if not isinstance(secret, str):
+        raise TypeError(f"secret must be a str, not {type(secret).__name__}")
+    if not SECRET.fullmatch(secret):
+        return None
+    digest = digest_of(secret)
+    key = cached_key(keys.database, digest) or _read(keys.using(keys.database), digest)
+    if key is None or not hmac.compare_digest(key.digest, digest) or key.status != "valid":
+        return None
+    return key
 
-        A key that was read is used for two seconds without reading it again, so a revocation takes
-        effect within that time. Records the use of the key at most once a minute.
-        """
-        key = self.find_key(secret)
-        if key is not None:
-            self.record_use(key)
-        return key
 
-    @sensitive_variables()
-    async def aauthenticate(self, secret: str) -> KeyT | None:
-        """Run authenticate() from a coroutine; no frame of an error report shows the secret."""
-        return await sync_to_async(sensitive_variables()(lambda: self.authenticate(secret)))()
+def _read(keys: QuerySet[KeyT], digest: str) -> KeyT | None:
+    now = timing.now_ms()
+    key = keys.filter(digest=digest).first()
+    for known, (read_at, _) in _cache.copy().items():  # other threads change it
+        if not _is_fresh(read_at):
+            _cache.pop(known, None)
+    if key is not None:
+        _cache[keys.db, digest] = (now, key)
+    return key
 
-    @sensitive_variables()
-    @operation
-    def find_key(self, secret: str) -> KeyT | None:
-        """Return the same key as authenticate(), without recording its use. Reads only."""
-        if not isinstance(secret, str):
-            raise TypeError(f"secret must be a str, not {type(secret).__name__}")
-        if not SECRET.fullmatch(secret):
-            return None
-        digest = digest_of(secret)
-        key = cached_key(self.database, digest) or self._read(digest)
-        if key is None or not hmac.compare_digest(key.digest, digest) or key.status != "valid":
-            return None
-        return key
 
-    @sensitive_variables()
-    async def afind_key(self, secret: str) -> KeyT | None:
-        """Run find_key() from a coroutine; no frame of an error report shows the secret."""
-        return await sync_to_async(sensitive_variables()(lambda: self.find_key(secret)))()
-
-    def _read(self, digest: str) -> KeyT | None:
-        now = timing.now_ms()
-        key = self.using(self.database).filter(digest=digest).first()
-        for known, (read_at, _) in _cache.copy().items():  # other threads change it
-            if not _is_fresh(read_at):
-                _cache.pop(known, None)
-        if key is not None:
-            _cache[self.database, digest] = (now, key)
-        return key
-
-    @operation
-    def record_use(self, key: "AccessKey") -> None:
-        """Record the use of the key, unless it was recorded in the last minute.
-
-        A failure is logged and does not matter: a request must not fail because of it.
-        """
-        now = timing.now_ms()
-        last = 0 if key.last_used_at is None else epoch_ms(key.last_used_at)
-        if now - max(last, _recorded_at.get((self.database, key.digest), 0)) < USE_INTERVAL_MS:
-            return
-        _recorded_at[self.database, key.digest] = now
-        key.last_used_at = timing.moment(now)
-        try:
-            with write_transaction(self.database) as (connection, now):
-                store = access_keys_store(connection)
-                store.record_use(key.digest, interval=USE_INTERVAL_MS, now=now)
-        except DatabaseError as error:
-            logger.warning("the use of access key %s was not recorded: %s", key.name, error)
-
-    arecord_use = async_twin(record_use)
-
-    @operation
-    def revoke(self, name: str) -> bool:
-        """Revoke an access key permanently; return False if it was already revoked.
-
-        It takes effect within 5 seconds, in every process. Raises AccessKeyNotFound.
-        """
-        name = checked_text(name, "name")
-        with write_transaction(self.database) as (connection, now):
+def record_use(using: str, key: "AccessKey") -> None:
+    now = timing.now_ms()
+    last = 0 if key.last_used_at is None else epoch_ms(key.last_used_at)
+    if now - max(last, _recorded_at.get((using, key.digest), 0)) < USE_INTERVAL_MS:
+        return
+    _recorded_at[using, key.digest] = now
+    key.last_used_at = timing.moment(now)
+    try:
+        with write_transaction(using) as (connection, now):
             store = access_keys_store(connection)
-            revoked = store.revoke(name, now=now)
-            if not revoked:
-                names = store.names()
-                if name not in names:
-                    raise AccessKeyNotFound(name, names)
-        return revoked
+            store.record_use(key.digest, interval=USE_INTERVAL_MS, now=now)
+    except DatabaseError as error:
+        logger.warning("the use of access key %s was not recorded: %s", key.name, error)
 
-    arevoke = async_twin(revoke)
+
+def revoke(using: str, name: str) -> bool:
+    name = checked_text(name, "name")
+    with write_transaction(using) as (connection, now):
+        store = access_keys_store(connection)
+        revoked = store.revoke(name, now=now)
+        if not revoked:
+            names = store.names()
+            if name not in names:
+                raise AccessKeyNotFound(name, names)
+    return revoked
 
 
 def checked_patterns(patterns: Iterable[str], right: str) -> list[str]:

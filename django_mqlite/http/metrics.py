@@ -35,6 +35,7 @@ from ..monitoring.statistics.delivery_stats import (
     counted_deliveries,
     delivery_totals,
 )
+from ..monitoring.statistics.queues import oldest_enqueued_at
 from ..monitoring.statistics.slots import busy_slots
 from ..monitoring.statistics.task_stats import counted_runs, stats_by_task
 from ..queue.upkeep.storage import DatabaseFile, DatabaseServer, storage
@@ -117,7 +118,7 @@ class DatabaseCollector(Collector):
         queues = Queue.objects.db_manager(self._using)
         stats = queues.stats()
         yield from _depths(stats)
-        enqueued_at = {row.queue: queues.oldest_enqueued_at(row.queue) for row in stats}
+        enqueued_at = {row.queue: oldest_enqueued_at(self._using, row.queue) for row in stats}
         yield _queue_gauges(
             "mqlite_queue_oldest_message_age_ms",
             "Age of the oldest active or locked message of the queue; 0 without one.",

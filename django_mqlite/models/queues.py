@@ -1,7 +1,7 @@
 """Queues, and their subscriptions to topics."""
 
 from datetime import timedelta
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from django.core.validators import MinValueValidator
 from django.db import models
@@ -12,7 +12,13 @@ from ..limits import Rate
 from ..managers import QueueManager, SubscriptionManager
 from ..queue.support.decorator import async_twin, operation
 from ..types import OrderingMode
+from ..utils.first_use import LazyModule
 from .base import GuardedModel
+
+if TYPE_CHECKING:
+    from ..queue import queues
+else:
+    queues = LazyModule("django_mqlite.queue.queues")
 
 
 class Queue(GuardedModel):
@@ -127,7 +133,7 @@ class Queue(GuardedModel):
     aresume = async_twin(resume)
 
     def _set_paused(self, paused: bool) -> bool:
-        return Queue.objects.db_manager(self._state.db).set_paused(self, paused)
+        return queues.set_paused(Queue.objects.db_manager(self._state.db).database, self, paused)
 
 
 class Subscription(GuardedModel):

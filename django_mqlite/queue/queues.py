@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..conf import check_consistent, declared_config, get_settings, queue_columns, queue_config
+from ..conf import check_consistent, declared_config, get_settings, queue_columns
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions import extensions
 from ..extensions.tasks import queue_settings, required_queues
@@ -23,9 +23,8 @@ from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from ..utils.validation import checked_choice, checked_name, checked_text
-from .support.base import M, Operations, require_queue
+from .support.base import checked_connection, require_queue
 from .support.batches import repeat_step
-from .support.decorator import async_twin, operation
 
 if TYPE_CHECKING:
     from ..models import Queue
@@ -35,154 +34,89 @@ logger = get_logger("django_mqlite")
 KINDS = ("queue", "subscription")
 
 
-class QueueOperations(Operations[M]):
-    @operation
-    def create_queue(self, name: str, **options: Any) -> M:
-        """Create the queue `name` with `options`, as in MQLITE['QUEUES'].
+def configure(using: str, name: str, options: Mapping[str, Any]) -> None:
+    columns = queue_columns(options, f"queue {name!r}")
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        _lock_for_change(connection, name, columns)
+        config = store.queues.queue_config(name)
+        if config is None:
+            raise QueueNotFound(name, store.queues.queue_names())
+        _declare(connection, name, replace(config, **columns), now=now)
 
-        If the queue exists, it gets exactly these options; options that are not passed return to
-        their defaults. Use configure() to change some of them.
 
-        Raises ValueError for an invalid name, NameConflict if a topic or a subscription has the
-        name, and ImproperlyConfigured for an invalid option, or if the queue has messages and
-        would become or stop being strict_fifo.
-        """
-        name = checked_name(name)
-        self.declare(name, queue_config(options, f"queue {name!r}"))
-        return self.get(name=name)
+def create_or_configure(using: str, name: str, kind: str, options: Mapping[str, Any]) -> None:
+    checked_choice(kind, "kind", KINDS)
+    columns = queue_columns(options, f"queue {name!r}")
+    with write_transaction(using) as (connection, now):
+        store = for_connection(connection)
+        _lock_for_change(connection, name, columns)
+        _check_owner(connection, name, kind)
+        config = store.queues.queue_config(name) or QueueConfig(kind=kind)
+        _declare(connection, name, replace(config, **columns), now=now)
 
-    acreate_queue = async_twin(create_queue)
 
-    @operation
-    def configure(self, name: str, **options: Any) -> M:
-        """Change these options of a queue, or of a subscription's queue, and keep the others.
+def delete_queue(using: str, name: str, *, everything: bool) -> bool:
+    check_deletable(using, name, everything=everything)
+    delete_messages(using, name, kind="queue", keep_work=not everything)
+    if delete_without_scan(using, name, kind="queue"):
+        return True
+    with write_transaction(using) as (connection, _):
+        lock_queue(connection, name)
+        _check_without_work(connection, name, everything)
+        return for_connection(connection).queues.delete_queue(name, kind="queue")
 
-        Raises QueueNotFound, and ImproperlyConfigured as create_queue() does.
-        """
-        name = checked_text(name, "name")
-        columns = queue_columns(options, f"queue {name!r}")
-        with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            _lock_for_change(connection, name, columns)
-            config = store.queues.queue_config(name)
-            if config is None:
-                raise QueueNotFound(name, store.queues.queue_names())
-            _declare(connection, name, replace(config, **columns), now=now)
-        return self.get(name=name)
 
-    aconfigure = async_twin(configure)
+def check_deletable(using: str, name: str, *, everything: bool) -> None:
+    """Raise QueueNotDeletable if delete_queue() would. Reads only."""
+    if name in get_settings().queues:
+        raise QueueNotDeletable(
+            name,
+            "it is declared in MQLITE['QUEUES'], and `migrate` would create it again; remove "
+            "the declaration first",
+        )
+    if setting := queue_settings().get(name):
+        raise QueueNotDeletable(
+            name,
+            f"it is in {setting}, and `migrate` would create it again; remove it there first",
+        )
+    connection = checked_connection(using)
+    if for_connection(connection).queues.name_owner(name) == "a subscription":
+        raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
+    _check_without_work(connection, name, everything)
 
-    @operation
-    def create_or_configure(self, name: str, *, kind: str = "queue", **options: Any) -> M:
-        """Create the queue `name` with `options`, or update them if it exists.
 
-        If the queue exists, the options that are not passed keep their values. With `kind`
-        "subscription" it is the queue of a subscription, which subscribe() normally creates.
+def sync(using: str) -> list[str]:
+    with write_transaction(using) as (connection, now):
+        for_connection(connection).schema.write_schema_token(now=now)
+    declared = get_settings().queues
+    existing = for_connection(connection).queues.queue_names()
+    missing = required_queues() - declared.keys() - set(existing)
+    configs = {**declared, **{name: declared_config(name, {}, "") for name in sorted(missing)}}
+    return [name for name, config in configs.items() if declare(using, name, config)]
 
-        Raises ValueError for an invalid name or kind, NameConflict if a topic or a queue of the
-        other kind has the name, and ImproperlyConfigured as create_queue() does.
-        """
-        name = checked_name(name)
-        checked_choice(kind, "kind", KINDS)
-        columns = queue_columns(options, f"queue {name!r}")
-        with write_transaction(self.database) as (connection, now):
-            store = for_connection(connection)
-            _lock_for_change(connection, name, columns)
-            _check_owner(connection, name, kind)
-            config = store.queues.queue_config(name) or QueueConfig(kind=kind)
-            _declare(connection, name, replace(config, **columns), now=now)
-        return self.get(name=name)
 
-    acreate_or_configure = async_twin(create_or_configure)
+def declare(using: str, name: str, config: QueueConfig) -> bool:
+    """Create the queue or change its row to `config`; return whether anything was written."""
+    name = checked_name(name)
+    with write_transaction(using) as (connection, now):
+        if for_connection(connection).queues.queue_config(name) == config:
+            return False  # without the lock, which waits for other changes
+        _lock_for_change(connection, name, asdict(config))
+        _check_owner(connection, name, config.kind)
+        return _declare(connection, name, config, now=now)
 
-    @operation(retries=True, deletes=True)
-    def delete_queue(self, name: str, *, everything: bool = False) -> bool:
-        """Delete a queue and its completed messages; return False if it does not exist.
 
-        A queue with unfinished messages or dead letters is deleted only with `everything=True`. Its
-        messages are deleted in batches, each in its own transaction. An interrupted call leaves the
-        rest; call it again. A handler that is running loses its lease.
-
-        Raises QueueNotDeletable if the queue has unfinished messages or dead letters and
-        `everything` is false, belongs to a subscription, or is declared in MQLITE['QUEUES'] or
-        TASKS, and MessageReferenced if a foreign key of the project prevents the deletion.
-        """
-        self.check_deletable(name, everything=everything)
-        name = checked_text(name, "name")
-        delete_messages(self.database, name, kind="queue", keep_work=not everything)
-        if delete_without_scan(self.database, name, kind="queue"):
-            return True
-        with write_transaction(self.database) as (connection, _):
-            lock_queue(connection, name)
-            _check_without_work(connection, name, everything)
-            return for_connection(connection).queues.delete_queue(name, kind="queue")
-
-    adelete_queue = async_twin(delete_queue)
-
-    def check_deletable(self, name: str, *, everything: bool = False) -> None:
-        """Raise QueueNotDeletable if delete_queue() would. Reads only."""
-        name = checked_text(name, "name")
-        if name in get_settings().queues:
-            raise QueueNotDeletable(
-                name,
-                "it is declared in MQLITE['QUEUES'], and `migrate` would create it again; remove "
-                "the declaration first",
-            )
-        if setting := queue_settings().get(name):
-            raise QueueNotDeletable(
-                name,
-                f"it is in {setting}, and `migrate` would create it again; remove it there first",
-            )
-        if self._store.queues.name_owner(name) == "a subscription":
-            raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
-        _check_without_work(self.connection, name, everything)
-
-    @operation
-    def sync(self) -> list[str]:
-        """Apply the queues declared in settings to the database; return the changed names.
-
-        Queues named in a tasks backend in TASKS are created with default options if they do not
-        exist. Queues that are no longer declared are kept, with their messages.
-        """
-        with write_transaction(self.database) as (connection, now):
-            for_connection(connection).schema.write_schema_token(now=now)
-        declared = get_settings().queues
-        existing = self._store.queues.queue_names()
-        missing = required_queues() - declared.keys() - set(existing)
-        configs = {**declared, **{name: declared_config(name, {}, "") for name in sorted(missing)}}
-        return [name for name, config in configs.items() if self.declare(name, config)]
-
-    async_ = async_twin(sync)
-
-    def declare(self, name: str, config: QueueConfig) -> bool:
-        """Create the queue or change its row to `config`; return whether anything was written."""
-        name = checked_name(name)
-        with write_transaction(self.database) as (connection, now):
-            if for_connection(connection).queues.queue_config(name) == config:
-                return False  # without the lock, which waits for other changes
-            _lock_for_change(connection, name, asdict(config))
-            _check_owner(connection, name, config.kind)
-            return _declare(connection, name, config, now=now)
-
-    def set_paused(self, queue: "Queue", paused: bool) -> bool:
-        """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
-        name = checked_text(queue.pk, "name")
-        with write_transaction(self.database) as (connection, now):
-            changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
-            if not changed:
-                require_queue(connection, name)
-            notify_after_commit(self.connection)
-        queue.paused = paused
-        return changed
-
-    @operation
-    def named(self, name: str) -> M:
-        """Return the queue with this name. Raises QueueNotFound, which suggests a similar name."""
-        name = checked_text(name, "name")
-        require_queue(self.connection, name)
-        return self.get(name=name)
-
-    anamed = async_twin(named)
+def set_paused(using: str, queue: "Queue", paused: bool) -> bool:
+    """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
+    name = checked_text(queue.pk, "name")
+    with write_transaction(using) as (connection, now):
+        changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
+        if not changed:
+            require_queue(connection, name)
+        notify_after_commit(connection)
+    queue.paused = paused
+    return changed
 
 
 def _check_owner(connection: BaseDatabaseWrapper, name: str, kind: str) -> None:

@@ -26,8 +26,7 @@ WITHOUT_PROMISE = {
     "Queue": "save",
     "MessageManager": "connection database get_queryset unfinished_ids_of_class",
     "DeadLetterManager": "connection database get_queryset matching",
-    "QueueManager": """check_deletable connection database declare get_queryset oldest_enqueued_at
-        set_paused""",
+    "QueueManager": "connection database get_queryset",
     "SubscriptionManager": "connection database get_queryset",
 }
 """The members that only the worker, the admin and the commands use. They may change at any time."""

@@ -77,7 +77,7 @@ def test_annotations_do_not_point_upwards(imports):
     layers = contract["layers"]
     # For type checkers, the public managers inherit the operations of the features.
     features = ("access_keys.keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
-    exceptions = [f"django_mqlite.managers -> django_mqlite.{name}" for name in features]
+    exceptions = [f"django_mqlite.*managers -> django_mqlite.{name}" for name in features]
     exceptions += contract["ignored_imports"]
     depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
     depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}

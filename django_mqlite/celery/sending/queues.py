@@ -7,6 +7,7 @@ from django.db import Error, connections
 
 from ...conf import declared_config, get_settings
 from ...models import Queue
+from ...queue.queues import declare
 from ...store import for_connection
 from ...transactions import beside_callers_transaction, would_hold_rows, write_transaction
 from ...transactions.django_internals import is_in_test_case
@@ -52,9 +53,7 @@ def _create(using: str, name: str, *, is_served: bool) -> None:
                 f"Queue {name!r} was not created, because there are already {MAX_QUEUES:,}. Delete "
                 "unused queues, or declare this one in MQLITE['QUEUES']."
             )
-        Queue.objects.declare(
-            name, get_settings().queues.get(name) or declared_config(name, {}, "")
-        )
+        declare(using, name, get_settings().queues.get(name) or declared_config(name, {}, ""))
         if is_served and Record._meta.db_table in connection.introspection.table_names():
             Record.objects.using(using).get_or_create(kind="queue", name=name, member="")
 

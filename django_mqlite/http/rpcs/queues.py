@@ -7,6 +7,8 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ... import timing
 from ...exceptions import QueueNotFound
+from ...monitoring.statistics.queues import oldest_enqueued_at
+from ...queue.queues import set_paused
 from ...types import OrderingMode
 from ..errors import invalid_argument
 from ..rights import is_listed
@@ -136,7 +138,7 @@ def stats(request: QueueRequest, context: Context) -> StatsResponse:
     """Count the messages of a queue."""
     queue = queue_of(request)
     counts = context.queues.stats_of(queue).counts
-    oldest = context.queues.oldest_enqueued_at(queue)
+    oldest = oldest_enqueued_at(context.using, queue)
     return StatsResponse(
         queue=queue,
         active=counts["active"],
@@ -169,7 +171,7 @@ def resume(request: QueueRequest, context: Context) -> ChangedResponse:
 
 def _set_paused(request: QueueRequest, context: Context, *, paused: bool) -> ChangedResponse:
     queue = context.queues.named(queue_of(request))
-    return ChangedResponse(changed=context.queues.set_paused(queue, paused))
+    return ChangedResponse(changed=set_paused(context.using, queue, paused))
 
 
 class DeleteQueueRequest(Request):

@@ -7,13 +7,14 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.message import TASK
-from django_mqlite.models import Message, Queue
+from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.explain import waiting
 from django_mqlite.monitoring.inspection.explain.message import explain as why
 from django_mqlite.monitoring.statistics import backlog
 from django_mqlite.monitoring.statistics.backlog import majority_of, trend_of
 from django_mqlite.monitoring.statistics.delivery_stats import client_counters, keep_counters
 from django_mqlite.monitoring.store import calls, explain
+from django_mqlite.queue.queues import set_paused
 from django_mqlite.queue.workers import register
 from django_mqlite.transactions import write_transaction
 from tests.support.backlogs import Traffic, arrive, mqlite_output
@@ -155,7 +156,7 @@ def test_stopped_queue_has_no_time_to_drain(traffic, queue, stop):
     traffic.run(minutes=2, completions=20)
     assert trend().drain_ms
 
-    Queue.objects.set_paused(queue, True) if stop == "pause" else traffic.stop()
+    set_paused("default", queue, True) if stop == "pause" else traffic.stop()
 
     assert trend().forecast == ""
 

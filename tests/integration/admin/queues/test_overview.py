@@ -17,6 +17,7 @@ from django_mqlite.monitoring.health.project import LARGE_WAL, LOW_DISK
 from django_mqlite.monitoring.inspection import unserved
 from django_mqlite.monitoring.statistics.deaths import record_deaths
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
+from django_mqlite.queue.queues import set_paused
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.types import Death, LostRun
@@ -613,7 +614,7 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
 @pytest.mark.parametrize("action", ["pause", "resume"])
 def test_pause_and_resume_are_logged_once(operator, queue, make_queue, action):
     make_queue("others")
-    Queue.objects.set_paused(queue, action == "resume")
+    set_paused("default", queue, action == "resume")
 
     operator.post(QUEUES, {action: "jobs"})
     assert f"Queue jobs {action}d." in text_after(operator)
