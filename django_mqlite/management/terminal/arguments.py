@@ -57,7 +57,7 @@ def queue_names(value: str | Iterable[str]) -> tuple[str, ...]:
         raise ArgumentTypeError(
             f"Invalid list of queues {value!r}: name at least one queue, or leave out the option."
         )
-    return State(found)
+    return found
 
 
 def count(text: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
@@ -147,7 +147,7 @@ def unfinished_state(text: str) -> State:
         raise ArgumentTypeError(
             f"Invalid state {text!r}: use one of {known}, because work in other states has ended."
         )
-    return found
+    return State(found)
 
 
 def check_text(options: Options) -> None:
