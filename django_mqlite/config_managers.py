@@ -40,10 +40,6 @@ SCHEDULE_ROWS = models.Q(key__startswith="schedule:") | models.Q(key__startswith
 class QueueManager(Operations[M]):
     """Create, configure and count queues: `Queue.objects`.
 
-    - Configure: create_queue(), configure(), create_or_configure(), delete_queue(), and sync() for
-      the queues declared in settings
-    - Inspect: named(), stats(), stats_of(), overview()
-
     A single queue has pause() and resume().
     """
 
@@ -182,9 +178,6 @@ class QueueManager(Operations[M]):
 class SubscriptionManager(Operations[M]):
     """Subscribe queues to topics: `Subscription.objects`.
 
-    - subscribe() creates a subscription and its queue, or replaces its filter
-    - unsubscribe() deletes both
-
     Message.objects.publish() sends a message to the subscriptions of a topic.
     """
 
@@ -238,10 +231,6 @@ class SubscriptionManager(Operations[M]):
 
 class ScheduleManager(Operations[M]):
     """Create, list and control recurring schedules: `Schedule.objects`.
-
-    - Manage: create_schedule(), change_schedule(), delete_schedule()
-    - Inspect: statuses(), status()
-    - Control: pause(), resume(), run_now()
 
     A schedule is created at run time, or declared in MQLITE['SCHEDULES'] or with @periodic.
     """
@@ -358,11 +347,7 @@ class ScheduleManager(Operations[M]):
 
 
 class AccessKeyManager(Operations[KeyT]):
-    """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`.
-
-    - Create and end: create_key(), revoke()
-    - Check: authenticate(); an access key has allows() and a status
-    """
+    """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`."""
 
     @sensitive_variables()
     @operation

@@ -10,8 +10,7 @@ from django.db import connections
 from ..conf import get_settings
 from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
-from ..queue.sending.destination import prepare_destination
-from ..queue.sending.enqueue import instance_of
+from ..queue.sending.enqueue import instance_of, prepare_destination
 from ..queue.sending.enqueue_rows import Enqueued, store_many
 from ..queue.support.decorator import operation
 from ..transactions import after_commit, write_transaction

@@ -12,7 +12,7 @@ from ..handlers import Handler
 from ..message.task_properties import WORKFLOW_ROLE
 from ..models import Message
 from ..queue.delivery.under_lease import retrying
-from ..queue.sending.destination import prepare_destination
+from ..queue.sending.enqueue import prepare_destination
 from ..queue.support.decorator import operation
 from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts

@@ -28,6 +28,8 @@ WITHOUT_PROMISE = {
     "DeadLetterManager": "connection database get_queryset matching",
     "QueueManager": "connection database get_queryset",
     "SubscriptionManager": "connection database get_queryset",
+    "ScheduleManager": "connection database get_queryset",
+    "AccessKeyManager": "connection database get_queryset",
 }
 """The members that only the worker, the admin and the commands use. They may change at any time."""
 
@@ -46,6 +48,8 @@ CLASSES = {
     "DeadLetterManager": managers.DeadLetterManager,
     "QueueManager": managers.QueueManager,
     "SubscriptionManager": managers.SubscriptionManager,
+    "ScheduleManager": managers.ScheduleManager,
+    "AccessKeyManager": managers.AccessKeyManager,
 }
 
 

@@ -19,7 +19,7 @@ from django.views.decorators.debug import sensitive_post_parameters
 
 from ...handlers.known_tasks import KnownTask
 from ...models import Message
-from ...queue.sending.destination import prepare_destination
+from ...queue.sending.enqueue import prepare_destination
 from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
 from ..base import log

@@ -8,7 +8,7 @@ from django.db import connections
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue, Subscription
-from django_mqlite.queue.sending import destination
+from django_mqlite.queue.sending import enqueue as sending
 from django_mqlite.queue.workers import register
 from django_mqlite.transactions.migrate_runs import migrate_runs, unmigrated_names
 from tests.support.operations import record
@@ -22,8 +22,8 @@ class Router:
 @pytest.fixture
 def workers_elsewhere(queue, settings, monkeypatch):
     settings.DATABASE_ROUTERS = [Router()]
-    monkeypatch.setattr(destination, "workers_alias", lambda: "other")
-    monkeypatch.setattr(destination, "_checked_at", {})
+    monkeypatch.setattr(sending, "workers_alias", lambda: "other")
+    monkeypatch.setattr(sending, "_checked_at", {})
 
 
 @pytest.fixture

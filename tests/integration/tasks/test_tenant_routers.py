@@ -12,7 +12,7 @@ from django.db import connections, transaction
 from django_mqlite import enqueue, enqueue_many, publish, routers, task, timing
 from django_mqlite.http import views
 from django_mqlite.models import Message, Queue, Schedule, Subscription
-from django_mqlite.queue.sending import destination
+from django_mqlite.queue.sending import enqueue as sending
 from django_mqlite.queue.workers import registered_workers
 from django_mqlite.task_backend import Call, enqueue_tasks
 from django_mqlite.workflows import batch
@@ -37,7 +37,7 @@ class TenantRouter:
 
 @pytest.fixture(autouse=True)
 def router(tasks_queue, database, settings, monkeypatch):
-    monkeypatch.setattr(destination, "_checked_at", {})
+    monkeypatch.setattr(sending, "_checked_at", {})
     Queue.objects.db_manager(TENANT).create_queue("default")
     for alias in ("default", TENANT):
         Subscription.objects.db_manager(alias).subscribe("orders", "stock")
