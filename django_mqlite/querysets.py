@@ -1,25 +1,40 @@
 """The query set of messages: select calls, and change those that are selected."""
 
 from collections.abc import Iterator
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Self
 
 from asgiref.sync import sync_to_async
 
 from .queue.support.base import MessageT
+from .queue.support.decorator import async_twin, operation
 from .queue.support.orm_guards import GuardedQuerySet
+from .timing import Duration
 from .utils.first_use import LazyModule
 
 if TYPE_CHECKING:
+    from .operations import bulk, changes, dead_letters
+    from .operations import reschedule as rescheduling
     from .queue.selection import arguments, results
+    from .types import BulkCount
 else:
     arguments = LazyModule("django_mqlite.queue.selection.arguments")
     results = LazyModule("django_mqlite.queue.selection.results")
+    bulk = LazyModule("django_mqlite.operations.bulk")
+    changes = LazyModule("django_mqlite.operations.changes")
+    dead_letters = LazyModule("django_mqlite.operations.dead_letters")
+    rescheduling = LazyModule("django_mqlite.operations.reschedule")
 
 __all__ = ["MessageQuerySet"]
 
 
 class MessageQuerySet(GuardedQuerySet[MessageT]):
-    """A selection of messages, such as `Message.objects.filter(queue="mail")`."""
+    """A selection of messages, such as `Message.objects.filter(queue="mail")`.
+
+    retry(), discard(), activate(), reschedule() and delete() change the messages to which they
+    apply, and ignore those in other states. A slice limits them. Each batch of up to 1,000 is one
+    transaction, or joins the caller's. Messages that only match later are not changed.
+    """
 
     def with_arguments(self, /, **values: Any) -> Self:
         """Select the calls that have all these arguments, given by the names of their parameters.
@@ -43,3 +58,94 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     async def aresults(self) -> list[Any]:
         """Return results() as a list, from async code."""
         return await sync_to_async(list)(self.results())
+
+    @operation
+    def retry(
+        self,
+        *,
+        rate: float | str | None = None,
+        delay: Duration = 0,
+        into: str | None = None,
+        discarded: bool = False,
+        force: bool = False,
+    ) -> "BulkCount":
+        """Run the failed messages again, with a fresh set of attempts; return their number.
+
+        They keep their ids and their places in their groups. With `into` they move to the end of
+        that queue and get new sequence numbers. `rate` (per second, or a text such as "100/min")
+        spreads them; the first is due after `delay`.
+
+        Discarded messages are skipped unless `discarded` is True, and children whose workflow or
+        batch no longer waits for them unless `force` is. A message is also skipped if an unfinished
+        one has its unique key, or with `into`, if a foreign key refers to it.
+
+        Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`.
+        """
+        return self._apply(
+            dead_letters.retrying(
+                self.db, into=into, rate=rate, delay=delay, force=force, discarded=discarded
+            )
+        )
+
+    aretry = async_twin(retry)
+
+    @operation
+    def discard(self) -> "BulkCount":
+        """Make the unfinished messages fail without running them again; return their number.
+
+        `retry(discarded=True)` undoes it. A running one ends as in Message.objects.discard().
+        """
+        return self._apply(changes.DISCARD)
+
+    adiscard = async_twin(discard)
+
+    @operation
+    def activate(self) -> "BulkCount":
+        """Make the deferred messages active again; return their number."""
+        return self._apply(changes.ACTIVATE)
+
+    aactivate = async_twin(activate)
+
+    @operation
+    def reschedule(
+        self,
+        *,
+        run_after: datetime | Duration | None = None,
+        priority: int | None = None,
+        queue: str | None = None,
+    ) -> "BulkCount":
+        """Change the messages that are neither running nor finished; return their number.
+
+        They keep their ids, their attempts and their order. `run_after` is a datetime, or a
+        duration from now; it also postpones the end of a time to live, and ends a deferral.
+
+        A group moves to another `queue` only as a whole: its messages are skipped if one of them is
+        running or not selected. A message is also skipped if its unique key is in use there.
+
+        Raises the errors of an enqueue with these values, such as QueueNotFound, GroupRequired,
+        PriorityRefused and InvalidTask, before anything is changed.
+        """
+        if run_after is None and priority is None and queue is None:
+            raise TypeError("reschedule() needs run_after, priority or queue.")
+        return self._apply(
+            rescheduling.rescheduling(self.db, run_after=run_after, priority=priority, queue=queue)
+        )
+
+    areschedule = async_twin(reschedule)
+
+    @operation
+    def delete(self) -> "tuple[BulkCount, dict[str, int]]":
+        """Delete the messages that are not running; return their number, as Django's delete() does.
+
+        Messages that a foreign key refers to are skipped, whatever its `on_delete` says.
+        """
+        count = self._apply(changes.DELETE)
+        return count, {self.model._meta.label: int(count)} if count else {}
+
+    def _apply(self, change: "bulk.Operation") -> "BulkCount":
+        self._result_cache = None
+        return bulk.select(self, change).apply()
+
+    for method in (retry, discard, activate, reschedule):
+        vars(method)["alters_data"] = True  # templates must not call it
+    del method

@@ -195,3 +195,17 @@ def _seconds(value: Duration, name: str) -> float:
             f'and w, such as "1h30m", not {safe_repr(value)}'
         )
     return seconds
+
+
+FIRST_TIMESTAMP = 1_000_000_000
+"""Seconds: as a timestamp the year 2001, as a delay 31 years."""
+
+
+def run_after_ms(value: Duration) -> int:
+    """Return the milliseconds of a duration that was given as `run_after`."""
+    if isinstance(value, int | float) and value >= FIRST_TIMESTAMP:
+        raise ValueError(
+            f"run_after={safe_repr(value)} looks like a timestamp, but a number means seconds from "
+            "now: pass a datetime"
+        )
+    return milliseconds(value, "run_after")

@@ -41,7 +41,7 @@ def run() -> list[Row]:
 def measure(relay: Relay) -> dict[str, float]:
     figures = {"enqueues/s": 50e6 / timed(lambda: [nothing.enqueue() for _ in range(50)])[0]}
     figures["enqueues/s, 1,000 per call"] = 1e9 / timed(lambda: enqueue_tasks(1_000))[0]
-    Message.objects.empty_queue("noop")
+    Message.objects.filter(queue="noop").delete()
     for threads in (8, 64):
         with running_worker(f"--threads={threads}", "--queues=noop") as worker:
             wait_until(count_workers, worker)

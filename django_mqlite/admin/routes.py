@@ -8,7 +8,9 @@ from django.views.decorators.gzip import gzip_page
 
 from .permissions import RestrictedAdmin
 
-ACTIONS = ("redrive", "purge", "run_now", "cancel", "release", "activate", "discard", "prune")
+ACTIONS = (
+    "redrive", "purge", "run_now", "reschedule", "cancel", "release", "activate", "discard", "prune"
+)  # fmt: skip
 """The keys of MESSAGE_ACTIONS."""
 
 

@@ -82,9 +82,8 @@ class CeleryExtension(Extension):
 
     def before_deleting_queue(self, using: str, queue: str) -> None:
         """Discard running tasks: the deletion of a locked message would count as its completion."""
-        messages = Message.objects.db_manager(using)
-        running = messages.filter(queue=queue, state="locked", content_type=CELERY)
-        messages.discard_many(list(running.values_list("pk", flat=True)))
+        messages = Message.objects.using(using)
+        messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
 
     def sweep(self, using: str, *, limit: int) -> int:
         return sweep.sweep(using, limit=limit)

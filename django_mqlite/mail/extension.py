@@ -1,12 +1,13 @@
 """The hooks through which the core sends mail."""
 
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from ..extensions import Extension
 from ..extensions.base import ShutdownEvents
 from ..handlers import Handler
-from ..message.mail import MAIL
+from ..message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from ..models import Message
 from ..utils.first_use import LazyModule
 from . import checks  # noqa: F401 - registers them
@@ -28,6 +29,14 @@ class MailExtension(Extension):
 
     def handler_of(self, message: Message) -> Handler:
         return Handler(queue=message.queue, function=sending.send_stored_mail)
+
+    def check_rescheduled(self, using: str, messages: Sequence[Message]) -> None:
+        for message in messages:
+            if message.content_type == MAIL and not is_mail_queue(message.queue):
+                raise ValueError(
+                    f"Queue {message.queue!r} cannot run #{message.pk}: mail is sent only from the "
+                    f"queues {MAIL_QUEUE} and {MAIL_QUEUE}-*."
+                )
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
         return sending.servers.remembered()

@@ -4,7 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from django.db import connections
 
-from .dead_letters import DISCARDED, MAX_COUNTED
+from .bulk import DISCARDED
+from .dead_letters import MAX_COUNTED
 from .store.causes import Cause, CauseCount, Group, causes_store
 
 __all__ = ["DISCARDED", "Cause", "Group", "count_dead_letters", "count_messages"]

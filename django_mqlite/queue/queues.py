@@ -138,20 +138,19 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
     A queue that is subscribed to a topic is not touched.
     """
 
-    def step(size: int, done: int) -> tuple[int, int]:
+    def step(size: int) -> int:
         with write_transaction(using) as (connection, _):
             store = for_connection(connection)
             config = store.queues.queue_config(name)
             if config is None or config.kind != kind or store.queues.topic_of(name) is not None:
-                return 0, 0
+                return 0
             if keep_work:
                 lock_queue(connection, name)
             if keep_work and store.queues.has_work(name):
-                return 0, 0
+                return 0
             for extension in extensions.values():
                 extension.before_deleting_queue(using, name)
-            deleted = store.queues.empty_queue(name, limit=size)
-        return deleted, deleted
+            return store.queues.empty_queue(name, limit=size)
 
     repeat_step(using, step)
 

@@ -22,7 +22,7 @@ from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
-from ..message import TASK, encode_json, new_message
+from ..message import FROM_OUTSIDE, ORIGIN, TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
 from ..queue.lookup import message_of_task
 from ..queue.support.base import get_model
@@ -48,7 +48,7 @@ from .compat import (
     send_signal,
 )
 from .eager import run_when_committed, when_committed
-from .from_messages import new_result, new_result_id, readable_result, registered_task
+from .from_messages import named_task, new_result, new_result_id, readable_result, registered_task
 from .keys import check_pattern, formatted_key, hashed_keys, is_pattern
 from .options import (
     MqliteTask,
@@ -482,6 +482,30 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
             f"Queue {queue!r} has no dedup_window, which message_id needs: set one in "
             "MQLITE['QUEUES'] and run `manage.py migrate`."
         )
+
+
+class InvalidPlacement(InvalidTask, ValueError):
+    """An InvalidTask that the admin and the commands can catch without a tasks framework."""
+
+
+def check_placement(using: str, message: "Message") -> None:
+    """Raise InvalidTask unless the queue and the priority of a stored call are valid for it."""
+    properties = message.properties
+    try:
+        task: AnyTask = MqliteTask(
+            func=check_placement,  # any function will do, and this code may lack the task's own
+            backend=properties.get("backend", "default"),
+            queue_name=message.queue,
+            priority=message.priority,
+            message_id=properties.get("first_queue"),
+            run_after=None,
+            takes_context=False,
+        )
+        check_dedup_window(message_manager().db_manager(using), task)
+        if properties.get(ORIGIN) == FROM_OUTSIDE:
+            named_task(message)
+    except (InvalidTask, UnknownTask, ImproperlyConfigured) as error:
+        raise InvalidPlacement(f"#{message.pk} cannot be rescheduled: {error}") from error
 
 
 def _checked_drafts(drafts: Iterable[Draft]) -> list[Draft]:

@@ -70,8 +70,6 @@ NAMES = tuple(f.name for f in fields(TaskOptions) if f.name in CallOptions.__ann
 """The options that a single call can set. They are stored with it, because a worker runs it."""
 DURATIONS = tuple(f.name for f in fields(TaskOptions) if timedelta in get_args(f.type))
 NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
-FIRST_TIMESTAMP = 1_000_000_000
-"""Seconds: as a timestamp the year 2001, as a delay 31 years."""
 _ATTRIBUTE = "_mqlite_task_options"
 
 
@@ -329,12 +327,7 @@ def _is_duration(name: str, value: object) -> bool:
 def _run_after(value: datetime | Duration) -> dict[str, Any]:
     if isinstance(value, datetime):
         return {"run_after": value, "_delay_ms": None}
-    if isinstance(value, int | float) and value >= FIRST_TIMESTAMP:
-        raise ValueError(
-            f"run_after={safe_repr(value)} looks like a timestamp, but a number means seconds from "
-            "now: pass a datetime"
-        )
-    delay_ms = milliseconds(value, "run_after")
+    delay_ms = timing.run_after_ms(value)
     return {"run_after": _time_after(delay_ms), "_delay_ms": delay_ms}
 
 

@@ -20,6 +20,7 @@ class WorkflowsExtension(StepsExtension):
     progress_of = staticmethod(runs.progress_of)
     explain = staticmethod(explain)
     check_new_ids = staticmethod(runs.check_new_ids)
+    check_rescheduled = staticmethod(runs.check_rescheduled)
     before_redrive = staticmethod(redrives.prepare_redrive)
     retry_advice = staticmethod(retry_advice)
     before_purge = staticmethod(runs.discard_open_children)

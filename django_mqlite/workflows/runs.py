@@ -12,7 +12,10 @@ from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..models import DeadLetter, Message
+from ..operations.bulk import apply_to_ids
+from ..operations.changes import DISCARD
 from ..queue.delivery.late_returns import accept_late_return
+from ..queue.support.conditions import HasId, among
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task
 from ..task_backend.decorator import DeclaredOptions, task
@@ -171,20 +174,38 @@ def _refuse_imported(message: Message) -> None:
 
 def check_new_ids(using: str, ids: Sequence[int]) -> None:
     """Raise RedriveRefused if one of these dead letters is a run."""
-    if runs := _dead_runs(using, pk__in=ids):
+    if runs := _dead_runs(using, ids):
         raise RedriveRefused(runs[0])
+
+
+def check_rescheduled(using: str, messages: Sequence[Message]) -> None:
+    """Raise ValueError if a child would wait behind its own run, which waits for the child."""
+    steps, stored = steps_of(connections[using]), Message.objects.using(using)
+    places = {message.pk: (message.queue, message.line) for message in messages}
+    for message in messages:
+        if message.line is None or WORKFLOW_ROLE not in str(message.properties):
+            continue
+        relatives, id = steps.open_children(message.pk), message.pk
+        while parent := steps.parent(id):
+            relatives.append(id := parent[0])
+        rows = stored.filter(HasId(relatives), finished_at=None).values_list("pk", "queue", "line")
+        if any(places.get(row[0], row[1:]) == places[message.pk] for row in rows):
+            raise ValueError(
+                f"#{message.pk} cannot move to queue {message.queue!r}: a child would wait behind "
+                "its own run there."
+            )
 
 
 def discard_open_children(using: str, ids: Sequence[int]) -> None:
     """Discard the open children of the discarded runs among these dead letters."""
     steps = steps_of(connections[using])
     while True:  # a discarded child may be one of these runs too
-        runs = _dead_runs(using, pk__in=ids, dead_letter_reason="Discarded")
+        runs = _dead_runs(using, ids, dead_letter_reason="Discarded")
         children = [child for run in runs for child in steps.open_children(run)]
-        if not Message.objects.db_manager(using).discard_many(children):
+        if not apply_to_ids(using, DISCARD, children):
             return
 
 
-def _dead_runs(using: str, **conditions: object) -> list[int]:
-    letters = DeadLetter.objects.using(using).filter(**conditions)
+def _dead_runs(using: str, ids: Sequence[int], **conditions: object) -> list[int]:
+    letters = among(DeadLetter.objects.using(using).filter(**conditions), ids)
     return [letter.pk for letter in letters.only("content_type", "properties") if is_run(letter)]

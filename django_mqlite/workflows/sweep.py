@@ -10,7 +10,8 @@ from typing import Any
 from django.db import connections
 
 from ..extensions import Extension
-from ..models import Message
+from ..operations.bulk import apply_to_ids
+from ..operations.changes import DISCARD
 from ..queue.support.decorator import operation
 from ..transactions import one_statement, write_lock, write_transaction
 from ..transactions.notifier import notify_after_commit
@@ -77,7 +78,7 @@ def _check(using: str, unseen: Mapping[Any, int], *, limit: int, now: int) -> in
     count += steps.clear(handled.difference(kept.values()))
     if stopping:
         children = steps.lock_open_children(stopping, limit=limit)
-        count += Message.objects.db_manager(using).discard_many(children)
+        count += apply_to_ids(using, DISCARD, children)
     return count
 
 
@@ -95,7 +96,7 @@ def _may_discard_more(steps: Steps, run: int) -> bool:
 def discard_unstarted(using: str, run: int, *, limit: int) -> int:
     """Discard children that a cancellation keeps from starting. Requires a write transaction."""
     children = steps_of(connections[using]).lock_unstarted(run, limit=limit)
-    return Message.objects.db_manager(using).discard_many(children)
+    return apply_to_ids(using, DISCARD, children)
 
 
 class StepsExtension(Extension):

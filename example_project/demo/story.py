@@ -155,7 +155,7 @@ class Day:
         self.screen.say(f"{corrected} customers correct their declined cards.")
 
     def _retry(self) -> int:
-        retried = DeadLetter.objects.redrive_queue(QUEUE)
+        retried = DeadLetter.objects.filter(queue=QUEUE).retry()
         self.screen.say(f"{retried} failed tasks are retried.")
         self._wait(books.is_drained, "the retried tasks to be handled")
         return retried

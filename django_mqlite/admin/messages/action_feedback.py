@@ -1,24 +1,65 @@
 """The confirmation page of an action, and the report of its result."""
 
 from collections.abc import Iterable, Sequence
+from copy import copy
 from typing import Any
 
 from django.contrib import messages
+from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext, ngettext
 
+from ...exceptions import MqliteError
 from ...extensions import retry_advice
 from ...models import Message
 from ...monitoring.inspection.unserved import unserved_warnings
-from ...operations.causes import DISCARDED
+from ...operations.bulk import DISCARDED, check
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State
 from ..base import BaseAdmin
 from ..formatting import LazyText, with_code
 from ..unserved import by_cause
-from .actions import REDRIVE, Action
+from .action_forms import ActionForm, target_queues
+from .actions import REDRIVE, RESCHEDULE, Action
+
+REFUSALS = (MqliteError, ValueError)
+"""The errors with which an operation refuses a message."""
+
+
+def options_form(
+    model_admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message], action: Action
+) -> ActionForm:
+    """Return the form of the action's options for these messages."""
+    names: list[str] = []
+    if "into" in action.form.base_fields:
+        names = target_queues(model_admin, request, rows, keeps_ids=action is RESCHEDULE)
+    if names and not is_confirmed(request):
+        own = list(rows.order_by().values_list("queue", flat=True).distinct()[:2])
+        names = [name for name in names if [name] != own]  # the same as "their own queues"
+    return action.form(request.POST if is_confirmed(request) else None, queues=names)
+
+
+def is_accepted(form: ActionForm, action: Action, ids: Sequence[int]) -> bool:
+    """Return whether the form is valid, and add an error if its options do not fit a message."""
+    if form.is_valid() and form.fields:
+        try:
+            check(Message.objects.database, action.operation(form.cleaned_data), ids)
+        except REFUSALS as error:
+            form.add_error(None, str(error))
+    return form.is_valid()
+
+
+def require_target(
+    model_admin: BaseAdmin, request: HttpRequest, into: str, batch: Sequence[Message]
+) -> None:
+    """Raise PermissionDenied for a message that would be hidden from the user in queue `into`."""
+    for row in batch:
+        moved = copy(row)
+        moved.queue = into
+        if not model_admin.has_view_permission(request, moved):
+            raise PermissionDenied(gettext("You may not change %(message)s.") % {"message": row})
 
 
 def confirmation(
@@ -82,6 +123,9 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
             "Kept because unfinished or newer work has their unique key: %(ids)s"
         ): count.duplicates,
         gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
+        gettext(
+            "Kept because a call of their group is running or is not selected: %(ids)s"
+        ): count.grouped,
     }
     for text, ids in texts.items():
         if ids:

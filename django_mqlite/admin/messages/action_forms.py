@@ -1,4 +1,4 @@
-"""The options of actions, and the queues that a redrive can move dead letters into."""
+"""The options of actions, and the queues that they can move messages into."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,9 @@ from ...extensions import runs_condition
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
 from ...monitoring.inspection.runs import ALL_RUNS
-from ...types import OrderingMode, State
+from ...operations.reschedule import read_run_after, rescheduling
+from ...types import OrderingMode
+from ...utils.validation import MAX_INTEGER
 from ..base import BaseAdmin
 
 
@@ -19,16 +21,24 @@ class ActionForm(forms.Form):
     """The options of an action: none, unless a subclass adds fields."""
 
     def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
-        """`queues` are the names of the queues that the form may offer."""
+        """`queues` are the names that the field `into` offers, if the form has it."""
         super().__init__(data)
+        choices = [("", _("their own queues")), *((name, name) for name in queues)]
+        if "into" in self.fields and (queues or self.data.get("into")):
+            self.fields["into"].choices = choices  # type: ignore[attr-defined]
+        else:
+            self.fields.pop("into", None)
+
+
+INTO = forms.ChoiceField(
+    label=_("Into queue"),
+    required=False,
+    error_messages={"invalid_choice": _("Queue %(value)s cannot run all of this work.")},
+)
 
 
 class RedriveForm(ActionForm):
-    into = forms.ChoiceField(
-        label=_("Into queue"),
-        required=False,
-        error_messages={"invalid_choice": _("Queue %(value)s cannot run all of this work.")},
-    )
+    into = INTO
     rate = forms.FloatField(
         label=_("Rate (per second)"),
         required=False,
@@ -37,26 +47,44 @@ class RedriveForm(ActionForm):
         help_text=_("Leave empty to run everything as soon as possible."),
     )
 
-    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
-        super().__init__(data, queues=queues)
-        choices = [("", _("their own queues")), *((name, name) for name in queues)]
-        self.fields["into"].choices = choices  # type: ignore[attr-defined]
-        if not queues and not self.data.get("into"):
-            del self.fields["into"]
+
+class RescheduleForm(ActionForm):
+    run_after = forms.CharField(
+        label=_("Run after"),
+        required=False,
+        help_text=_("A duration such as 1h30m, or a time such as 2030-01-31 09:00."),
+    )
+    priority = forms.IntegerField(
+        label=_("Priority"), required=False, min_value=-MAX_INTEGER, max_value=MAX_INTEGER
+    )
+    into = INTO
+
+    def clean_run_after(self) -> str:
+        text: str = self.cleaned_data["run_after"]
+        try:
+            rescheduling(Message.objects.database, run_after=read_run_after(text or "0"))
+        except ValueError as error:
+            raise forms.ValidationError(self.fields["run_after"].help_text) from error
+        return text
+
+    def clean(self) -> None:
+        if not self.errors and all(value in (None, "") for value in self.cleaned_data.values()):
+            raise forms.ValidationError(_("Fill in at least one field."))
 
 
-def target_queues(admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message]) -> list[str]:
-    """Return the visible queues that accept every one of these dead letters."""
-    letters = rows.filter(state=State.DEAD_LETTERED)
-    if letters.filter(runs_condition(ALL_RUNS)).exists():  # a new id would lose the run's steps
-        return []
+def target_queues(
+    admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message], *, keeps_ids: bool
+) -> list[str]:
+    """Return the visible queues that accept every one of these messages."""
+    if not keeps_ids and rows.filter(runs_condition(ALL_RUNS)).exists():
+        return []  # a new id would lose the run's steps
     queues = admin.visible_rows(request, Queue)
     refusals = (
-        ([q for q in queues if not is_mail_queue(q.name)], letters.filter(content_type=MAIL)),
-        ([q for q in queues if is_mail_queue(q.name)], letters.exclude(content_type=MAIL)),
+        ([q for q in queues if not is_mail_queue(q.name)], rows.filter(content_type=MAIL)),
+        ([q for q in queues if is_mail_queue(q.name)], rows.exclude(content_type=MAIL)),
         (
             [q for q in queues if q.ordering_mode == OrderingMode.GROUP_FIFO],
-            letters.filter(group_id=None),
+            rows.filter(group_id=None),
         ),
     )
     unfit = {q for refusing, refused in refusals if refusing and refused.exists() for q in refusing}

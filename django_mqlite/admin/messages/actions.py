@@ -9,21 +9,25 @@ from functools import partial
 from typing import Any
 
 from django.contrib.admin.models import CHANGE, DELETION
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Q
 from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
 from ...handlers.vocabulary import worded_lazy
-from ...models import DeadLetter, Message
-from ...queue.support.batches import BATCH
-from ...queue.support.references import referenced
-from ...types import UNFINISHED, BulkCount, State
+from ...models import Message
+from ...operations import changes
+from ...operations.bulk import Operation
+from ...operations.dead_letters import retrying
+from ...operations.reschedule import read_run_after, rescheduling
+from ...queue.support.conditions import HasId
+from ...types import State
 from ..base import BaseAdmin
 from ..formatting import LazyText
 from ..marks import state_word
 from ..words import Plural, has_task_words, ngettext_lazy
-from .action_forms import ActionForm, RedriveForm
+from .action_forms import ActionForm, RedriveForm, RescheduleForm
 
 Options = Mapping[str, Any]
 """The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
@@ -36,15 +40,11 @@ class Action:
 
     name: str
     permission: str
-    states: Sequence[State]
-    """The states in which the action is possible."""
+    operation: Callable[[Options], Operation]
     condition: Q = field(default_factory=Q)
     """A further condition on a message in one of the states."""
     condition_text: LazyText = ""
     """The states and the condition in words, if there is a condition."""
-    operation: Callable[[Sequence[Message], Options], BulkCount]
-    batch: int = BATCH
-    """Maximum messages in one transaction."""
     label: LazyText
     label_for_selected: LazyText
     label_for_all: LazyText
@@ -61,6 +61,11 @@ class Action:
     form: type[ActionForm] = ActionForm
     on_queue: bool = False
     """True for an action on the messages of a queue, which a message's page does not offer."""
+
+    @property
+    def states(self) -> Sequence[State]:
+        """The states in which the action is possible."""
+        return self.operation({}).states
 
     def worded(self, message: Message | None = None) -> "Action":
         """Return the action in the words of the project, or of the message."""
@@ -82,22 +87,31 @@ class Action:
         return self.log_flag == DELETION
 
 
-SLOW_BATCH = 100
-"""Maximum messages in one transaction of an action whose operation takes one message at a time."""
-
-
-def _ids(rows: Sequence[Message]) -> list[int]:
-    return [row.pk for row in rows]
-
-
-def _redrive(rows: Sequence[Message], options: Options) -> BulkCount:
-    return DeadLetter.objects.redrive(
-        _ids(rows),
+def _redrive(options: Options) -> Operation:
+    return retrying(
+        Message.objects.database,
         into=options.get("into") or None,
         rate=options.get("rate"),
         delay=options.get("delay", 0),
         force=options.get("is_single", False),
+        discarded=True,
     )
+
+
+def _reschedule(options: Options) -> Operation:
+    run_after, priority = options.get("run_after") or None, options.get("priority")
+    return rescheduling(
+        Message.objects.database,
+        run_after=run_after and read_run_after(run_after),
+        priority=priority,
+        queue=options.get("into") or None,
+    )
+
+
+def _reschedule_log_text(options: Options) -> str:
+    names = {"run_after": " to run after", "priority": " with priority", "into": " into"}
+    given = {name: value for name, value in options.items() if value not in (None, "")}
+    return f"Rescheduled{''.join(f'{names[n]} {given[n]}' for n in names if n in given)}."
 
 
 def _redrive_log_text(verb: str, options: Options) -> str:
@@ -106,26 +120,20 @@ def _redrive_log_text(verb: str, options: Options) -> str:
     return f"{verb}{into}{rate}."
 
 
-def _cancel(rows: Sequence[Message], options: Options) -> BulkCount:
-    kept = referenced(Message.objects.connection, _ids(rows))
-    count = sum(Message.objects.cancel(id) for id in _ids(rows) if id not in kept)
-    return BulkCount(count, sorted(kept))
-
-
-def _release(rows: Sequence[Message], options: Options) -> BulkCount:
-    """Release the lease that the page showed, or the leases that the rows have."""
-    return BulkCount(
-        sum(
+def _release(options: Options) -> Operation:
+    def release(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:
+        """Release the lease that the page showed, or the leases that the rows have."""
+        return sum(
             Message.objects.release(row.pk, seen=options.get("lease", row.lease_fingerprint) or "")
-            for row in rows
+            for row in Message.objects.filter(HasId(ids)).only("lock_token")
         )
-    )
+
+    return Operation(states=(State.LOCKED,), batch=changes.SLOW_BATCH, change=release)
 
 
 REDRIVE = Action(
     name="redrive",
     permission="redrive_message",
-    states=(State.DEAD_LETTERED,),
     operation=_redrive,
     label=_("Redrive"),
     label_for_selected=_("Redrive selected dead letters"),
@@ -146,8 +154,7 @@ REDRIVE = Action(
 PURGE = Action(
     name="purge",
     permission="purge_message",
-    states=(State.DEAD_LETTERED,),
-    operation=lambda rows, _options: DeadLetter.objects.purge(_ids(rows)),
+    operation=lambda _options: changes.PURGE,
     label=_("Purge"),
     label_for_selected=_("Purge selected dead letters"),
     label_for_all=_("Purge all matching"),
@@ -199,9 +206,7 @@ FOR_TASKS = {REDRIVE: RETRY, PURGE: DELETE}
 RUN_NOW = Action(
     name="run_now",
     permission="change_message",
-    states=(State.SCHEDULED,),
-    operation=lambda rows, _options: BulkCount(sum(map(Message.objects.run_now, _ids(rows)))),
-    batch=SLOW_BATCH,
+    operation=lambda _options: changes.RUN_NOW,
     label=_("Run now"),
     label_for_selected=_("Run selected now"),
     label_for_all=_("Run all matching now"),
@@ -217,14 +222,31 @@ RUN_NOW = Action(
     log_text=lambda _options: "Made due now.",
 )
 
+RESCHEDULE = Action(
+    name="reschedule",
+    permission="change_message",
+    operation=_reschedule,
+    label=_("Reschedule"),
+    label_for_selected=_("Reschedule selected"),
+    label_for_all=_("Reschedule all matching"),
+    question=ngettext_lazy(
+        "Reschedule %(count)d %(noun)s? An empty field changes nothing.",
+        "Reschedule %(count)d %(noun)s? An empty field changes nothing.",
+    ),
+    confirm=_("Reschedule"),
+    done=ngettext_lazy("%(count)d %(noun)s rescheduled.", "%(count)d %(noun)s rescheduled."),
+    done_single=_("%(message)s was rescheduled."),
+    refused=_("Nothing was rescheduled: the work is running or has ended."),
+    log_text=_reschedule_log_text,
+    form=RescheduleForm,
+)
+
 CANCEL = Action(
     name="cancel",
     permission="delete_message",
-    states=(State.SCHEDULED,),
     condition=Q(delivery_count=0, errors__isnull=True),
     condition_text=_("scheduled for a first attempt"),
-    operation=_cancel,
-    batch=SLOW_BATCH,
+    operation=lambda _options: changes.CANCEL,
     label=worded_lazy(_("Cancel call"), _("Cancel message")),
     label_for_selected=_("Cancel selected"),
     label_for_all=_("Cancel all matching"),
@@ -246,9 +268,7 @@ CANCEL = Action(
 RELEASE = Action(
     name="release",
     permission="release_message",
-    states=(State.LOCKED,),
     operation=_release,
-    batch=SLOW_BATCH,
     label=_("Release"),
     label_for_selected=_("Release selected"),
     label_for_all=_("Release all matching"),
@@ -268,8 +288,7 @@ RELEASE = Action(
 ACTIVATE = Action(
     name="activate",
     permission="change_message",
-    states=(State.DEFERRED,),
-    operation=lambda rows, _options: BulkCount(Message.objects.activate_many(_ids(rows))),
+    operation=lambda _options: changes.ACTIVATE,
     label=_("Activate"),
     label_for_selected=_("Activate selected"),
     label_for_all=_("Activate all matching"),
@@ -287,8 +306,7 @@ ACTIVATE = Action(
 DISCARD = Action(
     name="discard",
     permission="discard_message",
-    states=UNFINISHED,
-    operation=lambda rows, _options: BulkCount(Message.objects.discard_many(_ids(rows))),
+    operation=lambda _options: changes.DISCARD,
     label=_("Discard"),
     label_for_selected=_("Discard selected"),
     label_for_all=_("Discard all matching"),
@@ -308,8 +326,7 @@ DISCARD = Action(
 PRUNE = Action(
     name="prune",
     permission="prune_message",
-    states=(State.COMPLETED,),
-    operation=lambda rows, _options: Message.objects.prune(_ids(rows)),
+    operation=lambda _options: changes.PRUNE,
     label=_("Prune"),
     label_for_selected=_("Prune selected"),
     label_for_all=_("Prune all completed"),
@@ -330,8 +347,7 @@ PRUNE = Action(
 EMPTY = Action(
     name="empty",
     permission="empty_queue",
-    states=(State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED),
-    operation=lambda rows, _options: Message.objects.delete_waiting(_ids(rows)),
+    operation=lambda _options: changes.EMPTY,
     label=_("Empty queue"),
     label_for_selected=_("Delete selected waiting or failed work"),
     label_for_all=_("Empty queue"),
@@ -353,7 +369,7 @@ EMPTY = Action(
 ACTIONS: Mapping[str, Action] = {
     action.name: action
     for action in (
-        REDRIVE, PURGE, RUN_NOW, CANCEL, RELEASE, ACTIVATE, DISCARD, PRUNE, EMPTY,
+        REDRIVE, PURGE, RUN_NOW, RESCHEDULE, CANCEL, RELEASE, ACTIVATE, DISCARD, PRUNE, EMPTY,
     )
 }  # fmt: skip
 """The actions on messages, in the order of their buttons."""

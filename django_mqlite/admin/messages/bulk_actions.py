@@ -5,8 +5,8 @@ The batches of one request take at most two seconds; then the page offers to con
 
 import math
 import time
+from collections import deque
 from collections.abc import Mapping, Sequence
-from copy import copy
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from typing import Any, Self
@@ -17,35 +17,35 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.core import signing
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import OperationalError
-from django.db.models import Max, QuerySet
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import QuerySet
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...exceptions import MqliteError
 from ...models import DeadLetter, Message, Queue
-from ...monitoring.inspection.find import without_index
 from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
-from ...operations.causes import DISCARDED
-from ...queue.support.batches import BATCH
-from ...timing import epoch_ms
-from ...transactions import write_transaction, yield_to_other_writers
+from ...operations import bulk
+from ...queue.support.conditions import among, without_index
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, selects_all
 from ..formatting import grouped, with_code
 from ..words import ngettext_lazy
 from .action_feedback import (
+    REFUSALS,
     confirmation,
+    is_accepted,
     is_confirmed,
     note_of_discarded,
     notes_of_advice,
+    options_form,
     report,
+    require_target,
     warn_of_kept,
     warn_of_unserved,
 )
-from .action_forms import ActionForm, target_queues
 from .actions import REDRIVE, Action, Options, is_permitted
 from .bulk_log import entry_of, log_batch
 from .causes import CAUSE
@@ -73,7 +73,7 @@ class BulkProgress:
     """
 
     ids: Sequence[int]
-    """The messages that are left, in the order in which they are handled."""
+    """The messages that are left."""
     until: int
     """The time up to which dead letters are handled, so that one that fails again is left out."""
     due: int
@@ -95,11 +95,7 @@ class BulkProgress:
         room = min((settings.DATA_UPLOAD_MAX_MEMORY_SIZE or math.inf) / 2, MAX_FIELD_BYTES)
         while len(ids) > 1 and len(_encoded(ids)) > room:
             ids = ids[: len(ids) // 2]
-        # If the clock was set back, some dead letters may be dated in the future.
-        last_finished = DeadLetter.objects.aggregate(last=Max("finished_at"))["last"]
-        return cls(
-            ids=ids, until=max(now, epoch_ms(last_finished) if last_finished else 0), due=now
-        )
+        return cls(ids=ids, until=bulk.time_of_selection(Message.objects.database), due=now)
 
     @classmethod
     def from_post(cls, data: Mapping[str, Any]) -> Self:
@@ -121,42 +117,15 @@ class BulkProgress:
         numbers = [(f"progress_{name}", getattr(self, name)) for name in NUMBERS]
         return [("progress_ids", _encoded(self.ids)), *numbers]
 
-    def next_batch(self, matching: QuerySet[Message], action: Action) -> list[Message]:
-        """Return those of the next messages that still match."""
-        ids = self.ids[: _batch_size(action)]
-        batch = matching.filter(action.condition, state__in=action.states)
-        if _is_for_dead_letters(action):
-            batch = batch.filter(finished_at__lte=self.until)
-        elif State.LOCKED in action.states:
-            # A lease that began later is not one that the user has confirmed to end.
-            batch = batch.exclude(state=State.LOCKED, locked_at__gt=self.due)
-        batch = without_index(batch).filter(pk__in=ids)
-        rows = {row.pk: row for row in batch.only("queue", "lock_token")}
-        return [rows[id] for id in ids if id in rows]
-
-    def after(self, action: Action, count: BulkCount, rate: float | None) -> Self:
-        """Return the progress after the next batch."""
-        size = min(self.left, _batch_size(action))
-        return replace(
-            self,
-            ids=self.ids[size:],
-            changed=self.changed + max(0, size - count - len(count.kept)),
-            done=self.done + count,
-            due=self.due + int(count * 1000 / rate) if rate else self.due,
-        )
+    def after(self, count: int, rate: float | None) -> Self:
+        """Return the progress after so many more messages were changed."""
+        due = self.due + int(count * 1000 / rate) if rate else self.due
+        return replace(self, done=self.done + count, due=due)
 
 
 def _encoded(ids: Sequence[int]) -> str:
     """Return the ids as one short text: the differences between neighbors compress well."""
     return signing.dumps([b - a for a, b in pairwise([0, *ids])], salt=SALT, compress=True)
-
-
-def _batch_size(action: Action) -> int:
-    return min(action.batch, BATCH)
-
-
-def _is_for_dead_letters(action: Action) -> bool:
-    return tuple(action.states) == (State.DEAD_LETTERED,)
 
 
 def act_on_many(
@@ -173,16 +142,22 @@ def act_on_many(
         model_admin.message_user(request, text, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    by_state, spared = _for_state_indexes(request, matching, action), matching.none()
-    if action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request):
-        spared = by_state.filter(state=State.DEAD_LETTERED, dead_letter_reason=DISCARDED)
-        by_state = by_state.exclude(dead_letter_reason=DISCARDED)
-    form = _form(model_admin, request, by_state, action)
-    if is_confirmed(request) and form.is_valid():
+    by_state = _for_state_indexes(request, matching, action)
+    form = options_form(model_admin, request, _confirmed_rows(request, by_state, action), action)
+    confirmed = BulkProgress.from_post(request.POST).ids if is_confirmed(request) else ()
+    if is_accepted(form, action, confirmed):
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
-    ids = _ids_of(by_state, action)
+    spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
+    selection = bulk.select(
+        by_state.filter(action.condition),
+        replace(action.operation({}), skips_discarded=spares, check=None),
+        MAX_SELECTED + 1 if State.COMPLETED in action.states else None,
+    )
+    ids = sorted(selection.ids)
     counted = matching if _may_count_unfit(model_admin, request) else matching.none()
-    progress = replace(_start(request, counted, action, ids), discarded=spared.count())
+    progress = replace(
+        _start(request, counted, action, ids), discarded=len(selection.done.discarded)
+    )
     seen = len(ids) + progress.unfit + progress.discarded
     if progress.left < len(ids) or (model_admin.checks_each_row and seen >= MAX_VIEWABLE):
         text = gettext(
@@ -203,7 +178,11 @@ def act_on_many(
         button=action.confirm,
         looked_for=[] if {*request.GET} == {CAUSE} else looked_for(model_admin, request),
         tasks=task_table(model_admin, request, progress.ids),
-        notes=[*_skipped(action, progress), *note_of_discarded(by_state, action), *advice],
+        notes=[
+            *_skipped(action, progress),
+            *(() if spares else note_of_discarded(by_state, action)),
+            *advice,
+        ],
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
@@ -215,18 +194,15 @@ def names_a_reason(request: HttpRequest) -> bool:
     return bool(request.GET.get("reason") or request.GET.get(CAUSE))
 
 
-def _form(
-    model_admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message], action: Action
-) -> ActionForm:
-    """Return the form of the options. Failures after the question do not affect its answer."""
+def _confirmed_rows(
+    request: HttpRequest, rows: QuerySet[Message], action: Action
+) -> QuerySet[Message]:
+    """Return the rows that the form is for. Failures after the question do not affect it."""
+    if action.name != REDRIVE.name:
+        return rows.filter(state__in=action.states)
     if is_confirmed(request):
         rows = rows.filter(finished_at__lte=BulkProgress.from_post(request.POST).until)
-    names = target_queues(model_admin, request, rows) if action.name == REDRIVE.name else []
-    if names and not is_confirmed(request):
-        letters = rows.filter(state=State.DEAD_LETTERED).order_by()
-        own = list(letters.values_list("queue", flat=True).distinct()[:2])
-        names = [name for name in names if [name] != own]  # the same as "their own queues"
-    return action.form(request.POST if is_confirmed(request) else None, queues=names)
+    return rows.filter(state=State.DEAD_LETTERED)
 
 
 def _for_state_indexes(
@@ -258,19 +234,6 @@ def _start(
     return replace(BulkProgress.start(ids), unfit=unfit, changed=changed)
 
 
-def _ids_of(matching: QuerySet[Message], action: Action) -> list[int]:
-    """Return the messages that the action is for; one query for each state, served by its index.
-
-    Dead letters are in the order of that index: by queue, then the oldest first.
-    """
-    order = ("queue", "finished_at", "pk") if _is_for_dead_letters(action) else ()
-    ids: list[int] = []
-    for state in action.states:
-        rows = matching.filter(action.condition, state=state).order_by(*order)
-        ids += rows.values_list("pk", flat=True)[: MAX_SELECTED + 1 - len(ids)]
-    return list(dict.fromkeys(ids if order else sorted(ids)))
-
-
 def _run_on_many(
     model_admin: BaseAdmin,
     request: HttpRequest,
@@ -279,27 +242,44 @@ def _run_on_many(
     options: Options,
 ) -> TemplateResponse | None:
     """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
-    progress = BulkProgress.from_post(request.POST)
-    kept, queues = BulkCount(), set[str]()
+    progress = logged = BulkProgress.from_post(request.POST)
+    operation, queues = action.operation(_with_delay(options, progress)), set[str]()
     stop_at = time.monotonic() + MAX_SECONDS
-    database = Message.objects.database
+
+    def change(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:
+        """Check the permissions, and write the log in the transaction of the batch."""
+        nonlocal logged
+        batch = list(among(matching, ids).only("queue"))
+        _require_permission(model_admin, request, action, batch)
+        if options.get("into") and model_admin.checks_each_row:
+            require_target(model_admin, request, options["into"], batch)
+        count = BulkCount().plus(operation.change(connection, ids, now))
+        logged = progress.after(count, options.get("rate"))
+        if count:
+            rows = [row for row in batch if row.pk not in count.kept]
+            entry = entry_of(request, action, options, progress.entry)
+            log_batch(model_admin, request, entry, rows, action=action, done=logged.done)
+            logged = replace(logged, entry=entry.pk)
+            queues.update(options.get("into") or row.queue for row in rows)
+        return count
+
+    # A lease that began later is not one that the user has confirmed to end.
+    unchanged = matching.filter(action.condition).exclude(
+        state=State.LOCKED, locked_at__gt=progress.due
+    )
+    ids, start = deque(sorted(progress.ids, reverse=operation.newest_first)), progress
+    selection = bulk.Selection(
+        Message.objects.database, replace(operation, change=change), ids, unchanged, progress.until
+    )
+    batches, kept = selection.batches(), BulkCount()
     try:
-        while progress.left > 0 and time.monotonic() < stop_at:
-            with yield_to_other_writers(database), write_transaction(database):
-                batch = progress.next_batch(matching, action)
-                _require_permission(model_admin, request, action, batch)
-                if options.get("into") and model_admin.checks_each_row:
-                    _require_target(model_admin, request, options["into"], batch)
-                count = action.operation(batch, _with_delay(options, progress))
-                following = progress.after(action, count, options.get("rate"))
-                if count:
-                    rows = [row for row in batch if row.pk not in count.kept]
-                    entry = entry_of(request, action, options, progress.entry)
-                    log_batch(model_admin, request, entry, rows, action=action, done=following.done)
-                    following = replace(following, entry=entry.pk)
-                    queues.update(options.get("into") or row.queue for row in rows)
-            progress, kept = following, kept.plus(count)
-    except (OperationalError, MqliteError, PermissionDenied) as error:
+        while selection.ids and time.monotonic() < stop_at:
+            kept = next(batches)
+            changed = start.left - len(selection.ids) - kept - len(kept.kept)
+            progress = logged = replace(
+                logged, ids=list(selection.ids), changed=start.changed + changed
+            )
+    except (OperationalError, PermissionDenied, *REFUSALS) as error:
         warn_of_kept(model_admin, request, kept)
         text = gettext("Stopped by an error: %(done)s %(left)s were left. %(error)s")
         text %= {
@@ -310,12 +290,12 @@ def _run_on_many(
         model_admin.message_user(request, with_code(text), messages.ERROR)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
-    if action.name == REDRIVE.name:
+    if action.name == REDRIVE.name or options.get("into"):
         warn_of_unserved(model_admin, request, queues)
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
         return _progress_page(model_admin, request, action, options, progress)
-    count = BulkCount(progress.done, kept.referenced, kept.duplicates, kept.moved_on)
+    count = BulkCount(progress.done, **kept.skipped)
     report(model_admin, request, action, count, action.done % {"count": count})
     _warn_of_skipped(model_admin, request, action, progress)
     return None
@@ -356,17 +336,6 @@ def _require_permission(
     """Raise PermissionDenied for a message that the project's admin does not show to the user."""
     for row in batch:
         if not is_permitted(model_admin, request, action, row):
-            raise PermissionDenied(gettext("You may not change %(message)s.") % {"message": row})
-
-
-def _require_target(
-    model_admin: BaseAdmin, request: HttpRequest, into: str, batch: Sequence[Message]
-) -> None:
-    """Raise PermissionDenied for a message that would be hidden from the user in queue `into`."""
-    for row in batch:
-        moved = copy(row)
-        moved.queue = into
-        if not model_admin.has_view_permission(request, moved):
             raise PermissionDenied(gettext("You may not change %(message)s.") % {"message": row})
 
 

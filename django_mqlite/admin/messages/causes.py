@@ -15,9 +15,9 @@ from ...handlers.vocabulary import worded
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...models import Message
-from ...monitoring.inspection.find import NO_INDEX
 from ...operations.causes import Cause, Group, count_dead_letters
 from ...operations.dead_letters import MAX_COUNTED
+from ...queue.support.conditions import NO_INDEX
 from ...utils.formatting import TASK_TYPES
 from ...utils.task_terms import name_for_task
 from ..formatting import printable

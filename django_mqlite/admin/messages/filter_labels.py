@@ -19,7 +19,7 @@ def looked_for(
 ) -> list[tuple[LazyText, str]]:
     """Return label and value of the search and of each filter of the list.
 
-    The log omits reasons: they are free text, which would outlive the failed task there.
+    The log omits reasons, arguments and keys: they may be private, and would outlive the calls.
     """
     filters: Any = model_admin.get_list_filter(request)
     labels: dict[str, LazyText] = {SEARCH_VAR: gettext("search")}
@@ -27,8 +27,10 @@ def looked_for(
     values = {name: _value(name, value) for name in labels if (value := request.GET.get(name))}
     if CAUSE in values:
         values[CAUSE] = _cause(model_admin, request, for_log=for_log)
-    if for_log and "reason" in values:
-        values["reason"] = "…"
+    if for_log:
+        values |= dict.fromkeys(
+            values.keys() & {"reason", "argument", "limit_key", "correlation_id"}, "…"
+        )
     return [(labels[name], value) for name, value in values.items()]
 
 

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -20,6 +21,7 @@ from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
 from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
 from ...monitoring.statistics.task_stats import defined_tasks
+from ...queue.selection.arguments import with_argument_texts
 from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
@@ -95,6 +97,31 @@ class GroupFilter(TextFilter):
     title = _("group")
     parameter_name = "group"
     column = "group_id"
+
+
+class CorrelationFilter(TextFilter):
+    title = _("correlation id")
+    parameter_name = column = "correlation_id"
+
+
+class LimitKeyFilter(TextFilter):
+    title = _("limit key")
+    parameter_name = column = "limit_key"
+
+
+class ArgumentFilter(TextFilter):
+    title = _("argument (name=value)")
+    parameter_name = "argument"
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        """Return no rows for a text that cannot be an argument of the chosen task."""
+        if not (text := self.value()):
+            return queryset
+        name, equals, value = map(str.strip, text.partition("="))
+        with suppress(TypeError, ValueError):
+            if equals:
+                return queryset.filter(with_argument_texts({name: value}, request.GET.get("task")))
+        return queryset.none()
 
 
 class TaskFilter(TextFilter):

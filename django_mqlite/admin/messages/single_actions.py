@@ -7,14 +7,24 @@ from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed, HttpR
 from django.utils.text import get_text_list
 from django.utils.translation import gettext
 
-from ...exceptions import MqliteError
 from ...models import Message
+from ...operations.bulk import select
 from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import printable
 from ..marks import state_word
-from .action_feedback import confirmation, is_confirmed, report, warn_of_gone, warn_of_unserved
-from .actions import MESSAGE_ACTIONS, REDRIVE, Action, is_permitted
+from .action_feedback import (
+    REFUSALS,
+    confirmation,
+    is_accepted,
+    options_form,
+    report,
+    require_target,
+    warn_of_gone,
+    warn_of_unserved,
+)
+from .action_forms import ActionForm
+from .actions import MESSAGE_ACTIONS, REDRIVE, Action, Options, is_permitted
 
 
 def offered_actions(
@@ -52,7 +62,9 @@ def act_on_message(
         model_admin.message_user(request, text, messages.ERROR)
     elif not action.is_possible(message):
         model_admin.message_user(request, action.refused, messages.ERROR)
-    elif action.confirm_single and not is_confirmed(request):
+    elif (form := _form(model_admin, request, message, action)) and not is_accepted(
+        form, action, [id]
+    ):
         return confirmation(
             model_admin,
             request,
@@ -63,25 +75,37 @@ def act_on_message(
             place=str(message),
             hidden=[("lease", request.POST.get("lease", ""))],
             back=model_admin.page_or_list_url(request, id),
+            form=form,
         )
     else:
-        _run_on_message(model_admin, request, message, action)
+        _run_on_message(model_admin, request, message, action, form.cleaned_data if form else {})
     return HttpResponseRedirect(model_admin.page_or_list_url(request, id))
 
 
-def _run_on_message(
+def _form(
     model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action
+) -> ActionForm | None:
+    """Return the form of the confirmation, if the action needs one."""
+    row = Message.objects.filter(pk=message.pk)
+    return options_form(model_admin, request, row, action) if action.confirm_single else None
+
+
+def _run_on_message(
+    model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action, options: Options
 ) -> None:
-    options = {"lease": request.POST.get("lease", ""), "is_single": True}
+    options = {**options, "lease": request.POST.get("lease", ""), "is_single": True}
+    if into := options.get("into"):
+        require_target(model_admin, request, into, [message])
     try:
         with write_transaction(Message.objects.database):
-            count = action.operation([message], options)
+            row = Message.objects.filter(pk=message.pk)
+            count = select(row, action.operation(options)).apply()
             if count:
                 logged = Message(pk=message.pk, queue=message.queue)  # also for a dead letter
                 log(request, [logged], action.log_flag, action.log_text(options))
-    except (OperationalError, MqliteError) as error:
+    except (OperationalError, *REFUSALS) as error:
         model_admin.message_user(request, nothing_changed(error), messages.ERROR)
     else:
         report(model_admin, request, action, count, action.done_single % {"message": message})
-        if count and action.name == REDRIVE.name:
-            warn_of_unserved(model_admin, request, [message.queue])
+        if count and (into or action.name == REDRIVE.name):
+            warn_of_unserved(model_admin, request, [into or message.queue])

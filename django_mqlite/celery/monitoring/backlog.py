@@ -12,8 +12,6 @@ from ...message import CELERY
 from ...message.opaque import OPAQUE
 from ...message.task_properties import CELERY_OWN
 from ...models import Message
-from ...queue.support.batches import BATCH
-from ...transactions import yield_to_other_writers
 from ...types import State
 from .. import envelope
 from ..callers import as_broker
@@ -85,11 +83,7 @@ class Backlog:
     @as_broker
     def purge(self, name: str) -> int:
         """Delete the tasks that are waiting now; return their number."""
-        ids, count = list(_waiting(name).values_list("pk", flat=True)), 0
-        for start in range(0, len(ids), BATCH):
-            with yield_to_other_writers(Message.objects.database):
-                count += Message.objects.delete_waiting(ids[start : start + BATCH])
-        return count
+        return int(_waiting(name).delete()[0])
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(

@@ -12,7 +12,7 @@ from celery.utils.functional import maybe_list
 from django.db import connections
 
 from ...models import Message
-from ...operations.discard import discard_rows
+from ...operations import changes
 from ...queue.support.decorator import operation
 from ...transactions import after_commit, write_transaction
 from ...transactions.lock_waits import write_when_unlocked
@@ -45,14 +45,13 @@ def request_revocation(arguments: dict[str, Any]) -> list[str]:
 @operation(retries=True)
 def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
     """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
-    messages = Message.objects.db_manager(using)
     stoppable = [state for state in UNFINISHED if terminate or state != State.LOCKED]
     discarded = 0
     with write_transaction(using) as (connection, now):
         for task_id in task_ids:
             rows = store.Records(connection, now).messages(task_id)
             if ids := [id for id, state in rows if state in UNFINISHED]:
-                discarded += (count := discard_rows(messages, ids, stoppable))
+                discarded += (count := changes.discard(connection, ids, now, stoppable))
                 if count == len(ids):
                     continue
             elif rows and max(rows)[1] == State.DEAD_LETTERED:  # a mark would hit its redrive

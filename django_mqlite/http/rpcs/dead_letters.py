@@ -1,5 +1,14 @@
 """Redrive and Purge."""
 
+from typing import Any
+
+from django.db.models import QuerySet
+
+from ...operations.bulk import select
+from ...operations.changes import PURGE
+from ...operations.dead_letters import retrying
+from ...queue.support.base import require_queue
+from ...queue.support.conditions import older_than
 from ...utils.validation import checked_text
 from ..rights import check_stored_tasks
 from ..wire import Integer, Request, Response
@@ -39,14 +48,12 @@ def redrive(request: RedriveRequest, context: Context) -> RedriveResponse:
     into = request.target if request.target not in ("", queue) else None
     if into is not None:
         check_stored_tasks(context.key, into, context.dead_letters.filter(queue=queue))
-    moved = context.dead_letters.redrive_queue(
-        queue,
-        into=into,
-        limit=request.max or None,
-        older_than=duration(request, "older_than_ms") if request.older_than_ms else None,
-        reason=request.reason or None,
-        rate=min(request.rate_per_sec, 1_000_000) or None,
-    )
+    letters = _selected(request, context)
+    if request.reason:
+        letters = letters.filter(dead_letter_reason=checked_text(request.reason, "reason"))
+    rate = min(request.rate_per_sec, 1_000_000) or None
+    retry = retrying(letters.db, into=into, rate=rate, discarded=bool(request.reason))
+    moved = select(letters, retry, request.max or None).apply()
     return RedriveResponse(moved=int(moved))
 
 
@@ -69,10 +76,14 @@ class PurgeResponse(Response):
 def purge(request: PurgeRequest, context: Context) -> PurgeResponse:
     """Delete dead letters."""
     check_not_negative(request, "max", "older_than_ms")
-    purged = context.dead_letters.purge_queue(
-        queue_of(request),
-        limit=request.max or None,
-        older_than=duration(request, "older_than_ms") if request.older_than_ms else None,
-        everything=not (request.max or request.older_than_ms),
-    )
+    purged = select(_selected(request, context), PURGE, request.max or None).apply()
     return PurgeResponse(purged=int(purged))
+
+
+def _selected(request: RedriveRequest | PurgeRequest, context: Context) -> QuerySet[Any]:
+    queue = checked_text(queue_of(request), "queue")
+    require_queue(context.dead_letters.connection, queue)
+    letters = context.dead_letters.filter(queue=queue)
+    if not request.older_than_ms:
+        return letters
+    return letters.filter(older_than(duration(request, "older_than_ms")))

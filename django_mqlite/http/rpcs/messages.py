@@ -5,9 +5,12 @@ from typing import Any
 
 from ...exceptions import QueueNotFound
 from ...models import Message
+from ...operations.bulk import select
+from ...operations.changes import DISCARD
+from ...queue.support.base import require_queue
 from ...types import UNFINISHED, State
 from ...utils.error_text import stored_failures
-from ...utils.validation import checked_text
+from ...utils.validation import checked_text, optional_error_class
 from .. import wire
 from ..errors import Refusal, invalid_argument
 from ..limits import MAX_ANSWER_BYTES, count_fitting
@@ -215,13 +218,15 @@ def discard_queue(request: DiscardQueueRequest, context: Context) -> DiscardQueu
         raise invalid_argument(
             f"state must be one of {', '.join(UNFINISHED)}, not {request.state!r}."
         )
-    discarded = context.messages.discard_queue(
-        queue_of(request),
-        state=request.state or None,
-        error_class=request.error_class or None,
-        limit=request.max or None,
-    )
-    return DiscardQueueResponse(discarded=discarded)
+    queue = checked_text(queue_of(request), "queue")
+    require_queue(context.messages.connection, queue)
+    messages = context.messages.filter(queue=queue)
+    if request.state:
+        messages = messages.filter(state=request.state)
+    if request.error_class:
+        messages = messages.filter(error_class=optional_error_class(request.error_class))
+    discarded = select(messages, DISCARD, request.max or None).apply()
+    return DiscardQueueResponse(discarded=int(discarded))
 
 
 @rpc(OWN_SERVICE + "Activate", "manage", example={**ORDERS, "seq_number": 1})

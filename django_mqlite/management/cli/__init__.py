@@ -34,7 +34,7 @@ GROUPS = {
     "Remove work (deleting is permanent)": ("cancel", "discard", "purge", "prune", "empty"),
     "Inspect": ("queues", "workers", "peek", "tail"),
     "Control tasks and queues": (
-        "run-now", "release", "pause", "resume", "export", "import", "worker",
+        "run-now", "reschedule", "release", "pause", "resume", "export", "import", "worker",
     ),
     "Workflows": ("send-event", "cancel-run", "resume-run"),
     "Maintain the database": ("doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy"),

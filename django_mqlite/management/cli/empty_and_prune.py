@@ -2,20 +2,18 @@
 
 from argparse import ArgumentParser
 from collections.abc import Mapping
-from functools import partial
 
 from django.core.management.base import CommandError
 
-from django_mqlite import timing
 from django_mqlite.models import Message, Queue
-from django_mqlite.operations.confirmed import prepare_empty, prepare_prune
-from django_mqlite.types import BulkCount, State
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import EMPTY, PRUNE
+from django_mqlite.queue.support.conditions import older_than
+from django_mqlite.types import State
 
 from ..terminal.arguments import Options, Subcommand, add_yes, count, duration
 from ..terminal.output import Output, plural, require_terminal, task_lines
-from .dead_letters import kept_lines
-
-DELETED = (State.ACTIVE, State.SCHEDULED, State.DEFERRED, State.DEAD_LETTERED)
+from .selection import kept_lines
 
 
 def _add_empty_arguments(parser: ArgumentParser) -> None:
@@ -27,8 +25,8 @@ def _empty(options: Options, output: Output) -> None:
     queue = options["queue"]
     counts = _counts_of_queue(queue, options)
     require_terminal(options)
-    pending = prepare_empty(Message.objects.db_manager(options["database"]), queue)
-    parts = [f"{counts[state]:,} {output.state(state)}" for state in DELETED if counts[state]]
+    pending = select(Message.objects.db_manager(options["database"]).filter(queue=queue), EMPTY)
+    parts = [f"{counts[state]:,} {output.state(state)}" for state in EMPTY.states if counts[state]]
     question = (
         f"Delete {plural(len(pending.ids), output.noun)} of queue {queue} ({', '.join(parts)})? "
         "This is permanent."
@@ -45,10 +43,10 @@ def _empty(options: Options, output: Output) -> None:
 
 
 def _counts_of_queue(queue: str, options: Options) -> Mapping[str, int]:
-    """Return the number of the queue's messages in DELETED, and locked. Raises QueueNotFound."""
+    """Count the queue's messages by state, except completed ones. Raises QueueNotFound."""
     queues = Queue.objects.db_manager(options["database"])
     messages = Message.objects.using(queues.database).filter(queue=queues.named(queue).name)
-    return {state: messages.filter(state=state).count() for state in (*DELETED, State.LOCKED)}
+    return {state: messages.filter(state=state).count() for state in (*EMPTY.states, State.LOCKED)}
 
 
 def _add_prune_arguments(parser: ArgumentParser) -> None:
@@ -63,29 +61,28 @@ def _add_prune_arguments(parser: ArgumentParser) -> None:
 
 
 def _prune(options: Options, output: Output) -> None:
-    selection = {"older_than": options["older_than"], "limit": options["limit"]}
-    selected = any(selection.values())
+    selected = options["older_than"] or options["limit"]
     if options["all"] and selected:
         raise CommandError(
             "--all selects all completed work: do not combine it with another selection."
         )
     if not (options["all"] or selected):
         raise CommandError("Nothing is selected: pass --older-than, --limit or --all.")
-    queue, messages = options["queue"], Message.objects.db_manager(options["database"])
+    queue, queues = options["queue"], Queue.objects.db_manager(options["database"])
     where = f"queue {queue}" if queue else "all queues"
-    until = timing.now_ms() - timing.milliseconds(options["older_than"] or 0, "older_than")
-    select = partial(prepare_prune, messages, queue, until=until, limit=options["limit"])
+    # The index of completed messages begins with the queue.
+    names = queues.values("name") if queue is None else [queues.named(queue).name]
+    messages = Message.objects.using(queues.database).filter(queue__in=names)
+    if options["older_than"]:
+        messages = messages.filter(older_than(options["older_than"]))
+    pending = select(messages, PRUNE, options["limit"])
     done, by_task = "would be deleted" if options["dry_run"] else "deleted", []
-    if options["dry_run"] and output.as_json:
-        pruned = messages.prune_completed(queue, **selection, everything=True, dry_run=True)
-    elif options["dry_run"]:
-        pending = select()
-        pruned = BulkCount(len(pending.ids), pending.referenced)
-        by_task = task_lines(pending.using, pending.ids)
+    if options["dry_run"]:
+        pruned = pending.done.plus(len(pending.confirmed))
+        by_task = [] if output.as_json else task_lines(pending.using, pending.confirmed)
     else:
-        pending = select()
         require_terminal(options)
-        counted = plural(len(pending.ids), f"completed {output.noun}")
+        counted = plural(len(pending.confirmed), f"completed {output.noun}")
         question = f"Delete {counted} of {where}? This is permanent."
         pruned = output.apply_confirmed(pending, question, f"{output.noun}s", options)
     summary = f"{plural(pruned, f'completed {output.noun}')} of {where} {done}."

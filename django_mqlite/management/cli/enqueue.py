@@ -13,7 +13,7 @@ from django_mqlite.exceptions import DuplicateConflict, GroupRequired, MessageTo
 from django_mqlite.message import encode
 from django_mqlite.models import Message
 
-from ..terminal.arguments import Options, Subcommand, duration, message_property
+from ..terminal.arguments import Options, Subcommand, duration, name_and_value
 from ..terminal.input import (
     STDIN,
     add_encoding,
@@ -80,7 +80,7 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
     add(
         "--property",
         dest="properties",
-        type=message_property,
+        type=name_and_value,
         action="append",
         metavar="NAME=VALUE",
         help="property of the message; may be repeated",

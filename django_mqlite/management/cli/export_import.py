@@ -9,7 +9,7 @@ from django.core.management.base import CommandError
 from django_mqlite.models import DeadLetter
 from django_mqlite.operations.export_import import Import, export_dead_letters
 
-from ..terminal.arguments import Options, Subcommand, add_selection, check_selection
+from ..terminal.arguments import Options, Subcommand
 from ..terminal.input import (
     add_encoding,
     filled_lines,
@@ -19,21 +19,19 @@ from ..terminal.input import (
     read_lines,
 )
 from ..terminal.output import Output, as_command_error, plural
-from .dead_letters import checked_ids, selected
+from .dead_letters import add_selection, check_selection, selected_letters
+from .selection import scope, with_task_path
 
 
 def _export(options: Options, output: Output) -> None:
     check_selection(options)
-    queue = options["queue"]
-    matching = selected(options, queue)
-    if options["ids"]:
-        matching = matching.filter(pk__in=checked_ids(options, output))
+    matching = selected_letters(with_task_path(options), output)
     json_lines, count = replace(output, as_json=True), 0
     for document in export_dead_letters(matching, limit=options["limit"]):
         json_lines.line(document, "")
         count += 1
     # Choosing the project's words imports its modules, which may print into the export.
-    output.note(f"{plural(count, 'failure')} of queue {queue} exported.")
+    output.note(f"{plural(count, 'failure')}{scope(options, 'queue')} exported.")
 
 
 def _add_import_arguments(parser: ArgumentParser) -> None:

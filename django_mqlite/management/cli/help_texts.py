@@ -69,7 +69,8 @@ DETAILS = {
 
         `retrying` and `blocked` cannot be combined with --group or --search. --search is
         case-sensitive and matches only ids, task names, the start of the subject and a mail's
-        recipients, not bodies. --error-class and --runs all examine up to 10,000 tasks per page.
+        recipients, not bodies. --error-class, --argument, --limit-key and --runs all examine up to
+        10,000 tasks per page.
         `scheduled` selects the stored state, which includes retrying tasks and runs that wait until
         a deadline.
 
@@ -105,6 +106,12 @@ DETAILS = {
         {REFUSED}
     """,
     "run-now": REFUSED,
+    "reschedule": f"""
+        The tasks keep their ids, their attempts and their order; running ones are not changed. With
+        --into, a group moves only if all of its unfinished tasks are selected and none is running.
+
+        {BATCHES}
+    """,
     "discard": f"""
         The tasks fail with the reason Discarded. A running coroutine is cancelled. Code in a thread
         continues, but its outcome is ignored.

@@ -1,27 +1,35 @@
-"""Commands that act on messages by number or by queue, such as cancel, discard and activate."""
+"""Commands that change unfinished messages, by id or by filter, such as discard and reschedule."""
 
 from argparse import ArgumentParser
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
+from django.core.management.base import CommandError
+
 from django_mqlite.managers import MessageManager
-from django_mqlite.models import Message, Queue
-from django_mqlite.operations.confirmed import PendingChange, prepare_activate, prepare_discard
-from django_mqlite.types import UNFINISHED, Explanation, State
+from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.unserved import unserved_warnings
+from django_mqlite.operations.bulk import Operation, select
+from django_mqlite.operations.changes import ACTIVATE, DISCARD
+from django_mqlite.operations.reschedule import rescheduling
+from django_mqlite.queue.support.conditions import HasId
+from django_mqlite.queue.support.references import format_ids
+from django_mqlite.types import BulkCount, Explanation, State
 from django_mqlite.utils.formatting import printable, state_label
 
-from ..terminal.arguments import (
-    Options,
-    Subcommand,
-    add_ids,
-    add_ids_or_queue,
-    add_yes,
-    check_ids_or_queue,
-    of_task,
-    sequence_numbers,
+from ..terminal.arguments import IDS, Options, Subcommand, add_ids, add_yes, count, sequence_numbers
+from ..terminal.output import Output, plural, require_terminal
+from .selection import (
+    FILTERS,
+    OF_CALLS,
+    add_filters,
+    given,
+    kept_lines,
+    scope,
+    selected,
+    time_or_seconds,
     with_task_path,
 )
-from ..terminal.output import Output, plural, require_terminal
 
 WAITS_AGAIN = ", but this does not end the wait of its workflow"
 
@@ -44,8 +52,8 @@ class Action:
     key: str = ""
     """The key of the ids in JSON; by default `done`."""
     add_options: Callable[[ArgumentParser], None] = lambda parser: None
-    in_queue: "InQueue | None" = None
-    """The form of an action for the messages of a queue."""
+    on_many: Operation | None = None
+    """The operation for the messages that filters select. It always needs a confirmation."""
     wakes: bool = False
     """True if the operation wakes a waiting workflow run, which does not end its wait."""
 
@@ -54,21 +62,17 @@ class Action:
         return Subcommand(self.name, self.help, self._run, self._add_arguments, self.example)
 
     def _add_arguments(self, parser: ArgumentParser) -> None:
-        if self.in_queue:
-            add_ids_or_queue(parser, any_state=len(self.in_queue.states) > 1)
-        else:
-            add_ids(parser)
-        if self.confirm or self.in_queue:
+        (_add_ids_or_filters if self.on_many else add_ids)(parser)
+        if self.confirm or self.on_many:
             add_yes(parser)
         self.add_options(parser)
 
     def _run(self, options: Options, output: Output) -> None:
-        if self.in_queue:
-            check_ids_or_queue(options)
-            if options["queue"]:
-                self.in_queue.run(options, output, self)
-                return
-        self._run_on_ids(options, output)
+        if self.on_many is None or _has_ids(options):
+            self._run_on_ids(options, output)
+        else:
+            question = self.confirm or self.name.capitalize() + " {count}?"
+            _change_selected(self.on_many, question, self.done, options, output)
 
     def _run_on_ids(self, options: Options, output: Output) -> None:
         messages = Message.objects.db_manager(options["database"])
@@ -101,36 +105,69 @@ class Action:
         output.answer(document, "\n".join(text), failed=bool(refused))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InQueue:
-    """An operation for the messages of a queue in some states. It always asks for confirmation."""
+def _add_ids_or_filters(parser: ArgumentParser) -> None:
+    parser.add_argument("ids", nargs="*", metavar="ID", help=IDS)
+    add_filters(parser, has_ids=True)
+    parser.add_argument("--limit", type=count, metavar="N", help="at most N, oldest first")
 
-    prepare: Callable[..., PendingChange]
-    """The selection. With several states, it takes `state`, `error_class` and `task`."""
-    states: Sequence[State]
 
-    def run(self, options: Options, output: Output, action: Action) -> None:
-        """Act only on the messages that were confirmed."""
-        require_terminal(options)
-        options = with_task_path(options)
-        name = Queue.objects.db_manager(options["database"]).named(options["queue"]).name
-        messages = Message.objects.db_manager(options["database"])
-        selection = {
-            option: options[option]
-            for option in ("state", "error_class", "task", "limit")
-            if options.get(option) is not None
-        }
-        pending = self.prepare(messages, name, **selection)
-        selected = plural(len(pending.ids), output.noun) + of_task(options)
-        template = action.confirm or action.name.capitalize() + " {count}?"
-        question = template.format(count=f"{selected} of queue {name}")
-        if options.get("state") == State.SCHEDULED:
-            question += (
-                f" This includes retrying {output.noun}s, and runs that wait until a deadline."
-            )
-        changed = output.apply_confirmed(pending, question, f"{output.noun}s", options)
-        text = f"{plural(changed, output.noun)} of queue {name} {action.done}."
-        output.answer({"queue": name, action.done: changed}, text)
+def _has_ids(options: Options) -> bool:
+    """Return True for ids and False for filters; raise CommandError for both or neither."""
+    for flag in given(options, "queue", *FILTERS, "limit") if options["ids"] else ():
+        raise CommandError(f"Pass either ids or {flag}, not both.")
+    if not (options["ids"] or given(options, "queue", *OF_CALLS)):
+        raise CommandError("Nothing is selected: pass ids, --queue, or a filter such as --task.")
+    return bool(options["ids"])
+
+
+def _change_selected(
+    operation: Operation, question: str, done: str, options: Options, output: Output
+) -> BulkCount:
+    """Change only the messages that were confirmed, and report the result."""
+    require_terminal(options)
+    options = with_task_path(options)
+    messages = selected(options, operation.states)
+    ids = sequence_numbers(Message.objects.db_manager(messages.db), options["ids"])
+    selection = select(
+        messages.filter(HasId(ids)) if ids else messages, operation, options["limit"]
+    )
+    chosen = selection.confirmed
+    question = question.replace("{count}", plural(len(chosen), output.noun) + scope(options))
+    if options["state"] == State.SCHEDULED:
+        question += f" This includes retrying {output.noun}s, and runs that wait until a deadline."
+    changed = output.apply_confirmed(selection, question, f"{output.noun}s", options)
+    text = f"{plural(changed, output.noun)}{scope(options, 'queue')} {done}.{kept_lines(changed)}"
+    if changed.running:
+        text += f"\nKept because they are running: {format_ids(changed.running)}"
+    if ended := sorted({*ids} - {*chosen, *changed.running}):
+        text += f"\nFinished or deleted: {format_ids(ended)}"
+    document = {"queue": options["queue"], done: changed}
+    document |= {"skipped": changed.skipped} if changed.skipped else {}
+    output.answer(document, text, failed=changed < len(ids))
+    return changed
+
+
+def _add_reschedule_arguments(parser: ArgumentParser) -> None:
+    add = parser.add_argument
+    _add_ids_or_filters(parser)
+    text = "run at this time, or after this duration: 2027-01-05T09:00, 1h"
+    add("--run-after", type=time_or_seconds, metavar="TIME", help=text)
+    add("--priority", type=int, metavar="N", help="the new priority; higher runs first")
+    add("--into", metavar="QUEUE", help="move them to this queue")
+    add_yes(parser)
+
+
+def _reschedule(options: Options, output: Output) -> None:
+    _has_ids(options)
+    if not given(options, "run_after", "priority", "into"):
+        raise CommandError("Nothing would change: pass --run-after, --priority or --into.")
+    using, into = Message.objects.db_manager(options["database"]).database, options["into"]
+    operation = rescheduling(
+        using, run_after=options["run_after"], priority=options["priority"], queue=into
+    )
+    if _change_selected(operation, "Reschedule {count}?", "rescheduled", options, output) and into:
+        for warning in unserved_warnings(using, [into]):
+            output.note(warning)
 
 
 def _refusal(action: Action, explanation: Explanation) -> str:
@@ -213,7 +250,7 @@ ACTIONS = (
         refused=_state,
         confirm="Discard {count}? They are kept as failed, and running attempts are cancelled or "
         "their outcome is ignored.",
-        in_queue=InQueue(prepare=prepare_discard, states=UNFINISHED),
+        on_many=DISCARD,
     ),
     Action(
         name="activate",
@@ -223,9 +260,18 @@ ACTIONS = (
         done="activated",
         wakes=True,
         refused=_state,
-        in_queue=InQueue(prepare=prepare_activate, states=(State.DEFERRED,)),
+        on_many=ACTIVATE,
     ),
 )
 
 
-SUBCOMMANDS = tuple(action.subcommand() for action in ACTIONS)
+SUBCOMMANDS = (
+    *(action.subcommand() for action in ACTIONS),
+    Subcommand(
+        "reschedule",
+        "Postpone waiting tasks, or change their priority or queue.",
+        _reschedule,
+        _add_reschedule_arguments,
+        "mqlite reschedule --group endpoint-7 --run-after 1h",
+    ),
+)

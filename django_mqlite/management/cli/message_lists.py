@@ -5,7 +5,7 @@ from argparse import ArgumentParser
 from django.db.models import Q
 
 from django_mqlite.extensions import runs_condition
-from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.plain_states import (
     attach_waits,
     page_of,
@@ -15,21 +15,13 @@ from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
 from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
 from django_mqlite.operations.causes import Cause, count_dead_letters
 from django_mqlite.queue.support.base import require_queue
-from django_mqlite.queue.support.states import LISTED_STATES
 from django_mqlite.types import Page, State
 from django_mqlite.utils.formatting import format_cause
-from django_mqlite.utils.validation import optional_error_class
 
-from ..terminal.arguments import (
-    TASK,
-    Options,
-    Subcommand,
-    add_error_class,
-    count,
-    state,
-)
+from ..terminal.arguments import Options, Subcommand, count
 from ..terminal.output import Output
 from .message_formats import SUMMARY, columns, document, row
+from .selection import add_filters, facts, given, selected, with_task_path
 
 LIST_COLUMNS = (
     "id", "queue", "state", "age", "due", "debounced", "attempts", "group", "limit key", "subject",
@@ -39,13 +31,9 @@ LIST_COLUMNS = (
 
 def _add_list_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
-    add("queue", nargs="?", metavar="QUEUE", help="default: all queues")
-    add("--state", type=state, metavar="STATE", help=f"one of {LISTED_STATES}")
-    add("--group", metavar="ID", help="only of this group")
-    add("--task", metavar="NAME", help=TASK)
+    add_filters(parser)
     text = f"only workflow runs: {', '.join(RUN_REASONS)}"
     add("--runs", choices=list(RUN_REASONS), metavar="WHICH", help=text)
-    add_error_class(parser)
     add(
         "--search",
         metavar="TEXT",
@@ -58,24 +46,26 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
 
 def _page(options: Options) -> Page:
     messages = Message.objects.db_manager(options["database"])
-    stored, state, runs = messages.using(messages.database), options["state"], options["runs"]
-    error_class = optional_error_class(options["error_class"])
-    condition = Q(error_class=error_class) if error_class else Q()
-    condition &= runs_condition(runs) if runs else Q()
-    paging = {"limit": options["limit"], "after": options["after"]}
-    is_searched = state or options["group"] or options["task"] or options["search"]
-    if runs not in (None, ALL_RUNS) and not is_searched:  # an index serves it
-        if options["queue"]:
-            condition &= Q(queue=Queue.objects.db_manager(stored.db).named(options["queue"]).name)
-        return page_of([stored.filter(condition).order_by("-pk")], **paging)
+    runs, paging = options["runs"], {"limit": options["limit"], "after": options["after"]}
+    of_runs = runs_condition(runs) if runs else Q()
+    is_searched = given(options, "state", "group", "task", "search")
+    if (runs not in (None, ALL_RUNS) and not is_searched) or (
+        options["correlation_id"] and not options["search"]
+    ):  # an index serves it
+        return page_of(
+            [selected(with_task_path(options)).filter(of_runs).order_by("-pk")], **paging
+        )
+    times = {} if options["state"] == State.DEAD_LETTERED else dict.fromkeys(("since", "until"))
+    condition = facts({**with_task_path(options), "group": None, **times}) & of_runs
     return messages.find(
         queue=options["queue"],
-        state=state,
+        state=options["state"],
         group=options["group"],
         task=options["task"],
         text=options["search"],
         match_recipients=True,
-        among=stored.filter(condition) if condition else None,
+        among=messages.filter(condition) if condition else None,
+        **{name: options[name] for name in times},
         **paging,
     )
 

@@ -16,11 +16,8 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.operations.dead_letters import per_second
 from django_mqlite.queue.support import message_ids
-from django_mqlite.queue.support.states import LISTED_STATES, PARTS, state_name
-from django_mqlite.queue.support.task_names import task_path
+from django_mqlite.queue.support.states import LISTED_STATES, state_name
 from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
-from django_mqlite.types import UNFINISHED, State
-from django_mqlite.utils.formatting import printable
 from django_mqlite.utils.task_terms import NAMES
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 
@@ -107,11 +104,11 @@ def rate(text: str) -> float:
     return value
 
 
-def message_property(text: str) -> tuple[str, str]:
-    """Return the name and the value of a property."""
+def name_and_value(text: str) -> tuple[str, str]:
+    """Return the name and the value of a property or an argument."""
     name, equals, value = text.partition("=")
     if not (name and equals):
-        raise ArgumentTypeError(f"Invalid property {text!r}: use NAME=VALUE.")
+        raise ArgumentTypeError(f"Invalid value {text!r}: use NAME=VALUE.")
     return name, value
 
 
@@ -120,34 +117,12 @@ def stored_name(text: str) -> str:
     return next((stored for stored, shown in NAMES.items() if shown == text), text)
 
 
-def state(text: str, known: str = LISTED_STATES) -> str:
+def state(text: str) -> str:
     """Return a stored state or a part of one, by its name in the output, the admin or Django."""
     try:
         return state_name(text)
     except ValueError:
-        raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.") from None
-
-
-def unfinished_state(text: str) -> State:
-    """Return the state of unfinished messages with this name."""
-    if text.lower() == "waiting":
-        raise ArgumentTypeError(
-            "Waiting calls have two stored states: use `deferred` for those without a deadline, "
-            "or pass the ids from `mqlite list --state waiting`."
-        )
-    if text.lower() == "retrying":
-        raise ArgumentTypeError(
-            "Pass the ids from `mqlite list --state retrying`, or use `scheduled`, which also "
-            "selects work that is not due yet."
-        )
-    known = "ready, running, scheduled, deferred"
-    if (found := state(text, known)) in PARTS:
-        raise ArgumentTypeError(f"Invalid state {text!r}: use one of {known}.")
-    if found not in UNFINISHED:
-        raise ArgumentTypeError(
-            f"Invalid state {text!r}: use one of {known}, because work in other states has ended."
-        )
-    return State(found)
+        raise ArgumentTypeError(f"Invalid state {text!r}: use one of {LISTED_STATES}.") from None
 
 
 def check_text(options: Options) -> None:
@@ -181,13 +156,6 @@ def add_yes(parser: ArgumentParser) -> None:
 
 
 IDS = "task numbers as `mqlite list` shows them, or result ids"
-ERROR_CLASS = "only if the last error is of this class"
-TASK = "only of this task: its path, or its short name if no other task has it"
-
-
-def add_error_class(parser: ArgumentParser, text: str = ERROR_CLASS) -> None:
-    """Add [--error-class CLASS], and its short form."""
-    parser.add_argument("--error-class", "--error", type=stored_name, metavar="CLASS", help=text)
 
 
 def add_ids(parser: ArgumentParser) -> None:
@@ -195,65 +163,10 @@ def add_ids(parser: ArgumentParser) -> None:
     parser.add_argument("ids", nargs="+", metavar="ID", help=IDS)
 
 
-def add_ids_or_queue(parser: ArgumentParser, *, any_state: bool) -> None:
-    """Add [ID …], and the options that select messages of a queue instead."""
-    add = parser.add_argument
-    add("ids", nargs="*", metavar="ID", help=IDS)
-    add("--queue", metavar="QUEUE", help="select the tasks of this queue, instead of passing ids")
-    if any_state:
-        add("--state", type=unfinished_state, metavar="STATE", help="in this state, with --queue")
-        add_error_class(parser, f"{ERROR_CLASS}, with --queue")
-        add("--task", metavar="NAME", help=f"{TASK}; with --queue")
-    add("--limit", type=count, metavar="N", help="at most N, with --queue")
-
-
-def check_ids_or_queue(options: Options) -> None:
-    """Raise CommandError unless either ids or a queue is given."""
-    if options["ids"] and options["queue"]:
-        raise CommandError("Pass either ids or --queue, not both.")
-    if not (options["ids"] or options["queue"]):
-        raise CommandError("Nothing is selected: pass ids, or --queue.")
-    for name in ("state", "error_class", "task", "limit"):
-        if options["ids"] and options.get(name):
-            option = "--" + name.replace("_", "-")
-            raise CommandError(f"{option} selects within a queue: pass --queue with it.")
-
-
 def add_id(parser: ArgumentParser) -> None:
     """Add ID, which may be a message id."""
     text = "task number as `mqlite list` shows it, or result id"
     parser.add_argument("id", metavar="ID", help=text)
-
-
-def add_selection(parser: ArgumentParser, *, needs_queue: bool = True) -> None:
-    """Add QUEUE, and the options that select some of its dead letters."""
-    add = parser.add_argument
-    add("queue", nargs=None if needs_queue else "?", metavar="QUEUE", help="name of the queue")
-    add("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
-    add("--limit", type=count, metavar="N", help="at most N, oldest first")
-    add("--older-than", type=duration, metavar="DURATION", help="failed at least this long ago")
-    add("--reason", metavar="NAME", help="only with this reason")
-    add_error_class(parser)
-    add("--task", metavar="NAME", help=TASK)
-
-
-def check_selection(options: Options, *others: str) -> None:
-    """Raise CommandError if --id is combined with another selection."""
-    for name in ("limit", "older_than", "reason", "error_class", "task", *others):
-        if options["ids"] and options[name]:
-            option = "--" + name.replace("_", "-")
-            raise CommandError(f"--id and {option} cannot be combined: pass only one of them.")
-
-
-def with_task_path(options: Options) -> Options:
-    """Return the options with the path of --task, so that the confirmed task is the one changed."""
-    connection = Message.objects.db_manager(options["database"]).connection
-    return {**options, "task": task_path(connection, options.get("task"))}
-
-
-def of_task(options: Options) -> str:
-    """Return the words that name the selected task in a question; "" without --task."""
-    return f" of task {printable(options['task'])}" if options["task"] else ""
 
 
 def sequence_number(messages: MessageManager[Message], given: str, *, other_names: str = "") -> int:

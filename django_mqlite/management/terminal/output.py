@@ -21,8 +21,8 @@ from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.handlers.vocabulary import worded
 from django_mqlite.management.terminal.progress_bar import progress_bar
+from django_mqlite.operations.bulk import Selection
 from django_mqlite.operations.causes import count_messages
-from django_mqlite.operations.confirmed import PendingChange
 from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.database_advice import advice
 from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
@@ -155,14 +155,14 @@ class Output:
             self.confirm("\n".join([*task_lines(using, ids), question]), options)
 
     def apply_confirmed(
-        self, pending: PendingChange, question: str, noun: str, options: Mapping[str, Any]
+        self, selection: Selection, question: str, noun: str, options: Mapping[str, Any]
     ) -> BulkCount:
         """Confirm the question, and change the selected messages with a progress report."""
-        if not pending.ids:
-            return BulkCount(referenced=pending.referenced)
-        self.confirm_change(pending.using, pending.ids, question, options)
-        with self.progress(noun, len(pending.ids[: pending.limit or None])) as progress:
-            return pending.apply(progress)
+        if not (ids := selection.confirmed):
+            return selection.done
+        self.confirm_change(selection.using, ids, question, options)
+        with self.progress(noun, len(ids)) as progress:
+            return selection.apply(progress)
 
     def _write(self, text: str) -> None:
         try:

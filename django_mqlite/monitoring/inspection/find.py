@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -18,6 +17,7 @@ from ...message import CELERY
 from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
 from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
+from ...queue.support.conditions import without_index
 from ...queue.support.message_ids import sequence_number
 from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING, state_name
 from ...queue.support.task_names import IS_TASK, AnyTask, of_task, searched_tasks, task_path
@@ -52,8 +52,6 @@ MIN_SEARCH_BATCH = 100
 BY_FILTERS = "f"
 """The prefix of a position in the list of a search's filters."""
 
-NO_INDEX = Q(pk__lt=F("pk"))
-"""A condition that is never true. No index can serve another one that is joined to it by OR."""
 
 POSITION = re.compile(r"([0-9]{1,9})-([0-9]{1,18})")
 
@@ -63,16 +61,6 @@ def _optional_state(state: Any) -> str | None:
     if state is not None and not (isinstance(state, str) and state in set(State)):
         raise ValueError(f"state must be one of {', '.join(State)}, not {safe_repr(state)}")
     return state
-
-
-def without_index(matching: models.QuerySet[M]) -> models.QuerySet[M]:
-    """Return the same messages, unordered, so that only a later filter can choose the index."""
-    nothing: models.QuerySet[M] = models.QuerySet(matching.model).filter(NO_INDEX)
-    if matching.query.distinct:  # Django combines only query sets that agree on this
-        nothing = nothing.distinct(*matching.query.distinct_fields)
-    with suppress(TypeError):  # nor does it combine a query set of values() with one of models
-        matching |= nothing
-    return matching.order_by()
 
 
 def text_condition(text: str, paths: Sequence[str]) -> Q:

@@ -1,7 +1,8 @@
 """Delete old results, dead letters and records whose retention period has ended."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Any
 
 from django.db import connections
 
@@ -10,11 +11,12 @@ from ...store import for_connection
 from ...store.stores import Store
 from ...transactions import write_transaction
 from ...utils.foreign_code import get_logger
-from ..support.batches import Change
 from ..support.references import format_ids, referenced
 from .dead_letter_limits import Retention
 
 logger = get_logger("django_mqlite")
+
+Change = Callable[[Sequence[int]], Any]
 
 
 def prune_completed(using: str, *, limit: int) -> int:
@@ -60,7 +62,7 @@ def delete_skipping_referenced(
                 "messages not deleted because a foreign key refers to them: %s", format_ids(kept)
             )
             change_referenced(kept)
-        return delete([id for id in ids if id not in kept])
+        return int(delete([id for id in ids if id not in kept]))
 
 
 def prune_records(using: str, *, limit: int) -> int:

@@ -59,6 +59,7 @@ class PostgreSQL(Dialect):
         "message_columns": MESSAGE_COLUMNS,
         "errors": ERRORS,
         "as_json": "::json",
+        "in_ids": "= ANY(%(ids)s::bigint[])",
         "least": "least",
         "greatest": "greatest",
         "json_agg": "json_agg",

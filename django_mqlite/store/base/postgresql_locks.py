@@ -64,7 +64,7 @@ LOCK_GROUPS_OF = Statement(GROUPS_OF_MESSAGES)
 
 
 def lock_groups_of(connection: Connection, ids: Sequence[int]) -> None:
-    """Lock the ordering groups of these messages. A message never changes its group."""
+    """Lock the groups of these messages. If one moves meanwhile, a trigger locks its new group."""
     LOCK_GROUPS_OF.all(connection, kind=GROUPS, ids=list(ids))
 
 

@@ -36,6 +36,7 @@ class SQLite(Dialect):
         "message_columns": MESSAGE_COLUMNS,
         "errors": ERRORS,
         "as_json": "",
+        "in_ids": "IN (SELECT value FROM json_each(%(ids)s))",
         "least": "min",
         "greatest": "max",
         "json_agg": "json_group_array",

@@ -95,7 +95,8 @@ class PostgreSQLClaim(PostgreSQL, common.Claim):
             SELECT id, {TAKEN_AT}
               FROM mqlite_messages
              WHERE id = ANY (ARRAY(SELECT id FROM following WHERE all_may_wait))
-               AND state || '' = 'active' AND NOT blocked AND {MAY_WAIT}
+               AND queue || '' = %(queue)s AND state || '' = 'active' AND NOT blocked
+               AND {MAY_WAIT}
                FOR NO KEY UPDATE SKIP LOCKED)
         UPDATE mqlite_messages AS m
            {LOCK}

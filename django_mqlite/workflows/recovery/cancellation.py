@@ -6,7 +6,8 @@ from functools import partial
 from django.db import connections
 
 from ...models import Message
-from ...queue.support.batches import change_ids, repeat_step
+from ...operations.bulk import Operation, apply_to_ids
+from ...queue.support.batches import repeat_step
 from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...transactions import after_commit, write_transaction
@@ -43,15 +44,13 @@ def stop_children(using: str, run: int) -> None:
     """If the run is being cancelled, discard its unstarted children, and cancel its workflows."""
     steps = steps_of(connections[using])
 
-    def discard(size: int, done: int) -> tuple[int, int]:
+    def discard(size: int) -> int:
         with write_transaction(using):
-            count = discard_unstarted(using, run, limit=size)
-        return count, count
+            return discard_unstarted(using, run, limit=size)
 
-    def request(runs: Sequence[int]) -> int:
-        with write_transaction(using) as (_, now):
-            after_commit(using, partial(sweep_promptly, using, runs))
-            return sum(steps.request_cancel(id, now=now) for id in runs)
+    def request(connection: object, runs: Sequence[int], now: int) -> int:
+        after_commit(using, partial(sweep_promptly, using, runs))
+        return sum(steps.request_cancel(id, now=now) for id in runs)
 
     repeat_step(using, discard)
-    change_ids(using, steps.started_runs(run, again=False), request)
+    apply_to_ids(using, Operation(change=request), steps.started_runs(run, again=False))

@@ -12,6 +12,8 @@ from django.db import connections
 
 from ...message.task_properties import REPLY_TO
 from ...models import Message
+from ...operations.bulk import apply_to_ids
+from ...operations.changes import DISCARD
 from ...queue.delivery.settle import NotStarted, Settlement, restoring_states, settle
 from ...queue.support.decorator import operation
 from ...transactions import write_transaction
@@ -73,4 +75,4 @@ def _discard(using: str, children: Sequence[Message]) -> None:
         write_transaction(using) as (connection, now),
     ):
         held = compress(children, settle(connection, undone, now=now))
-        Message.objects.db_manager(using).discard_many([child.pk for child in held])
+        apply_to_ids(using, DISCARD, [child.pk for child in held])

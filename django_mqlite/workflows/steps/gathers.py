@@ -9,7 +9,7 @@ from hashlib import blake2b
 from ...conf import get_settings
 from ...message.former_names import original_path
 from ...models import DeadLetter
-from ...queue.support.batches import change_ids
+from ...operations.bulk import Operation, apply_to_ids
 from ...task_backend import Call
 from ...task_backend.values import Conversion, Encoder
 from ...transactions import write_transaction
@@ -105,16 +105,15 @@ def _ends_as_cancelled(journal: Journal, failed: dict[int, Row]) -> bool:
 def _redrive_children(journal: Journal, name: str) -> None:
     using, steps = journal.using, journal.steps
 
-    def redrive(ids: Sequence[int]) -> int:
-        with write_transaction(using) as (_, now):
-            steps.lock_messages([journal.run, *ids])
-            DeadLetter.objects.db_manager(using).redrive(ids, force=True)
-            steps.sync_redriven(ids)
-            stop_children(using, journal.run)
-            journal.lock_and_reset(now)
+    def redrive(connection: object, ids: Sequence[int], now: int) -> int:
+        steps.lock_messages([journal.run, *ids])
+        DeadLetter.objects.db_manager(using).redrive(ids, force=True)
+        steps.sync_redriven(ids)
+        stop_children(using, journal.run)
+        journal.lock_and_reset(now)
         return len(ids)
 
-    change_ids(using, list(_failed_children(journal, name)), redrive)
+    apply_to_ids(using, Operation(change=redrive), _failed_children(journal, name))
     with write_transaction(using) as (_, now):
         journal.lock_and_reset(now)
         steps.end(journal.run, name, "open", now=0)

@@ -4,7 +4,7 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from ....store.base.rows import Finish, MessageRow
+from ....store.base.rows import MessageRow
 from ....store.base.rules import TEXT_VALUES, TEXTS
 from ....store.base.statement import Statement, Template
 from ....store.base.subject import Subject
@@ -30,7 +30,6 @@ class DeadLetters(Subject, Protocol):
     SKIPPED_DUPLICATES: Statement
     DUPLICATES_IN_QUEUE: Statement
     UNGROUPED_DEAD_LETTER: Statement
-    NEXT_BATCH: Statement
     COUNT_BY_ERROR: Statement
 
     @abstractmethod
@@ -88,43 +87,6 @@ class DeadLetters(Subject, Protocol):
     def store_imported(self, columns: Mapping[str, object]) -> None:
         """Store a dead letter that was exported, under a new id."""
         self.IMPORT.submit(self.connection, **columns)
-
-    # Can be later than now if the clock has been set back.
-    NEWEST_FINISHED_AT: Statement = Statement("""
-        SELECT max(finished_at) FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered'
-    """)
-
-    def newest_finished_at(self, queue: str) -> int:
-        """Return the time of the newest dead letter of the queue, or 0 if it has none."""
-        return self.NEWEST_FINISHED_AT.value(self.connection, queue=queue) or 0
-
-    def next_batch(  # noqa: PLR0913 - keywords that select
-        self,
-        queue: str,
-        *,
-        after: Finish,
-        finished_before: int,
-        reason: str | None,
-        except_reason: str | None,
-        error_class: str | None,
-        task: str | None,
-        limit: int,
-    ) -> list[Finish]:
-        """Return the oldest `limit` dead letters after `after` that match; None matches any."""
-        rows = self.NEXT_BATCH.all(
-            self.connection,
-            queue=queue,
-            finished_before=finished_before,
-            after_finished_at=after.at,
-            after_id=after.id,
-            reason=reason,
-            except_reason=except_reason,
-            error_class=error_class,
-            task=task,
-            limit=limit,
-        )
-        return list(map(Finish._make, rows))
 
     # Served by mqlite_messages_dead.
     COUNT_BY_ERROR_IN_QUEUE: Statement = Statement(f"""

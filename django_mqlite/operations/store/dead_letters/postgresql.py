@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from ....store.base.postgresql import ERRORS, PostgreSQL
 from ....store.base.postgresql_locks import GROUPS, UNIQUE_KEYS, lock_rows
-from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
+from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ....store.base.statement import Statement
 from . import common
 from .common import CLASSES, COUNTS, KEYS, Redelivery
@@ -197,20 +197,6 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
         return self.MOVE_DEAD_LETTERS.run(
             self.connection, queue=queue, now=now, ids=ids, delays=delays
         )
-
-    # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
-    NEXT_BATCH = Statement(f"""
-        SELECT finished_at, id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
-           AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
-           AND (%(reason)s::text IS NULL OR dead_letter_reason = %(reason)s::text)
-           AND (dead_letter_reason = %(except_reason)s::text) IS NOT TRUE
-           AND (%(error_class)s::text IS NULL OR error_class = %(error_class)s::text)
-           AND (%(task)s::text IS NULL
-                OR subject || '' = %(task)s::text AND content_type IN {TASK_TYPES})
-         ORDER BY finished_at, id
-         LIMIT %(limit)s
-    """)
 
     # Served by mqlite_messages_died.
     COUNT_BY_ERROR = Statement(f"""

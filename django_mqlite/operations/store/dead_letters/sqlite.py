@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 
 from ....store import for_connection
-from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TASK_TYPES, TEXTS, UNFINISHED
+from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ....store.base.sqlite import ERRORS, SQLite
 from ....store.base.statement import Statement
 from . import common
@@ -143,19 +143,6 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
             [redelivery.id for redelivery in redeliveries]
         )
         return count
-
-    # Served by mqlite_messages_dead (queue, finished_at, id) WHERE state = 'dead_lettered'.
-    NEXT_BATCH = Statement(f"""
-        SELECT finished_at, id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'dead_lettered' AND finished_at <= %(finished_before)s
-           AND (finished_at, id) > (%(after_finished_at)s, %(after_id)s)
-           AND (%(reason)s IS NULL OR dead_letter_reason = %(reason)s)
-           AND (dead_letter_reason = %(except_reason)s) IS NOT TRUE
-           AND (%(error_class)s IS NULL OR error_class = %(error_class)s)
-           AND (%(task)s IS NULL OR +subject = %(task)s AND content_type IN {TASK_TYPES})
-         ORDER BY finished_at, id
-         LIMIT %(limit)s
-    """)
 
     # Served by mqlite_messages_died, which covers all columns that are read. The condition on
     # `finished_at` is always true; with it, SQLite searches the index.

@@ -1,0 +1,207 @@
+"""Select messages once, and change those that still match, in one short transaction per batch.
+
+Query sets, commands, the admin and HTTP all use this loop. The ids are fixed first, because other
+messages may match by the time an operator has confirmed a change.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import Max, QuerySet
+from django.db.models.lookups import Exact, In
+
+from .. import timing
+from ..queue.support.base import get_model
+from ..queue.support.batches import BATCH, batch_sizes, within_bytes
+from ..queue.support.conditions import HasId, among
+from ..queue.support.decorator import operation as as_operation
+from ..store import for_connection
+from ..transactions import write_transaction, yield_to_other_writers
+from ..types import BulkCount, State
+
+DEAD = (State.DEAD_LETTERED,)
+
+DISCARDED = "Discarded"
+"""The reason of a dead letter that someone has stopped on purpose."""
+
+MAX_PASSED = 10_000
+"""Maximum messages that a selection with a limit skips to reach that limit."""
+
+
+def lock_messages(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
+    for_connection(connection).lookup.lock_messages(ids)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Operation:
+    """A change of the messages in some states. Its functions are called in the order below."""
+
+    states: Sequence[State] = ()
+    skips_running: bool = False
+    """True if the result lists the running messages, which a caller could expect to be changed."""
+    skips_discarded: bool = False
+    newest_first: bool = False
+    """True if it ends messages. Ending the head of a group first would start the next one."""
+    batch: int = BATCH
+    check: Callable[[str, Sequence[int]], BulkCount] | None = None
+    """Raises before anything is changed, or returns the messages to skip."""
+    prepare: Callable[[str, Sequence[int]], Iterable[int] | None] | None = None
+    """Runs before the transaction; may return other ids that must be in the same batch."""
+    lock: Callable[[BaseDatabaseWrapper, Sequence[int]], object] | None = lock_messages
+    """Keeps workers from changing the messages between the test of the selection and `change`."""
+    change: Callable[[BaseDatabaseWrapper, Sequence[int], int], int]
+    """Gets the connection, the ids and the time; returns the number of changed messages."""
+
+
+@dataclass(slots=True)
+class Selection:
+    """The messages that an operation has yet to change, and its result so far."""
+
+    using: str
+    operation: Operation
+    ids: deque[int]
+    matching: QuerySet[Any] | None = None
+    """The messages must still be among these. None if they were given by id."""
+    until: int = 0
+    """The time of the selection. A dead letter that has failed again since is skipped."""
+    limit: int | None = None
+    done: BulkCount = field(default_factory=BulkCount)
+
+    @property
+    def confirmed(self) -> list[int]:
+        """The ids that a question is about: those within the limit."""
+        return list(islice(self.ids, self.limit))
+
+    def apply(self, progress: Callable[[int], object] | None = None) -> BulkCount:
+        """Change the messages. `progress` is called after each batch with the number so far."""
+        for done in self.batches():
+            if progress is not None:
+                progress(done)
+        return self.done
+
+    def batches(self) -> Iterator[BulkCount]:
+        """Change one batch at a time, and yield the result so far."""
+        sizes = batch_sizes(self.using)
+        while self.ids and (room := self.limit - self.done if self.limit else BATCH):
+            size = min(next(sizes), self.operation.batch, room)
+            batch = first = within_bytes(self.using, list(islice(self.ids, size)))
+            prepare = self.operation.prepare
+            if others := {*((prepare and prepare(self.using, first)) or ())}.difference(first):
+                batch = [*first, *(id for id in self.ids if id in others)]
+            with yield_to_other_writers(self.using):
+                self.done = self.done.plus(_change_batch(self.using, self, batch))
+            for _ in first:
+                self.ids.popleft()
+            if others:
+                self.ids = deque(id for id in self.ids if id not in others)
+            yield self.done
+
+    def still_matching(self, ids: Sequence[int]) -> set[int]:
+        if self.matching is None:
+            return set(ids)
+        matching = self.matching.filter(state__in=self.operation.states)
+        if tuple(self.operation.states) == DEAD:
+            matching = matching.filter(finished_at__lte=timing.moment(self.until))
+        return set(among(matching, ids).values_list("pk", flat=True))
+
+
+@as_operation(retries=True)
+def _change_batch(using: str, selection: Selection, ids: Sequence[int]) -> BulkCount:
+    operation = selection.operation
+    with write_transaction(using) as (connection, now):
+        if operation.lock is not None and selection.matching is not None:
+            operation.lock(connection, ids)
+        unchanged = selection.still_matching(ids)
+        batch = [id for id in ids if id in unchanged]
+        count = operation.change(connection, batch, now) if batch else 0
+    return BulkCount(changed=[id for id in ids if id not in unchanged]).plus(count)
+
+
+def apply_to_ids(using: str, operation: Operation, ids: Iterable[int]) -> BulkCount:
+    """Change the messages with these ids, in this order."""
+    return Selection(using, operation, deque(ids)).apply()
+
+
+def select(messages: QuerySet[Any], operation: Operation, limit: int | None = None) -> Selection:
+    """Fix the messages to which the operation applies now.
+
+    They are changed in the order of their ids, which is that of a group. A `limit` takes those that
+    were the first to finish, or else to be enqueued.
+    """
+    if messages._fields is not None:
+        raise TypeError("Messages cannot be changed after values() or values_list().")
+    using, matching, discarded = messages.db, _without_ids(messages), []
+    until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
+    if operation.skips_discarded and limit:
+        discarded = [id for id, *_ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
+        messages = messages.exclude(dead_letter_reason=DISCARDED)
+    states = (*operation.states, *[State.LOCKED] * operation.skips_running)
+    columns = ["dead_letter_reason"] * operation.skips_discarded
+    ids, running = [], []
+    for id, state, *reason in _rows(messages, states, columns, limit):
+        if state not in operation.states:
+            running.append(id)
+        else:
+            (discarded if reason == [DISCARDED] else ids).append(id)
+    done = BulkCount(discarded=discarded, running=running).plus(check(using, operation, ids))
+    if kept := set(done.kept):
+        ids = [id for id in ids if id not in kept]
+    if operation.skips_discarded:
+        matching = matching.exclude(dead_letter_reason=DISCARDED)
+    if operation.newest_first and not limit:
+        ids.reverse()
+    return Selection(using, operation, deque(ids), matching, until, limit, done)
+
+
+def check(using: str, operation: Operation, ids: Sequence[int]) -> BulkCount:
+    """Raise if the operation refuses one of the messages; return those that it would skip."""
+    skipped = BulkCount()
+    if operation.check is not None:
+        for start in range(0, len(ids), BATCH):
+            skipped = skipped.plus(operation.check(using, ids[start : start + BATCH]))
+    return skipped
+
+
+def _rows(
+    messages: QuerySet[Any],
+    states: Sequence[State],
+    columns: Sequence[str] = (),
+    limit: int | None = None,
+) -> list[tuple[Any, ...]]:
+    """Return the id, the state and the columns of the messages in these states, in one snapshot."""
+    rows = messages.values_list("pk", "state", *columns)
+    if limit and states[0] in (State.COMPLETED, State.DEAD_LETTERED):
+        by_queue = ["queue"] * (states[0] == State.COMPLETED)  # as in its only index
+        oldest = rows.filter(state=states[0]).order_by(*by_queue, "finished_at", "pk")
+        return list(oldest[: limit + MAX_PASSED])
+    if not (messages.query.is_sliced or any(map(_is_by_id, messages.query.where.children))):
+        # Each index has only one state.
+        first, *others = (rows.filter(state=state).order_by() for state in states)
+        rows = first.union(*others, all=True) if others else first
+    return sorted({row for row in rows if row[1] in states})
+
+
+def _is_by_id(condition: Any) -> bool:
+    if not (isinstance(condition, Exact | In) and condition.rhs_is_direct_value()):
+        return False
+    column = getattr(condition.lhs, "target", None)
+    return isinstance(condition.lhs, HasId) or column is get_model("Message")._meta.pk
+
+
+def _without_ids(messages: QuerySet[Any]) -> QuerySet[Any]:
+    """Remove a slice and a list of ids: the selection has applied them, and the list is slow."""
+    matching = messages.all()
+    matching.query.clear_limits()
+    if (where := matching.query.where).connector == "AND":
+        where.children = [condition for condition in where.children if not _is_by_id(condition)]
+    return matching
+
+
+def time_of_selection(using: str) -> int:
+    """Return the time, or that of the newest dead letter if the clock has been set back."""
+    newest = get_model("DeadLetter").objects.using(using).aggregate(at=Max("finished_at"))["at"]
+    return max(timing.now_ms(), timing.epoch_ms(newest) if newest else 0)

@@ -1,0 +1,131 @@
+"""Activate, reschedule and delete the messages that an operator has selected."""
+
+from collections.abc import Collection, Sequence
+from typing import Protocol
+
+from ...message import LAST_VISIBLE_AT
+from ...store import FeatureStore
+from ...store.base.postgresql import PostgreSQL
+from ...store.base.postgresql_locks import GROUPS, lock_names
+from ...store.base.rows import OrderingGroup
+from ...store.base.rules import NEW_TURN, UNFINISHED
+from ...store.base.sqlite import SQLite
+from ...store.base.statement import Statement, Template
+from ...store.base.subject import Subject
+
+IS_WAITING = "id $in_ids AND state || '' IN ('active', 'scheduled', 'deferred')"
+
+VISIBLE_AT = "CAST(%(visible_at)s AS bigint)"
+
+
+class Changes(Subject, Protocol):
+    # The trigger mqlite_line_return puts the message behind earlier ones that were redriven
+    # meanwhile.
+    ACTIVATE: Statement = Template("""
+        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
+         WHERE id $in_ids AND state || '' = 'deferred'
+    """)
+
+    def activate(self, ids: Sequence[int], *, now: int) -> int:
+        """Make those of the messages active that are deferred; return their number."""
+        now = self.lock_messages(ids, now=now)
+        return self.ACTIVATE.run(self.connection, ids=self.array(ids), now=now)
+
+    # The trigger mqlite_line_leave makes the next message of an ordering group its head.
+    DELETE: Statement = Template(
+        "DELETE FROM mqlite_messages WHERE id $in_ids AND state || '' <> 'locked'"
+    )
+
+    def delete(self, ids: Sequence[int]) -> int:
+        """Delete those of the locked rows whose message is not running; return their number."""
+        return self.DELETE.run(self.connection, ids=self.array(ids))
+
+    # The time to live counts from the time at which a message is due, so it is postponed too. A
+    # debounced message that becomes due frees its key. Setting `state` marks the limit key dirty.
+    RESCHEDULE: Statement = Template(f"""
+        UPDATE mqlite_messages
+           SET state = CASE WHEN {VISIBLE_AT} > %(now)s THEN 'scheduled'
+                            WHEN {VISIBLE_AT} <= %(now)s THEN 'active' ELSE state END,
+               visible_at = coalesce({VISIBLE_AT}, visible_at),
+               expires_at = CASE WHEN expires_at > 0 AND {VISIBLE_AT} > visible_at
+                                 THEN $least(expires_at - visible_at + {VISIBLE_AT},
+                                             {LAST_VISIBLE_AT})
+                                 ELSE expires_at END,
+               unique_key = CASE WHEN debounce_until > 0 AND {VISIBLE_AT} <= %(now)s THEN NULL
+                                 ELSE unique_key END,
+               priority = coalesce(CAST(%(priority)s AS bigint), priority),
+               turn = (SELECT {NEW_TURN} FROM mqlite_queues WHERE name = queue)
+         WHERE {IS_WAITING}
+    """)
+
+    def reschedule(
+        self, ids: Sequence[int], *, visible_at: int | None, priority: int | None, now: int
+    ) -> int:
+        """Change those of the locked rows whose message waits; return their number."""
+        return self.RESCHEDULE.run(
+            self.connection, ids=self.array(ids), visible_at=visible_at, priority=priority, now=now
+        )
+
+    SET_PROPERTIES: Statement = Template(
+        f"UPDATE mqlite_messages SET properties = %(properties)s$as_json WHERE {IS_WAITING}"
+    )
+
+    def set_properties(self, ids: Sequence[int], properties: str) -> None:
+        self.SET_PROPERTIES.run(self.connection, ids=self.array(ids), properties=properties)
+
+    # Served by mqlite_messages_head and mqlite_messages_waiting.
+    MEMBERS: Statement = Template(f"""
+        SELECT id FROM mqlite_messages
+         WHERE queue = %(queue)s AND line = %(line)s AND $unblocked AND {UNFINISHED}
+         UNION ALL
+        SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND line = %(line)s AND $blocked
+    """)
+
+    def members(self, group: OrderingGroup) -> set[int]:
+        """Return the ids of the unfinished messages of the group."""
+        return {id for (id,) in self.MEMBERS.all(self.connection, **group._asdict())}
+
+    def lock_groups(self, groups: Collection[OrderingGroup]) -> None:
+        """Do nothing: only PostgreSQL has locks of ordering groups."""
+        return
+
+    LEAVE_KEYS: Statement = Template(
+        f"UPDATE mqlite_messages SET state = state WHERE {IS_WAITING} AND turn IS NOT NULL"
+    )
+
+    MOVE: Statement = Template(f"""
+        UPDATE mqlite_messages
+           SET queue = %(queue)s, line = CAST(%(line)s AS text), turn = NULL,
+               blocked = CAST(%(line)s AS text) IS NOT NULL
+         WHERE {IS_WAITING}
+    """)
+
+    # As in the trigger mqlite_line_return, a head that has not started lets earlier messages pass.
+    BLOCK_HEAD: Statement = Template(f"""
+        UPDATE mqlite_messages SET blocked = true
+         WHERE queue = %(queue)s AND line = %(line)s AND $unblocked AND {UNFINISHED}
+           AND state || '' IN ('active', 'scheduled') AND id + 0 > %(first)s
+    """)
+
+    def move(self, ids: Sequence[int], queue: str, line: str | None) -> None:
+        """Move waiting messages, whose groups move whole, into one ordering group or none.
+
+        Then give the group a head, and call reschedule() to give the messages their turns.
+        """
+        values = {"ids": self.array(ids), "queue": queue, "line": line, "first": min(ids)}
+        self.LEAVE_KEYS.run(self.connection, **values)  # marks their keys dirty in the old queue
+        self.MOVE.run(self.connection, **values)
+        if line is not None:
+            self.BLOCK_HEAD.run(self.connection, **values)
+
+
+class SQLiteChanges(SQLite, Changes):
+    """The shared statements, with their templates filled in for SQLite."""
+
+
+class PostgreSQLChanges(PostgreSQL, Changes):
+    def lock_groups(self, groups: Collection[OrderingGroup]) -> None:
+        lock_names(self.connection, GROUPS, groups)
+
+
+changes_store = FeatureStore[Changes](SQLiteChanges, PostgreSQLChanges)
