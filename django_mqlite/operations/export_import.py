@@ -1,7 +1,7 @@
 """Export dead letters as JSON objects, and import them again."""
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
@@ -15,7 +15,7 @@ from ..message import CELERY, check_body_size, encode_json
 from ..message.mail import MAIL, MAX_MAIL_BYTES
 from ..message.opaque import refuse_opaque
 from ..queue.support.base import get_model
-from ..queue.support.batches import BATCH, Progress
+from ..queue.support.batches import BATCH
 from ..queue.support.decorator import operation
 from ..store import for_connection
 from ..store.base.rules import BATCH_BYTES
@@ -146,7 +146,7 @@ class Import:
         destination.check_retention(columns)
         self._pending.add(fingerprint)
 
-    def store(self, documents: Iterable[Any], progress: Progress) -> None:
+    def store(self, documents: Iterable[Any], progress: Callable[[int], object]) -> None:
         """Store the checked objects in their order, in batches with a transaction each."""
         for batch in _batches(self._take_pending(documents)):
             with yield_to_other_writers(self.database):
