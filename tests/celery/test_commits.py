@@ -332,7 +332,7 @@ def together(*functions):
 def test_members_that_end_together_and_two_sweeps_enqueue_one_join(add, total):
     chord([add.s(n, 0) for n in range(8)], total.s())()
     members = Message.objects.claim("celery", limit=4)
-    assert Message.objects.discard_queue("celery", state="active") == 4
+    assert Message.objects.filter(queue="celery", state="active").discard() == 4
 
     *_, first, second = together(
         *(lambda member=member: run_as_worker(member) for member in members),
@@ -360,7 +360,7 @@ def test_sweep_skips_the_end_record_of_an_uncommitted_redrive(add):
 @on_postgresql
 def test_sweep_postpones_an_end_whose_result_is_locked(app, add, clock):
     held, free = add.delay(1, 1), add.delay(2, 2)
-    Message.objects.discard_queue("celery")
+    Message.objects.filter(queue="celery").discard()
 
     with transaction.atomic():
         app.backend.store_result(held.id, None, "PROGRESS")

@@ -96,7 +96,7 @@ def expire_as_dead_letter(message, clock):
 
 
 def empty(message, clock):
-    assert Message.objects.empty_queue(message.queue) == 1
+    assert Message.objects.filter(queue=message.queue).delete()[0] == 1
 
 
 def delete_queue(message, clock):
@@ -230,7 +230,7 @@ def test_sweep_keeps_an_end_after_a_database_error(app, one, monkeypatch):
 def test_sweep_reads_one_large_body_at_a_time(one, settings):
     settings.MQLITE = {"MAX_BODY_BYTES": 2 * 2**20}  # on libSQL, the default is 1 MiB
     results = [one.delay("x" * size) for size in (1, 2**20, 2**20, 2**20)]
-    Message.objects.empty_queue("celery")
+    Message.objects.filter(queue="celery").delete()
 
     assert sweep("default", limit=10) <= 2
     drain()

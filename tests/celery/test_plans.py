@@ -133,7 +133,7 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         Queue.objects.create_queue("side")
         result = chord([member.s().set(priority=-1), add.s(1, 1), add.s(2, 2)], total.s())()
         ids = sorted(Message.objects.filter(state="active").values_list("pk", flat=True))
-        Message.objects.discard_many(ids[1:])
+        Message.objects.filter(pk__in=ids[1:]).discard()
         sweep("default", limit=10)
         DeadLetter.objects.redrive(ids[1:2])
         DeadLetter.objects.redrive(ids[2:], into="side")

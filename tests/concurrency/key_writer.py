@@ -76,7 +76,7 @@ class KeyWriter:
     def redrive(self) -> None:
         from django_mqlite.models import DeadLetter  # noqa: PLC0415 - after setup
 
-        DeadLetter.objects.redrive_queue("jobs")
+        DeadLetter.objects.filter(queue="jobs").retry()
 
     def note(self, message: Any) -> None:
         (self.found if message.duplicate else self.stored).append(message.pk)

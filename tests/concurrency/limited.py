@@ -40,7 +40,7 @@ class Claimer:
         if random.random() < 0.3:
             ids, self.deferred[queue] = self.deferred[queue], []
             messages = Message.objects.claim_deferred(queue, ids)
-            Message.objects.activate_many(set(ids) - {message.pk for message in messages})
+            Message.objects.filter(pk__in=set(ids) - {m.pk for m in messages}).activate()
         else:
             messages = Message.objects.claim(queue, limit=random.choice([1, 2, 9]))
         for message in messages:

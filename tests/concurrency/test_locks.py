@@ -37,8 +37,8 @@ OPERATIONS = {
     "abandon": lambda: enqueue_and_claim("jobs").abandon(error=ValueError("x")),
     "reject": lambda: enqueue_and_claim("jobs").reject("R"),
     "renew": lambda: enqueue_and_claim("jobs").renew(),
-    "redrive": lambda: DeadLetter.objects.redrive_queue("jobs"),
-    "purge": lambda: DeadLetter.objects.purge_queue("jobs", everything=True),
+    "redrive": lambda: DeadLetter.objects.filter(queue="jobs").retry(),
+    "purge": lambda: DeadLetter.objects.filter(queue="jobs").delete(),
     "peek": lambda: Message.objects.peek("jobs", limit=1),
     "peek dead letters": lambda: DeadLetter.objects.peek("jobs", limit=1),
     "stats": Queue.objects.stats,
@@ -76,7 +76,7 @@ def test_failed_operation_leaves_no_open_transaction(busy):
     for fail in (
         lambda: enqueue("nowhere", None),
         lambda: Message.objects.claim("nowhere"),
-        lambda: DeadLetter.objects.redrive_queue("nowhere"),
+        lambda: DeadLetter.objects.all().retry(into="nowhere"),
     ):
         with pytest.raises(QueueNotFound):
             fail()

@@ -50,7 +50,7 @@ def test_purge_of_a_large_queue_lets_another_process_write(queue, batches, monke
     with another_connection() as other:
         other.execute(FILL.format(count=3_500))
 
-        purged = DeadLetter.objects.purge_queue("jobs", everything=True)
+        purged = DeadLetter.objects.filter(queue="jobs").delete()[0]
 
     assert (purged, batches) == (3_500, [1_000, 1_000, 1_000, 500])
     assert left[:3] == [2_500, 1_500, 500]
@@ -64,7 +64,7 @@ def test_pauses_of_a_purge_are_long_enough_for_a_real_writer(database, batches):
     with running("tests.concurrency.writer", database.path, "nobody") as writer:
         assert writer.stdout.readline() == "ready\n", writer.stderr.read()
         begun = time.time()
-        purged = DeadLetter.objects.db_manager(ALIAS).purge_queue("jobs", everything=True)
+        purged = DeadLetter.objects.using(ALIAS).filter(queue="jobs").delete()[0]
         ended = time.time()
         output, errors = writer.communicate("stop\n", timeout=60)
     assert (writer.returncode, errors) == (0, "")

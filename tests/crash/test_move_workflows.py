@@ -145,7 +145,7 @@ def test_move_without_the_app_refuses_to_leave_steps_behind(monkeypatch):
         move()
 
     assert not Message.objects.using(ALIAS).exists()
-    Message.objects.empty_queue(result.task.queue_name)
+    Message.objects.filter(queue=result.task.queue_name).delete()
     assert "All rows of the queue are in" in move()
 
 

@@ -42,7 +42,7 @@ def call_every_operation(clock) -> None:
     clock.advance(3_600)
     reap()
     activate()
-    DeadLetter.objects.redrive_queue("jobs")
+    DeadLetter.objects.filter(queue="jobs").retry()
     Message.objects.complete_many(Message.objects.claim("jobs", limit=10))
     with transaction.atomic():
         message = Message.objects.get(pk=later.pk)

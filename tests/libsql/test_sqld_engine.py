@@ -17,6 +17,8 @@ from django_mqlite.http.writer import Job, Writer
 from django_mqlite.libsql import OutcomeUnknown, TransactionLost
 from django_mqlite.libsql.creation import MARKER
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import DISCARD
 from tests.libsql.relay import DROP_REPLY, DROP_REQUEST
 from tests.support.engines import Running, execute
 from tests.support.transactions import another_writer_gets_in, connect_driver, lock_tables
@@ -96,12 +98,12 @@ def test_bulk_change_starts_with_a_small_batch_and_keeps_its_limit(queue):
     enqueue_many("jobs", range(300))
     progress = []
 
-    Message.objects.discard_queue("jobs", limit=250, progress=progress.append)
+    select(Message.objects.all(), DISCARD, 250).apply(progress.append)
 
     assert (progress[0], progress[-1]) == (10, 250)
     assert Message.objects.filter(state="active").count() == 50
-    assert DeadLetter.objects.redrive_queue("jobs") == 250
-    assert Message.objects.empty_queue("jobs") == 300
+    assert DeadLetter.objects.all().retry(discarded=True) == 250
+    assert Message.objects.all().delete()[0] == 300
 
 
 def test_enqueue_takes_two_requests_and_adds_one_to_a_transaction(relay, queue):

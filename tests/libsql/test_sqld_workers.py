@@ -154,7 +154,7 @@ def test_end_of_a_task_reaches_a_large_group_on_a_slow_network(site, relay, stat
     first, last = site.call("enqueue_before_group", ["first", "fail_after", "open"], 400)
     site.ledger.open("open")
     if state == "REVOKED":
-        Message.objects.db_manager(ALIAS).discard_queue("default")
+        Message.objects.using(ALIAS).filter(queue="default").discard()
     relay.choose_fault = lambda statements: time.sleep(0.02)
 
     site.start()

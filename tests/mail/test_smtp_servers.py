@@ -226,7 +226,7 @@ def test_errors_keep_their_class_so_that_one_kind_can_be_redriven(server):
     drain()
     classes = list(DeadLetter.objects.order_by("pk").values_list("error_class", flat=True))
 
-    DeadLetter.objects.redrive_queue(MAIL_QUEUE, error_class="SMTPAuthenticationError")
+    DeadLetter.objects.filter(queue=MAIL_QUEUE, error_class="SMTPAuthenticationError").retry()
     drain()
 
     assert classes == ["SMTPAuthenticationError", "SMTPRecipientsRefused", "SMTPDataError"]

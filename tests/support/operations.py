@@ -92,6 +92,12 @@ def overwrite(rows: models.QuerySet[Any], **values: Any) -> int:
     return models.QuerySet.update(rows, **values)
 
 
+def delete_row(message: Message) -> None:
+    """Delete a message as another program would, even if it is running."""
+    with connection.cursor() as cursor:
+        cursor.execute("DELETE FROM mqlite_messages WHERE id = %s", [message.pk])
+
+
 def state_of(message: Message) -> str:
     """Return the state in the database; "gone" if there is no such row."""
     states = Message.objects.filter(pk=message.pk).values_list("state", flat=True)

@@ -309,7 +309,7 @@ def in_doubt(count=2):
     run = fan_out.enqueue(count)
     deliver(Message.objects.claim("default")[0], {}, "default")
     ids = [message.pk for message in Message.objects.claim("default", limit=count)]
-    Message.objects.discard_many(ids)
+    Message.objects.filter(pk__in=ids).discard()
     return started(run), [f'["load", {id}]' for id in ids]
 
 

@@ -462,7 +462,7 @@ def test_bulk_redrive_waits_for_a_run_that_is_ending_the_step():
     _, child = with_failed_child()
     worker = Paused(delivery(), before=SQL.END)
 
-    operator = waiting(partial(DeadLetter.objects.redrive_queue, "default"))
+    operator = waiting(DeadLetter.objects.filter(queue="default").retry)
     worker.finish()
     redriven = operator.end()
 
@@ -518,7 +518,7 @@ def test_discard_of_a_queue_does_not_deadlock_with_a_run_that_syncs():
     redrive(run.id)
     worker = Paused(delivery(), after=SQL.SYNC_REDRIVEN)
 
-    operator = waiting(partial(Message.objects.discard_queue, "default"))
+    operator = waiting(Message.objects.filter(queue="default").discard)
     worker.finish()
 
     assert operator.end() == 2
@@ -553,7 +553,7 @@ def with_ended_child():
 @pytest.mark.usefixtures("new_tables")
 def test_run_in_use_costs_the_sweep_little_and_is_woken_later():
     held = batch([Call(echo, 0)] * 200)
-    Message.objects.discard_many(claim_ids("default", limit=200))
+    Message.objects.filter(pk__in=claim_ids("default", limit=200)).discard()
     other = with_ended_child()
     holder = hold_row(stored(held).pk)
 

@@ -89,9 +89,11 @@ class Day:
         limit = self.random.choice([None, None, 2])
         self.retry(error_class=error_class, limit=limit)
 
-    def retry(self, **selection):
-        for reason in (None, "Discarded"):
-            DeadLetter.objects.redrive_queue("default", reason=reason, **selection)
+    def retry(self, error_class=None, limit=None):
+        letters = DeadLetter.objects.filter(queue="default").order_by("finished_at", "pk")
+        letters = letters.filter(error_class=error_class) if error_class else letters
+        letters.exclude(dead_letter_reason="Discarded")[:limit].retry()
+        letters.filter(dead_letter_reason="Discarded")[:limit].retry(discarded=True)
 
     def decide(self):
         """Ask the provider about interrupted work, and resume its run with the truth or retry."""

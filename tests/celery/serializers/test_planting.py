@@ -136,7 +136,7 @@ def test_import_takes_an_opaque_call_only_with_its_flag(app, letter, tmp_path, i
 
     assert not DeadLetter.objects.exists()
     assert answer("import", str(file), "--allow-opaque")["imported"] == 2
-    DeadLetter.objects.redrive_queue("celery")
+    DeadLetter.objects.filter(queue="celery").retry()
     assert result_of(letter, app) == Scan()
 
 

@@ -204,7 +204,7 @@ def test_rollback_restores_slots_and_messages(one_per_key):
 
 REMOVALS = {
     "discard": lambda clock: messages.discard(1),
-    "delete": lambda clock: messages.delete_waiting([1]),
+    "delete": lambda clock: messages.filter(pk=1).delete(),
     "time to live": lambda clock: (clock.advance(5), run_all("default")),
 }
 
@@ -249,7 +249,7 @@ def import_and_redrive(letter):
     importer = Import("default")
     importer.check(document)
     importer.store([document], lambda count: None)
-    letters.redrive_queue("jobs")
+    letters.filter(queue="jobs").retry()
 
 
 RETURNS = {
@@ -280,7 +280,7 @@ def test_emptied_queue_keeps_the_slots_of_its_leases(one_per_key):
     send("aabb")
     claim_one("jobs")
 
-    messages.empty_queue("jobs")
+    messages.filter(queue="jobs").delete()
     send("ab")
 
     assert claim_ids("jobs") == [6]

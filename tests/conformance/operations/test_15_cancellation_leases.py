@@ -289,7 +289,7 @@ def test_bulk_discard_keeps_the_slot_of_each_running_call(queue):
         enqueue("jobs", None, group_id=group)
     claim_as_worker("jobs", 2)
 
-    assert Message.objects.discard_queue("jobs") == 5
+    assert Message.objects.filter(queue="jobs").discard() == 5
 
     *_, free = (enqueue("jobs", None, group_id=group) for group in "abc")
     assert worker_claims() == [free.pk]

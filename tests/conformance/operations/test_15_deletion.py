@@ -5,9 +5,12 @@ from datetime import timedelta
 import pytest
 from django.db import connection, transaction
 
-from django_mqlite import QueueNotFound, enqueue, signals
+from django_mqlite import enqueue, signals
 from django_mqlite.models import Message
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import DELETE, EMPTY, PRUNE
 from django_mqlite.queue.delivery.settle import settle_message
+from django_mqlite.queue.support.conditions import older_than
 from django_mqlite.types import Completion
 from tests.support.operations import claim_one, dead_letter, deferred, enqueue_and_claim, state_of
 
@@ -15,6 +18,7 @@ pytestmark = pytest.mark.django_db
 
 TRANSACTIONAL = pytest.mark.django_db(transaction=True)
 HOUR = timedelta(hours=1)
+WAITING = ("active", "scheduled", "deferred")
 
 
 @pytest.fixture
@@ -40,6 +44,14 @@ def completed(queue="jobs", *, retain=24 * HOUR):
     return message
 
 
+def jobs(**conditions):
+    return Message.objects.filter(queue="jobs", **conditions)
+
+
+def results():
+    return Message.objects.filter(state="completed")
+
+
 # Empty
 
 
@@ -55,8 +67,8 @@ def test_empty_deletes_messages_that_wait_and_dead_letters(clock, queue, make_qu
     ]
     held = enqueue_and_claim("jobs", priority=5)
 
-    assert Message.objects.empty_queue("jobs") == 4
-    assert Message.objects.empty_queue("jobs") == 0
+    assert select(jobs(), EMPTY).apply() == 4
+    assert select(jobs(), EMPTY).apply() == 0
 
     assert {state_of(message) for message in deleted} == {"gone"}
     assert [state_of(message) for message in kept] == ["completed", "active"]
@@ -74,13 +86,13 @@ def test_queue_is_emptied_in_batches_up_to_the_newest_message(clock, queue):
         counts.append(count)
         later.append(enqueue("jobs", None, priority=5))
 
-    assert Message.objects.empty_queue("jobs", limit=1_200, progress=enqueue_another) == 1_200
+    assert select(jobs(), DELETE, 1_200).apply(enqueue_another) == 1_200
     assert counts == [1_000, 1_200]
-    assert Message.objects.empty_queue("jobs") == 1_302
+    assert jobs().delete()[0] == 1_302
     later.clear()
     Message.objects.enqueue_many("jobs", [b""] * 1_001)
 
-    assert Message.objects.empty_queue("jobs", progress=enqueue_another) == 1_001
+    assert select(jobs(), DELETE).apply(enqueue_another) == 1_001
 
     assert {state_of(message) for message in later} == {"active"}
 
@@ -91,7 +103,7 @@ def test_empty_keeps_and_names_referenced_messages(clock, queue, refer_to, limit
     messages = [enqueue("jobs", None) for _ in range(4)]
     refer_to(messages[1])
 
-    emptied = Message.objects.empty_queue("jobs", limit=limit)
+    emptied = select(jobs(), EMPTY, limit).apply()
 
     assert (emptied, emptied.referenced) == (3, (messages[1].pk,))
     assert list(Message.objects.all()) == [messages[1]]
@@ -102,7 +114,7 @@ def test_message_behind_a_held_head_can_be_claimed_after_the_queue_was_emptied(c
     head = enqueue_and_claim("groups", group_id="a")
     enqueue("groups", None, group_id="a")
 
-    assert Message.objects.empty_queue("groups") == 1
+    assert Message.objects.filter(queue="groups").delete()[0] == 1
     later = enqueue("groups", None, group_id="a")
     head.complete()
 
@@ -121,10 +133,10 @@ def test_empty_in_atomic_is_the_callers(clock, queue, django_capture_on_commit_c
     try:
         with django_capture_on_commit_callbacks(execute=True):
             with transaction.atomic():
-                Message.objects.empty_queue("jobs")
+                jobs().delete()
                 transaction.set_rollback(True)
             assert state_of(message) == "active"
-            Message.objects.empty_queue("jobs")
+            jobs().delete()
             assert counts == []
     finally:
         signals.messages_purged.disconnect(receive)
@@ -143,11 +155,11 @@ def test_completed_messages_are_pruned_by_queue_and_age(clock, queue, make_queue
     clock.advance(HOUR)
     recent = completed()
 
-    assert Message.objects.prune_completed("jobs", older_than=HOUR) == 2
+    assert results().filter(older_than(HOUR), queue="jobs").delete()[0] == 2
     assert [state_of(message) for message in old] == ["gone", "completed", "gone"]
-    assert Message.objects.prune_completed(older_than=HOUR) == 1
+    assert results().filter(older_than(HOUR)).delete()[0] == 1
     assert state_of(recent) == "completed"
-    assert Message.objects.prune_completed(everything=True) == 1
+    assert results().delete()[0] == 1
     assert [state_of(recent), state_of(dead)] == ["gone", "dead_lettered"]
 
 
@@ -158,22 +170,22 @@ def test_oldest_completed_messages_are_pruned_up_to_a_limit(clock, queue):
         messages.append(completed())
         clock.advance(1)
 
-    assert Message.objects.prune_completed(limit=2) == 2
+    assert select(results(), PRUNE, 2).apply() == 2
 
     assert [state_of(message) for message in messages] == ["gone", "gone", "completed"]
 
 
 @pytest.mark.rule("15.9")
-def test_dry_run_counts_and_deletes_nothing(clock, queue, refer_to):
+def test_selection_counts_and_deletes_nothing(clock, queue, refer_to):
     messages = [completed() for _ in range(4)]
     refer_to(messages[0])
 
     for limit, count in ((None, 3), (2, 2)):
-        found = Message.objects.prune_completed(everything=True, limit=limit, dry_run=True)
-        assert (found, found.referenced) == (count, (messages[0].pk,))
+        found = select(results(), PRUNE, limit)
+        assert (len(found.confirmed), found.done.referenced) == (count, (messages[0].pk,))
     assert Message.objects.count() == 4
 
-    pruned = Message.objects.prune_completed(limit=3)
+    pruned = select(results(), PRUNE, 3).apply()
     assert (pruned, pruned.referenced) == (3, (messages[0].pk,))
 
 
@@ -184,7 +196,7 @@ def test_prune_with_a_limit_passes_referenced_messages_in_one_batch(clock, queue
         refer_to(message)
     counts = []
 
-    pruned = Message.objects.prune_completed(limit=1, progress=counts.append)
+    pruned = select(results(), PRUNE, 1).apply(counts.append)
 
     assert (pruned, len(pruned.referenced), counts) == (1, 3, [1])
 
@@ -197,33 +209,8 @@ def test_completed_messages_are_pruned_in_batches(clock, make_queue):
     Message.objects.complete_many(Message.objects.claim("kept", limit=1_200))
     counts = []
 
-    assert Message.objects.prune_completed("kept", everything=True, progress=counts.append) == 1_200
+    assert select(results(), PRUNE).apply(counts.append) == 1_200
     assert counts == [1_000, 1_200]
-
-
-@pytest.mark.rule("15.8")
-@pytest.mark.rule("15.9")
-@pytest.mark.parametrize(
-    ("operation", "arguments", "options", "error"),
-    [
-        ("empty_queue", (None,), {}, TypeError),
-        ("empty_queue", ("job",), {}, QueueNotFound),
-        ("empty_queue", ("jobs",), {"limit": 0}, ValueError),
-        ("prune_completed", ("jobs",), {}, ValueError),
-        ("prune_completed", (7,), {"everything": True}, TypeError),
-        ("prune_completed", ("job",), {"everything": True}, QueueNotFound),
-        ("prune_completed", (), {"older_than": 0}, ValueError),
-        ("prune_completed", (), {"older_than": [1]}, TypeError),
-        ("prune_completed", (), {"limit": 0}, ValueError),
-    ],
-)
-def test_invalid_argument_deletes_nothing(clock, queue, operation, arguments, options, error):
-    messages = [completed(), enqueue("jobs", None)]
-
-    with pytest.raises(error):
-        getattr(Message.objects, operation)(*arguments, **options)
-
-    assert [state_of(message) for message in messages] == ["completed", "active"]
 
 
 # By ids
@@ -233,9 +220,11 @@ def test_invalid_argument_deletes_nothing(clock, queue, operation, arguments, op
 @pytest.mark.parametrize(
     ("delete", "deleted"),
     [
-        ("delete_waiting", {"active", "scheduled", "deferred", "dead_lettered"}),
-        ("prune", {"completed"}),
+        (lambda ids: select(jobs(pk__in=ids), EMPTY).apply(), {*WAITING, "dead_lettered"}),
+        (lambda ids: select(jobs(pk__in=ids), PRUNE).apply(), {"completed"}),
+        (lambda ids: jobs(pk__in=ids).delete()[0], {*WAITING, "dead_lettered", "completed"}),
     ],
+    ids=["empty", "prune", "delete"],
 )
 def test_messages_are_emptied_and_pruned_by_their_ids(queue, refer_to, delete, deleted):
     makers = (
@@ -251,12 +240,14 @@ def test_messages_are_emptied_and_pruned_by_their_ids(queue, refer_to, delete, d
         refer_to(message)
     before = [state_of(message) for message in messages[1::2]]
 
-    count = getattr(Message.objects, delete)([message.pk for message in messages])
+    count = delete([message.pk for message in messages])
 
     assert len(set(before)) == 6
     assert count == len(deleted)
     assert [state_of(message) for message in messages[::2]] == before
-    assert sorted(count.referenced) == [message.pk for message in messages[::2]]
+    assert sorted(count.referenced) == [
+        message.pk for message, state in zip(messages[::2], before, strict=True) if state in deleted
+    ]
     assert [state_of(message) for message in messages[1::2]] == [
         "gone" if state in deleted else state for state in before
     ]

@@ -1,12 +1,12 @@
 """15 Unfinished messages are discarded, and deferred ones activated."""
 
-from functools import partial
-
 import pytest
 from django.db import transaction
 
-from django_mqlite import LockLost, QueueNotFound, enqueue, handlers, signals
+from django_mqlite import LockLost, enqueue, handlers, signals
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import DISCARD
 from django_mqlite.testing import drain
 from tests.support import steps
 from tests.support.operations import (
@@ -202,19 +202,19 @@ def test_several_messages_of_a_group_are_discarded_at_once(clock, strict_queue, 
     messages = [enqueue("strict", number) for number in range(4)]
     ids = [message.pk for message in messages[:3]]
 
-    assert Message.objects.discard_many(ids[::-1] if backwards else ids) == 3
+    assert Message.objects.filter(pk__in=ids[::-1] if backwards else ids).discard() == 3
 
     assert claim_ids("strict") == [messages[3].pk]
 
 
 @pytest.mark.rule("15.5")
-def test_discard_many_counts_unfinished_messages(clock, queue):
+def test_discard_of_ids_counts_unfinished_messages(clock, queue):
     dead, message = dead_letter("jobs"), enqueue("jobs", None)
 
     ids = [message.pk, message.pk, dead.pk, 10**9]
 
-    assert Message.objects.discard_many(ids) == 1
-    assert Message.objects.discard_many(ids) == 0
+    assert Message.objects.filter(pk__in=ids).discard() == 1
+    assert Message.objects.filter(pk__in=ids).discard() == 0
     assert row_of(dead)["dead_letter_reason"] == "Broken"
 
 
@@ -224,8 +224,9 @@ def test_queue_is_discarded_by_state(clock, queue, make_queue, state):
     make_queue("others")
     other = enqueue("others", None)
     by_state = {name: UNFINISHED[name]() for name in ("locked", "deferred", "scheduled", "active")}
+    jobs = Message.objects.filter(queue="jobs")
 
-    discarded = Message.objects.discard_queue("jobs", state=state)
+    discarded = (jobs.filter(state=state) if state else jobs).discard()
 
     expected = set(by_state) if state is None else {state}
     assert discarded == len(expected)
@@ -239,11 +240,11 @@ def test_messages_are_discarded_by_the_class_of_their_last_error(clock, queue, m
     others = [retrying(ValueError("bad")), enqueue("jobs", None)]
     Message.objects.run_now(refused[0].pk)
 
-    discard = partial(Message.objects.discard_queue, "jobs", error_class="ConnectionRefusedError")
-    assert discard(state="active", limit=5) == 1
-    assert discard(limit=1) == 1
-    assert discard() == 1
-    assert discard() == 0
+    chosen = Message.objects.filter(queue="jobs", error_class="ConnectionRefusedError")
+    assert chosen.filter(state="active")[:5].discard() == 1
+    assert chosen.filter(state="scheduled")[:1].discard() == 1
+    assert chosen.discard() == 1
+    assert chosen.discard() == 0
 
     assert {state_of(message) for message in refused} == {"dead_lettered"}
     assert [state_of(message) for message in others] == ["scheduled", "active"]
@@ -256,18 +257,18 @@ def test_message_that_failed_otherwise_during_the_call_is_not_discarded(clock, q
     Message.objects.enqueue_many("jobs", [b""] * 1_001)
     for message in Message.objects.claim("jobs", limit=1_001):
         message.abandon(delay=60, error=ValueError("bad"))
-    last = Message.objects.order_by("pk").last()
+    last = Message.objects.order_by("pk").first()  # the newest are discarded first
 
     def fail_otherwise(count):
         if count == 1_000:
             Message.objects.run_now(last.pk)
             claim_one("jobs").abandon(delay=60, error=KeyError("other"))
 
-    discarded = Message.objects.discard_queue(
-        "jobs", error_class="ValueError", progress=fail_otherwise
-    )
+    chosen = Message.objects.filter(queue="jobs", error_class="ValueError")
 
-    assert discarded == 1_000
+    discarded = select(chosen, DISCARD).apply(fail_otherwise)
+
+    assert (discarded, discarded.changed) == (1_000, (last.pk,))
     assert state_of(last) == "scheduled"
 
 
@@ -277,7 +278,7 @@ def test_queue_is_discarded_in_batches_up_to_a_limit(clock, queue):
     Message.objects.enqueue_many("jobs", [b""] * 2_500)
     counts = []
 
-    assert Message.objects.discard_queue("jobs", limit=2_200, progress=counts.append) == 2_200
+    assert select(Message.objects.all(), DISCARD, 2_200).apply(counts.append) == 2_200
 
     assert counts == [1_000, 2_000, 2_200]
     assert Message.objects.filter(state="active").count() == 300
@@ -292,41 +293,20 @@ def test_messages_enqueued_during_the_call_are_not_discarded(clock, queue):
     def enqueue_another(count):
         later.append(enqueue("jobs", None, priority=5))
 
-    assert Message.objects.discard_queue("jobs", progress=enqueue_another) == 1_001
+    assert select(Message.objects.all(), DISCARD).apply(enqueue_another) == 1_001
 
     assert {state_of(message) for message in later} == {"active"}
 
 
 @pytest.mark.rule("15.5")
 @pytest.mark.parametrize(
-    ("operation", "arguments", "options", "error"),
-    [
-        ("discard", (b"1",), {}, TypeError),
-        ("discard", (True,), {}, TypeError),
-        ("discard_many", ("12",), {}, TypeError),
-        ("discard_many", ([1, 2.0],), {}, TypeError),
-        ("discard_queue", (None,), {}, TypeError),
-        ("discard_queue", ("job",), {}, QueueNotFound),
-        ("discard_queue", ("jobs",), {"state": "completed"}, ValueError),
-        ("discard_queue", ("jobs",), {"state": "dead_lettered"}, ValueError),
-        ("discard_queue", ("jobs",), {"state": ["active"]}, ValueError),
-        ("discard_queue", ("jobs",), {"limit": 0}, ValueError),
-        ("discard_queue", ("jobs",), {"error_class": ""}, ValueError),
-        ("discard_queue", ("jobs",), {"error_class": ValueError}, TypeError),
-        ("discard_queue", ("job",), {"error_class": "ValueError"}, QueueNotFound),
-        ("activate", (None,), {}, TypeError),
-        ("activate_many", (5,), {}, TypeError),
-        ("activate_queue", ("job",), {}, QueueNotFound),
-        ("activate_queue", ("jobs",), {"limit": -1}, ValueError),
-    ],
+    ("operation", "id"), [("discard", b"1"), ("discard", True), ("activate", None)]
 )
-def test_invalid_argument_discards_and_activates_nothing(
-    clock, queue, operation, arguments, options, error
-):
+def test_invalid_argument_discards_and_activates_nothing(clock, queue, operation, id):
     messages = [deferred("jobs"), enqueue("jobs", None)]
 
-    with pytest.raises(error):
-        getattr(Message.objects, operation)(*arguments, **options)
+    with pytest.raises(TypeError):
+        getattr(Message.objects, operation)(id)
 
     assert [state_of(message) for message in messages] == ["deferred", "active"]
 
@@ -442,10 +422,10 @@ def test_many_deferred_messages_are_activated(clock, queue, make_queue):
     other = deferred("others")
     active = enqueue("jobs", None)
 
-    assert Message.objects.activate_many([first.pk, active.pk, 10**9]) == 1
-    assert Message.objects.activate_queue("jobs", limit=1) == 1
-    assert Message.objects.activate_queue("jobs") == 1
-    assert Message.objects.activate_queue("jobs") == 0
+    assert Message.objects.filter(pk__in=[first.pk, active.pk, 10**9]).activate() == 1
+    assert Message.objects.filter(queue="jobs", state="deferred")[:1].activate() == 1
+    assert Message.objects.filter(queue="jobs").activate() == 1
+    assert Message.objects.filter(queue="jobs").activate() == 0
 
     assert {state_of(m) for m in (first, second, third)} == {"active"}
     assert state_of(other) == "deferred"

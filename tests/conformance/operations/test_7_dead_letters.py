@@ -2,11 +2,13 @@
 
 import math
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.queue.support.conditions import older_than
 from tests.support.operations import activate, claim_ids, claim_one, dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
@@ -71,52 +73,31 @@ def test_redrive_selects_by_id_by_count_and_by_age(clock, queue):
         clock.advance(60)
 
     assert DeadLetter.objects.redrive([ids[4]]) == 1
-    assert DeadLetter.objects.redrive_queue("jobs", limit=2) == 2
-    assert DeadLetter.objects.redrive_queue("jobs", older_than=timedelta(minutes=3)) == 2
+    assert DeadLetter.objects.order_by("finished_at")[:2].retry() == 2
+    assert DeadLetter.objects.filter(older_than(timedelta(minutes=3))).retry() == 2
 
     assert [dead.pk for dead in DeadLetter.objects.all()] == [ids[5]]
 
 
 @pytest.mark.rule("7.3")
-def test_purge_deletes_and_requires_a_bound(clock, queue):
+def test_purge_deletes_a_slice_or_all_dead_letters(clock, queue):
     for _ in range(3):
         dead_letter("jobs")
 
-    with pytest.raises(ValueError, match="everything"):
-        DeadLetter.objects.purge_queue("jobs")
-    assert DeadLetter.objects.count() == 3
-
-    assert DeadLetter.objects.purge_queue("jobs", limit=1) == 1
-    assert DeadLetter.objects.purge_queue("jobs", everything=True) == 2
+    assert DeadLetter.objects.filter(queue="jobs")[:1].delete()[0] == 1
+    assert DeadLetter.objects.filter(queue="jobs").delete()[0] == 2
     assert not Message.objects.exists()
 
 
-BOUNDS = {
-    "limit": [0, -1, math.nan, True, "5", 2**63, 10**30, math.inf],
-    "older_than": [0, timedelta(), -1, math.nan, "1h30", math.inf, 10**30, timedelta.max],
-    "rate": [0, -1, math.nan, math.inf, 1e-9, 10**9, True, "5"],
-}
-
-
 @pytest.mark.rule("7.2")
-@pytest.mark.rule("7.3")
-@pytest.mark.parametrize(
-    ("operation", "name"),
-    [
-        ("redrive_queue", "limit"),
-        ("redrive_queue", "older_than"),
-        ("redrive_queue", "rate"),
-        ("redrive", "rate"),
-        ("purge_queue", "limit"),
-        ("purge_queue", "older_than"),
-    ],
-)
-def test_invalid_bound_is_refused_by_name(clock, queue, operation, name):
+@pytest.mark.parametrize("operation", ["retry", "redrive"])
+def test_invalid_rate_is_refused_by_name(clock, queue, operation):
     dead = dead_letter("jobs")
-    target = [dead.pk] if operation == "redrive" else "jobs"
+    letters = DeadLetter.objects
+    retry = letters.all().retry if operation == "retry" else partial(letters.redrive, [dead.pk])
 
-    for value in BOUNDS[name]:
-        with pytest.raises((TypeError, ValueError), match=name):
-            getattr(DeadLetter.objects, operation)(target, **{name: value})
+    for rate in (0, -1, math.nan, math.inf, 1e-9, 10**9, True, "5"):
+        with pytest.raises((TypeError, ValueError), match="rate"):
+            retry(rate=rate)
 
     assert DeadLetter.objects.count() == 1

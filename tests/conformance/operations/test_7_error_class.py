@@ -87,10 +87,10 @@ def test_redrive_by_error_class_leaves_the_others_dead(queue):
     chosen = [dead_of(KeyError(1)), dead_of(Refused(), KeyError(2))]
     other = dead_of(KeyError(3), Refused())
 
-    assert DeadLetter.objects.redrive_queue("jobs", error_class="KeyError") == 2
+    assert DeadLetter.objects.filter(queue="jobs", error_class="KeyError").retry() == 2
 
     assert list(DeadLetter.objects.values_list("pk", flat=True)) == [other]
-    assert DeadLetter.objects.matching("jobs", error_class="Refused").count() == 1
+    assert DeadLetter.objects.filter(queue="jobs", error_class="Refused").count() == 1
     assert set(Message.objects.filter(state="active").values_list("pk", flat=True)) == set(chosen)
 
 
@@ -98,6 +98,6 @@ def test_purge_by_error_class_leaves_the_others_dead(queue):
     dead_of(KeyError(1))
     other = dead_of(Refused())
 
-    assert DeadLetter.objects.purge_queue("jobs", error_class="KeyError") == 1
+    assert DeadLetter.objects.filter(queue="jobs", error_class="KeyError").delete()[0] == 1
 
     assert list(Message.objects.values_list("pk", flat=True)) == [other]

@@ -6,6 +6,7 @@ import pytest
 
 from django_mqlite import GroupRequired, enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.queue.support.conditions import older_than
 from tests.support.operations import (
     activate,
     claim_ids,
@@ -103,7 +104,7 @@ def test_rate_spreads_out_redriven_messages(clock, queue, make_queue, into, how,
     if how == "ids":
         moved = DeadLetter.objects.redrive(ids, into=into, rate=2)
     else:
-        moved = DeadLetter.objects.redrive_queue("jobs", into=into, rate=2)
+        moved = DeadLetter.objects.filter(queue="jobs").retry(into=into, rate=2)
 
     assert moved == 5
     due = [m.visible_at - clock.now for m in Message.objects.order_by("pk")]
@@ -148,13 +149,14 @@ def test_only_dead_letters_are_redriven_and_only_once(clock, make_queue, retain)
 
 
 @pytest.mark.rule("7.3")
-@pytest.mark.parametrize("operation", ["redrive_queue", "purge_queue"])
+@pytest.mark.parametrize("operation", ["retry", "delete"])
 def test_largest_bounds_are_accepted(clock, queue, operation):
-    ids = dead_letters("jobs", 2)
-    act = getattr(DeadLetter.objects, operation)
+    dead_letters("jobs", 2)
 
-    assert act("jobs", older_than=timedelta(days=36_500)) == 0
-    assert act("jobs", limit=2**63 - 1) == len(ids)
+    getattr(DeadLetter.objects.filter(older_than(timedelta(days=36_500))), operation)()
+    assert DeadLetter.objects.count() == 2
+    getattr(DeadLetter.objects.all()[: 2**63 - 1], operation)()
+    assert DeadLetter.objects.count() == 0
 
 
 @pytest.mark.rule("7.3")
@@ -163,7 +165,7 @@ def test_selection_of_5000_ids(clock, queue, operation):
     ids = [message.pk for message in enqueue_many("jobs", [None] * 5_000)]
     overwrite(Message.objects.all(), state="dead_lettered", finished_at=clock.now)
 
-    assert DeadLetter.objects.matching("jobs", ids=ids).count() == 5_000
+    assert DeadLetter.objects.filter(queue="jobs", pk__in=ids).count() == 5_000
     assert getattr(DeadLetter.objects, operation)(ids) == 5_000
 
     assert not DeadLetter.objects.exists()

@@ -372,7 +372,7 @@ def test_redrive_takes_the_first_dead_letter_of_a_unique_key(clock, queue, make_
     make_queue("others")
     letters = [dead(), dead("other"), dead(), dead(None), dead(None)]
 
-    redriven = DeadLetter.objects.redrive_queue("jobs", into=into)
+    redriven = DeadLetter.objects.filter(queue="jobs").retry(into=into)
 
     assert (redriven, redriven.duplicates) == (4, (letters[2].pk,))
     assert list(DeadLetter.objects.values_list("pk", flat=True)) == [letters[2].pk]
@@ -398,7 +398,7 @@ def test_redrive_of_a_queue_names_what_its_unique_keys_keep(clock, queue):
     letters = [dead(str(number)) for number in range(3)]
     enqueue("jobs", None, unique_key="1")
 
-    redriven = DeadLetter.objects.redrive_queue("jobs")
+    redriven = DeadLetter.objects.filter(queue="jobs").retry()
 
     assert (redriven, redriven.duplicates) == (2, (letters[1].pk,))
 

@@ -63,15 +63,7 @@ CALLS = {
     "Message.objects.run_now": {"id": 1},
     "Message.objects.release": {"id": 1, "seen": "x"},
     "Message.objects.discard": {"id": 1},
-    "Message.objects.discard_many": {"ids": [1]},
-    "Message.objects.discard_queue": {"queue": "jobs"},
     "Message.objects.activate": {"id": 1},
-    "Message.objects.activate_many": {"ids": [1]},
-    "Message.objects.activate_queue": {"queue": "jobs"},
-    "Message.objects.empty_queue": {"queue": "jobs"},
-    "Message.objects.prune_completed": {"limit": 1},
-    "Message.objects.delete_waiting": {"ids": [1]},
-    "Message.objects.prune": {"ids": [1]},
     "Message.objects.explain": {"id": 1},
     "Message.objects.peek": {"queue": "jobs"},
     "Message.objects.find": {},
@@ -81,12 +73,10 @@ CALLS = {
     "Message.objects.publish": {"topic": "jobs", "data": 1},
     "Message.objects.publish_many": {"topic": "jobs", "items": []},
     "Message.objects.browse": {"queue": "jobs"},
-    "DeadLetter.objects.matching": {"queue": "jobs"},
     "DeadLetter.objects.redrive": {"ids": [1]},
-    "DeadLetter.objects.redrive_queue": {"queue": "jobs"},
+    "retry": {},
     "DeadLetter.objects.redrive_with": {"id": 1, "data": 1},
     "DeadLetter.objects.purge": {"ids": [1]},
-    "DeadLetter.objects.purge_queue": {"queue": "jobs", "limit": 1},
     "DeadLetter.objects.peek": {"queue": "jobs"},
     "DeadLetter.objects.count_by_error": {},
     "Queue.objects.create_queue": {"name": "jobs"},
@@ -126,22 +116,16 @@ OPTIONS = {
     ),
 }  # fmt: skip
 ANYTHING = {
-    ("Message.objects.discard_queue", "progress"),
-    ("Message.objects.activate_queue", "progress"),
-    ("Message.objects.empty_queue", "progress"),
-    ("Message.objects.prune_completed", "progress"),
-    ("Message.objects.prune_completed", "everything"),
-    ("Message.objects.prune_completed", "dry_run"),
     ("Message.objects.enqueue", "data"),
     ("Message.objects.publish", "data"),
-    ("DeadLetter.objects.redrive_queue", "progress"),
     ("DeadLetter.objects.redrive_with", "data"),
-    ("DeadLetter.objects.purge_queue", "progress"),
-    ("DeadLetter.objects.purge_queue", "everything"),
     ("Queue.objects.delete_queue", "everything"),
 }
-FUNCTIONS = {"arrivals": arrivals}
-"""The operations that are not public, and take the alias of the database."""
+FUNCTIONS = {
+    "arrivals": lambda: partial(arrivals, "default"),
+    "retry": lambda: DeadLetter.objects.all().retry,
+}
+"""The operations that belong to no manager and to no instance."""
 MODELS = {model.__name__: model for model in (Message, DeadLetter, Queue, Subscription)}
 
 
@@ -157,7 +141,7 @@ def owner_of(operation):
 
 def function_of(operation):
     if operation in FUNCTIONS:
-        return partial(FUNCTIONS[operation], "default")
+        return FUNCTIONS[operation]()
     return getattr(owner_of(operation), operation.rpartition(".")[2])
 
 
@@ -278,7 +262,7 @@ def test_invalid_argument_is_refused_by_name(clock, queue, operation, name):
         *((operation, "queue") for operation, arguments in CALLS.items() if "queue" in arguments),
         ("Message.objects.find", "queue"),
         ("DeadLetter.objects.redrive", "into"),
-        ("DeadLetter.objects.redrive_queue", "into"),
+        ("retry", "into"),
     ],
 )
 def test_unknown_queue_is_refused_with_a_suggestion(clock, queue, operation, name):

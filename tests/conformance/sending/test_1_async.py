@@ -50,15 +50,7 @@ MANAGER_OPERATIONS = [
     ("run_now", (1,), {}),
     ("release", (1,), {"seen": "x"}),
     ("discard", (1,), {}),
-    ("discard_many", ([1],), {}),
     ("activate", (1,), {}),
-    ("activate_many", ([1],), {}),
-    ("discard_queue", ("jobs",), {}),
-    ("activate_queue", ("jobs",), {}),
-    ("empty_queue", ("jobs",), {}),
-    ("delete_waiting", ([1],), {}),
-    ("prune", ([1],), {}),
-    ("prune_completed", (), {"everything": True}),
     ("explain", (1,), {}),
     ("peek", ("jobs",), {}),
     ("browse", ("jobs",), {}),
@@ -92,7 +84,6 @@ OTHER_OPERATIONS = [
     (DeadLetter, "peek", ("jobs",)),
     (DeadLetter, "count_by_error", ()),
     (DeadLetter, "redrive", ([1],)),
-    (DeadLetter, "redrive_queue", ("jobs",)),
     (DeadLetter, "redrive_with", (1, "edited")),
     (DeadLetter, "purge", ([1],)),
     (Queue, "create_queue", ("new",)),
@@ -182,7 +173,7 @@ def test_async_twins_operate_queues_dead_letters_and_keys(queue):
         key = await AccessKey.objects.aauthenticate(secret)
         return (
             await new.apause(),
-            await DeadLetter.objects.aredrive_queue("jobs", into="new"),
+            await DeadLetter.objects.filter(queue="jobs").aretry(into="new"),
             [message.data for message in await Message.objects.apeek("new")],
             await key.arevoke(),
             await AccessKey.objects.arevoke("shop"),
@@ -210,6 +201,18 @@ def test_error_report_of_an_async_twin_hides_the_secret(queue, monkeypatch, name
 def test_manager_operation_in_an_event_loop_names_its_twin(queue, name, args, kwargs):
     async def call():
         getattr(Message.objects, name)(*args, **kwargs)
+
+    with pytest.raises(SynchronousOnlyOperation, match=rf"^{name}\(\) .*`await a{name}\(\)`"):
+        async_to_sync(call)()
+
+
+@pytest.mark.parametrize("name", ["retry", "discard", "activate", "reschedule", "delete"])
+def test_query_set_operation_in_an_event_loop_names_its_twin(queue, name):
+    options = {"priority": 1} if name == "reschedule" else {}
+
+    async def call():
+        await getattr(Message.objects.all(), f"a{name}")(**options)
+        getattr(Message.objects.all(), name)(**options)
 
     with pytest.raises(SynchronousOnlyOperation, match=rf"^{name}\(\) .*`await a{name}\(\)`"):
         async_to_sync(call)()

@@ -188,7 +188,7 @@ def discard_and_purge(message):
     [
         Message.cancel,
         discard_and_purge,
-        lambda message: Message.objects.empty_queue("jobs"),
+        lambda message: Message.objects.filter(queue="jobs").delete(),
         lambda message: (
             Message.objects.run_now(message.pk) and Message.objects.claim_and_delete("jobs")
         ),

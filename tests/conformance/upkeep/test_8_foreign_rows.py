@@ -242,9 +242,9 @@ READERS = {
     "round_trip": lambda client: settle_and_claim("default", [], ["jobs"], limit=1_000, worker="w"),
     "worker": lambda client: drain(),
     "reaper": lambda client: [run_all("default"), release_dead_workers("default")],
-    "redrive": lambda client: DeadLetter.objects.redrive_queue("jobs"),
+    "redrive": lambda client: DeadLetter.objects.filter(queue="jobs").retry(),
     "redrive into": lambda client: DeadLetter.objects.redrive(ids(), into="sound"),
-    "purge": lambda client: DeadLetter.objects.purge_queue("jobs", everything=True),
+    "purge": lambda client: DeadLetter.objects.filter(queue="jobs").delete(),
     "publish": lambda client: publish_to_sound(),
     "get_result": lambda client: get_results(),
 }

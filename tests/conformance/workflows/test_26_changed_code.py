@@ -258,7 +258,7 @@ def test_error_between_steps_is_compensated_last_and_for_good(failures, end):
 
     start(flow_of)
     drain()
-    DeadLetter.objects.redrive_queue("default")
+    DeadLetter.objects.filter(queue="default").retry()
     drain()
 
     assert done[failures:] == [end]

@@ -178,11 +178,12 @@ def test_outcomes_outlive_the_children_and_end_with_the_run():
         deliver()
 
     first, second = children_of(run)
-    assert (Message.objects.prune([first]), DeadLetter.objects.purge([second])) == (1, 1)
+    assert Message.objects.filter(pk=first, state="completed").delete()[0] == 1
+    assert DeadLetter.objects.purge([second]) == 1
     drain()
 
     assert (value_of(run), Step.objects.filter(name="all").count()) == ([1, "Broken: 2"], 3)
-    Message.objects.prune([run.id])
+    Message.objects.filter(pk=run.id).delete()
     assert not Step.objects.exists()
 
 
@@ -427,7 +428,7 @@ def test_redrive_repeats_each_failed_child_once(order, depth):
 
     broken.clear()
     if order == "together":
-        DeadLetter.objects.redrive_queue("default")
+        DeadLetter.objects.filter(queue="default").retry()
     if order.startswith("child"):
         redrive(failed)
     if order == "child ends":

@@ -278,7 +278,7 @@ def test_child_workflow_that_is_discarded_after_its_shipment_is_in_doubt():
 def test_doubt_survives_a_redrive_whose_attempts_fail(how):
     run = in_doubt(how, then=fail)
 
-    DeadLetter.objects.redrive_queue("default")
+    DeadLetter.objects.filter(queue="default").retry()
     drain()
 
     assert (message_of(run).explain().code, done[2:]) == ("in_doubt", ["failure"])
@@ -383,9 +383,9 @@ def test_operator_resumes_a_run_in_doubt(how, outcome, effects, end):
 
     assert resume(run, outcome)
     assert not resume(run, "failed")
-    DeadLetter.objects.redrive_queue("default")  # must not undo the decision
+    DeadLetter.objects.filter(queue="default").retry()  # must not undo the decision
     drain()
-    DeadLetter.objects.redrive_queue("default")
+    DeadLetter.objects.filter(queue="default").retry()
     drain()
 
     assert done[2:] == effects
@@ -561,7 +561,8 @@ def test_queries_of_a_decision_do_not_grow_with_the_children(outcome):
     def queries(count):
         run = start(lambda flow: flow.gather("all", [noted("a")] * count))
         deliver()
-        Message.objects.discard_many([m.pk for m in Message.objects.claim("default", limit=count)])
+        ids = [message.pk for message in Message.objects.claim("default", limit=count)]
+        Message.objects.filter(pk__in=ids).discard()
         Message.objects.activate(run.id)
         with CaptureQueriesContext(connection) as captured:
             deliver()

@@ -39,9 +39,12 @@ def release(flow):
     flow.step("release", note, "release")
 
 
-def redrive_all(**options):
+def redrive_all(*, force=False, discarded=False, **conditions):
     broken.clear()
-    count = DeadLetter.objects.redrive_queue("default", **options)
+    letters = DeadLetter.objects.filter(**conditions)
+    if discarded:
+        letters = letters.filter(dead_letter_reason="Discarded")
+    count = letters.retry(force=force, discarded=discarded)
     drain()
     return count
 
@@ -91,7 +94,7 @@ def test_failed_run_keeps_the_outcome_of_a_redriven_child():
     drain()
 
     assert redrive_all(error_class="Reject") == 1
-    assert Message.objects.prune(children_of(run)) == 1
+    assert Message.objects.filter(pk__in=children_of(run), state="completed").delete()[0] == 1
     redrive_all()
 
     assert [value_of(run)] == done == ["ship"]
@@ -107,7 +110,7 @@ def test_cancelled_batch_sends_no_mail_unless_forced(has_callback, make_queue):
     members = tuple(children_of(result))
 
     assert redrive_all().moved_on == (message_of(result).pk,)
-    assert redrive_all(reason="Discarded").moved_on == members
+    assert redrive_all(discarded=True).moved_on == members
     assert DeadLetter.objects.redrive(members, into="other").moved_on == members
     assert "has moved on (2;" in mqlite("redrive", "default", "--reason", "Discarded")
     mqlite("redrive", "default", "--yes", "--force")
@@ -354,7 +357,7 @@ def test_run_that_can_be_resumed_keeps_an_event_and_a_cancel(stop, act, end, clo
     assert act(run)
     assert drain() == []
     clock.advance(3600)
-    redrive_all(reason="Discarded" if stop == "discarded" else None)
+    redrive_all(discarded=stop == "discarded")
 
     assert done == ["charge", end]
     assert (send(run, "other"), cancel(run)) == (False, False)

@@ -258,8 +258,8 @@ def test_work_of_stopping_grows_linearly(kind, stop):
 
         total = cost_of(sweep_all)
         assert DeadLetter.objects.filter(reply_to__isnull=False).count() >= count // 2
-        Message.objects.discard_queue("default")
-        DeadLetter.objects.purge_queue("default", everything=True)
+        Message.objects.filter(queue="default").discard()
+        DeadLetter.objects.filter(queue="default").delete()
         return total
 
     small, large = cost(200), cost(2_000)
@@ -276,7 +276,7 @@ def test_work_of_a_retry_does_not_depend_on_its_siblings(late_sweep):
         retry = claim()
         cancel(run)
         total = cost_of(lambda: deliver(retry))
-        Message.objects.discard_queue("default")
+        Message.objects.filter(queue="default").discard()
         return total
 
     small, large = cost(10), cost(1_000)

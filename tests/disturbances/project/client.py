@@ -72,4 +72,4 @@ def celery_state(result_id):
 
 
 def redrive():
-    DeadLetter.objects.redrive_queue("default")
+    DeadLetter.objects.filter(queue="default").retry()

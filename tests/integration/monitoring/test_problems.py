@@ -169,7 +169,7 @@ def test_problem_of_dead_letters_ends_without_a_success(clock, end):
 
 
 def test_discarded_calls_are_no_problem(clock):
-    Message.objects.discard_many([enqueue_call(TASK).pk for _ in range(3)])
+    Message.objects.filter(pk__in=[enqueue_call(TASK).pk for _ in range(3)]).discard()
     clock.advance(61)
 
     assert codes() == []

@@ -181,9 +181,7 @@ def test_each_planted_problem_is_named_alerted_once_and_cleared(open_shop):
     for worker in shop.workers[:-1]:
         worker.terminate()
     assert [worker.exit_code() for worker in shop.workers[:-1]] == [0, 0, 0]
-    Message.objects.db_manager(ALIAS).activate_many(
-        list(Message.objects.using(ALIAS).filter(state="scheduled").values_list("pk", flat=True))
-    )
+    Message.objects.using(ALIAS).filter(state="scheduled").activate()
 
     wait_until(lambda: {*keys} <= {*shop.signals("ended")}, "the end of each problem")
     assert shop.health(code=0) == []

@@ -544,7 +544,7 @@ def test_work_behind_a_discarded_call_names_the_worker_to_restart(clock, limits,
     (problem,) = problems(slots=slots)
     assert (problem.code, problem.message, warnings()) == ("stuck", hung.pk, [])
     assert problem.advice == "Restart worker w1."
-    Message.objects.discard_many(list(followers))
+    Message.objects.filter(pk__in=list(followers)).discard()
     assert codes(slots=slots) == []
 
 

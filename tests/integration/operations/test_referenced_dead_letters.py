@@ -51,10 +51,12 @@ def letters(transactional, queue, make_queue):
 
 OPERATIONS = {
     "purge": DeadLetter.objects.purge,
-    "purge_queue": lambda ids: DeadLetter.objects.purge_queue("jobs", everything=True),
-    "purge_queue of a reason": lambda ids: DeadLetter.objects.purge_queue("jobs", reason="Broken"),
+    "delete": lambda ids: DeadLetter.objects.filter(queue="jobs").delete()[0],
+    "delete by reason": lambda ids: DeadLetter.objects.filter(
+        queue="jobs", dead_letter_reason="Broken"
+    ).delete()[0],
     "redrive into": lambda ids: DeadLetter.objects.redrive(ids, into="elsewhere"),
-    "redrive_queue into": lambda ids: DeadLetter.objects.redrive_queue("jobs", into="elsewhere"),
+    "retry into": lambda ids: DeadLetter.objects.filter(queue="jobs").retry(into="elsewhere"),
 }
 
 
@@ -104,7 +106,7 @@ def test_reference_that_the_database_resolves_keeps_no_dead_letter(letters, refe
         )
     refer_to(letters[2])
 
-    assert DeadLetter.objects.purge_queue("jobs", everything=True) == 5
+    assert DeadLetter.objects.filter(queue="jobs").delete()[0] == 5
 
 
 @pytest.mark.rule("7.3")

@@ -26,7 +26,7 @@ def test_id_that_no_message_can_have_is_not_found(queue, id):
     assert DeadLetter.objects.redrive([id]) == 0
     assert DeadLetter.objects.redrive([id], into=queue.name) == 0
     assert DeadLetter.objects.purge([id]) == 0
-    assert DeadLetter.objects.matching(queue.name, ids=[id]).count() == 0
+    assert DeadLetter.objects.filter(pk=id).retry() == 0
     assert {waiting.pk, dead.pk} == set(Message.objects.values_list("pk", flat=True))
 
 
@@ -47,10 +47,8 @@ def test_arrivals_after_an_id_that_no_message_can_have_are_all_or_none(queue, af
         lambda queue, limit: DeadLetter.objects.peek(queue.name, limit=limit),
         lambda queue, limit: Message.objects.find(limit=limit),
         lambda queue, limit: arrivals("default", 0, limit=limit),
-        lambda queue, limit: DeadLetter.objects.redrive_queue(queue.name, limit=limit),
-        lambda queue, limit: DeadLetter.objects.purge_queue(queue.name, limit=limit),
     ],
-    ids=["peek", "peek dead", "find", "arrivals", "redrive", "purge"],
+    ids=["peek", "peek dead", "find", "arrivals"],
 )
 def test_limit_below_one_or_beyond_the_database_is_refused(queue, operation, limit):
     if limit == 2**63 - 1:

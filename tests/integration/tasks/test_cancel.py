@@ -43,7 +43,7 @@ def test_cancel_is_too_late_for_a_call_that_has_started(state):
         message.complete()
     elif state == "redriven":
         message.reject("Broken", error=ValueError())
-        DeadLetter.objects.redrive_queue("default")
+        DeadLetter.objects.filter(queue="default").retry()
     elif state != "running":
         message.abandon(delay=60 if state == "retrying" else 0)
     before = list(Message.objects.values())

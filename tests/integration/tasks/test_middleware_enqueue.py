@@ -202,7 +202,7 @@ def test_redrives_and_fixtures_keep_the_original_properties(use):
     DeadLetter.objects.redrive([plain.pk])
     DeadLetter.objects.redrive_with(edited.pk, 2)
     fixture = serializers.serialize("json", Message.objects.all())
-    Message.objects.empty_queue("default")
+    Message.objects.filter(queue="default").delete()
     for loaded in serializers.deserialize("json", fixture):
         loaded.save()
 

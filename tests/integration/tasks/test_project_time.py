@@ -98,9 +98,9 @@ def test_time_of_a_result_is_accepted_in_searches(clock):
 @pytest.mark.parametrize(
     ("call", "change"),
     [
-        (echo, lambda until: Message.objects.prune_completed("default", until=until, limit=9)),
-        (fail, lambda until: DeadLetter.objects.purge_queue("default", until=until, limit=9)),
-        (fail, lambda until: DeadLetter.objects.redrive_queue("default", until=until)),
+        (echo, lambda until: Message.objects.filter(finished_at__lte=until).delete()[0]),
+        (fail, lambda until: DeadLetter.objects.filter(finished_at__lte=until).delete()[0]),
+        (fail, lambda until: DeadLetter.objects.filter(finished_at__lte=until).retry()),
     ],
     ids=["prune", "purge", "redrive"],
 )

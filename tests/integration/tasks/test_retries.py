@@ -303,7 +303,7 @@ def test_only_the_last_attempt_knows_itself_as_such(make_queue, run_all, task, o
     task.using(max_attempts=of_call).enqueue()
     run_all()
 
-    DeadLetter.objects.redrive_queue("default")
+    DeadLetter.objects.filter(queue="default").retry()
     run_all()
 
     assert calls.seen == [*[False] * (attempts - 1), True] * 2

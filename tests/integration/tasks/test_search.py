@@ -6,9 +6,12 @@ import pytest
 from django.db import connection
 
 from django_mqlite.message import TASK
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import Message
 from django_mqlite.monitoring.store.find import lists
 from django_mqlite.monitoring.store.find import postgresql as postgresql_find
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import DISCARD, PURGE
+from django_mqlite.operations.dead_letters import retrying
 from django_mqlite.queue.support import batches, task_names
 from django_mqlite.types import Page
 from tests.support.engines import execute
@@ -33,6 +36,12 @@ def stored(path, queue="default", **options):
     """Store a call of a task that is not in the code; return its sequence number."""
     call = {"content_type": TASK, "subject": path, **options}
     return Message.objects.enqueue(queue, b'{"args": [], "kwargs": {}}', **call).pk
+
+
+def calls_of(task):
+    """Select the calls of a task as the commands do."""
+    path = task_names.task_path(connection, task)
+    return Message.objects.filter(task_names.of_task(path), queue="default")
 
 
 def store_lookalikes():
@@ -124,7 +133,7 @@ def test_search_reports_that_it_may_omit_tasks(monkeypatch, known):
     assert (page.ids, page.may_omit_tasks) == ((current,), True)
     assert found(text="zoo.tasks.send_mail") == [removed]
     with pytest.raises(ValueError, match="Several tasks"):  # a selection reads all subjects
-        Message.objects.discard_queue("default", task="send_mail")
+        calls_of("send_mail")
 
 
 def test_project_without_tasks_does_not_search_for_them(monkeypatch):
@@ -136,18 +145,20 @@ def test_project_without_tasks_does_not_search_for_them(monkeypatch):
 
 
 OPERATIONS = {
-    "discard": lambda **selection: Message.objects.discard_queue("default", **selection),
-    "redrive": lambda **selection: DeadLetter.objects.redrive_queue(
-        "default", reason="Discarded", **selection
-    ),
-    "purge": lambda **selection: DeadLetter.objects.purge_queue("default", **selection),
+    "discard": lambda: DISCARD,
+    "redrive": lambda: retrying("default", discarded=True),
+    "purge": lambda: PURGE,
 }
+
+
+def change(operation, task, limit=None, progress=None):
+    return select(calls_of(task), OPERATIONS[operation](), limit).apply(progress)
 
 
 def states(operation):
     """Put all messages in the state the operation needs; return a function for those changed."""
     if operation != "discard":
-        Message.objects.discard_many(Message.objects.values_list("pk", flat=True))
+        Message.objects.all().discard()
     before = set(Message.objects.values_list("pk", "state"))
     return lambda: sorted(id for id, _ in before - set(Message.objects.values_list("pk", "state")))
 
@@ -161,11 +172,11 @@ def test_operation_changes_only_the_messages_of_the_task(operation, make_queue, 
     calls.bare.enqueue()
     changed, progress = states(operation), []
 
-    assert OPERATIONS[operation](task=MAIL, limit=1) == 1
-    assert OPERATIONS[operation](task="send_mail", progress=progress.append) == 3
+    assert change(operation, MAIL, limit=1) == 1
+    assert change(operation, "send_mail", progress=progress.append) == 3
     assert (changed(), progress) == (ids, [2, 3])
-    assert OPERATIONS[operation](task=calls.bare.using(priority=5)) == 1
-    assert OPERATIONS[operation](task="tasks.resend_mail") == 0
+    assert change(operation, calls.bare.using(priority=5)) == 1
+    assert change(operation, "tasks.resend_mail") == 0
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
@@ -189,7 +200,7 @@ def test_unclear_task_changes_nothing(operation, known):
 
     for task, error, text in cases:
         with pytest.raises(error, match=text):
-            OPERATIONS[operation](task=task)
+            change(operation, task)
     assert changed() == []
 
 
@@ -216,8 +227,8 @@ def test_search_does_not_read_all_messages(monkeypatch, is_analyzed):
         lambda: Message.objects.find(text="placed"),
         lambda: Message.objects.find(text=MAIL, state="dead_lettered"),
         lambda: Message.objects.find(task=MAIL, state="locked"),
-        lambda: DeadLetter.objects.matching("default", task=MAIL).count(),
-        lambda: DeadLetter.objects.purge_queue("default", task=MAIL),
+        lambda: calls_of(MAIL).filter(state="dead_lettered").count(),
+        lambda: calls_of(MAIL).filter(state="dead_lettered").delete(),
     ]
     searches[0]()  # the first one passes the index entries that earlier tests have rolled back
 

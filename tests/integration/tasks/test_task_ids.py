@@ -34,16 +34,11 @@ OPERATIONS = {
     "cancel": ("scheduled", messages.cancel),
     "run_now": ("scheduled", messages.run_now),
     "discard": ("active", messages.discard),
-    "discard_many": ("active", lambda id: messages.discard_many([id, id])),
-    "delete_waiting": ("active", lambda id: messages.delete_waiting([id])),
     "release": ("locked", release),
     "activate": ("deferred", messages.activate),
-    "activate_many": ("deferred", lambda id: messages.activate_many(iter([id]))),
-    "prune": ("completed", lambda id: messages.prune([id])),
-    "redrive": ("dead_lettered", lambda id: letters.redrive([id])),
+    "redrive": ("dead_lettered", lambda id: letters.redrive([id, id])),
     "redrive_with": ("dead_lettered", lambda id: letters.redrive_with(id, b"{}")),
-    "purge": ("dead_lettered", lambda id: letters.purge([id])),
-    "matching": ("dead_lettered", lambda id: letters.matching("default", ids=[id]).count()),
+    "purge": ("dead_lettered", lambda id: letters.purge(iter([id]))),
 }
 
 
@@ -106,11 +101,17 @@ def test_shared_id_is_refused_before_anything_changes(make_queue):
     first, second = (messages.enqueue(name, 1, message_id="a") for name in ("default", "other"))
 
     with pytest.raises(ValueError, match=f"message id 'a': {first}, {second}. Pass a sequence"):
-        messages.discard_many([single.id, "a"])
+        messages.discard("a")
 
     assert not letters.exists()
     assert messages.discard("a", queue="other")
     assert letters.get().pk == second.pk
+    messages.all().discard()
+
+    with pytest.raises(ValueError, match=f"message id 'a': {first}, {second}. Pass a sequence"):
+        letters.purge([single.id, "a"])
+
+    assert letters.count() == 3
 
 
 @pytest.mark.parametrize("id", [None, True, 1.0, b"1"])
@@ -118,4 +119,4 @@ def test_id_of_another_type_is_refused(id):
     with pytest.raises(TypeError, match="id must be an int or a message id"):
         messages.discard(id)
     with pytest.raises(TypeError, match="ids must be a sequence"):
-        messages.discard_many("abc")
+        letters.purge("abc")

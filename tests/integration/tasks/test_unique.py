@@ -138,7 +138,7 @@ def test_failed_call_of_0_8_0_is_not_retried_beside_a_new_one_with_its_key(tasks
     failed.reject("Down")
     invoice.enqueue(7)
 
-    assert DeadLetter.objects.redrive_queue("default").duplicates == (failed.pk,)
+    assert DeadLetter.objects.filter(queue="default").retry().duplicates == (failed.pk,)
 
 
 @pytest.mark.rule("13.9")

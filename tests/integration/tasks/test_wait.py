@@ -153,8 +153,8 @@ def test_result_that_is_not_kept_is_reported(set_tasks, wait):
 
 def test_deleted_task_is_reported_unless_its_success_is_known():
     done, deleted = calls.bare.enqueue().wait(), calls.bare.enqueue()
-    Message.objects.prune_completed(everything=True)
-    Message.objects.empty_queue("default")
+    Message.objects.filter(state="completed").delete()
+    Message.objects.filter(queue="default").delete()
 
     assert done.wait().return_value == "bare"
     with pytest.raises(TaskResultDoesNotExist, match="pruned or deleted"):

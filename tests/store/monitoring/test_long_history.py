@@ -18,7 +18,7 @@ def history(clock, make_queue):
     calls = [("jobs", "shop.old", 12), ("mail", "shop.old", 1), ("mail", "shop.send", 12)]
     for queue, path, count in [*calls, ("jobs", "blog.post", 12)]:
         Message.objects.enqueue_many(queue, [b"{}"] * count, subject=path, content_type=TASK)
-    Message.objects.discard_many([1, 2, 14, 30])
+    Message.objects.filter(pk__in=[1, 2, 14, 30]).discard()
 
 
 def shrink_limits(monkeypatch):

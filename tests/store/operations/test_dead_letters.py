@@ -1,9 +1,14 @@
 """Redrive and purge of a queue: selection by age, limit and reason, in batches."""
 
 import pytest
+from django.db.models import Q
 
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import PURGE
+from django_mqlite.operations.dead_letters import retrying
 from django_mqlite.queue.support import batches
+from django_mqlite.queue.support.conditions import older_than
 from tests.support.operations import dead_letter, enqueue_and_claim
 
 pytestmark = pytest.mark.django_db
@@ -23,9 +28,15 @@ def letters(clock, queue, make_queue):
     return [message.pk for message in reversed(messages)]
 
 
-@pytest.fixture(params=["redrive_queue", "purge_queue"])
+@pytest.fixture(params=["retry", "purge"])
 def operation(request):
-    return getattr(DeadLetter.objects, request.param)
+    def apply(*conditions, limit=None, age=None, progress=None):
+        letters = DeadLetter.objects.filter(*conditions, queue="jobs")
+        letters = letters.filter(older_than(age)) if age else letters
+        change = retrying("default") if request.param == "retry" else PURGE
+        return select(letters, change, limit).apply(progress)
+
+    return apply
 
 
 def left():
@@ -37,18 +48,18 @@ def left():
     [
         ({"limit": 2}, 2),
         ({"limit": 100}, 5),
-        ({"older_than": 301}, 0),
-        ({"older_than": 300}, 1),
-        ({"older_than": 241}, 1),
-        ({"older_than": 180}, 3),
-        ({"older_than": 60}, 5),
-        ({"limit": 2, "older_than": 180}, 2),
-        ({"limit": 9, "older_than": 180}, 3),
+        ({"age": 301}, 0),
+        ({"age": 300}, 1),
+        ({"age": 241}, 1),
+        ({"age": 180}, 3),
+        ({"age": 60}, 5),
+        ({"limit": 2, "age": 180}, 2),
+        ({"limit": 9, "age": 180}, 3),
     ],
     ids=str,
 )
 def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, operation, selection, count):
-    assert operation("jobs", **selection) == count
+    assert operation(**selection) == count
 
     assert left() == letters[count:]
     assert DeadLetter.objects.filter(queue="other").count() == 1
@@ -58,11 +69,10 @@ def test_selection_takes_the_oldest_dead_letters_of_the_queue(letters, operation
 @pytest.mark.parametrize("limit", [None, 1, 3, 4, 5, 9])
 def test_selection_larger_than_a_batch_takes_several(letters, operation, limit, monkeypatch):
     monkeypatch.setattr(batches, "BATCH", 2)
-    everything = {"everything": True} if operation.__name__ == "purge_queue" else {}
     expected = min(limit or 5, 5)
     counts = []
 
-    assert operation("jobs", limit=limit, progress=counts.append, **everything) == expected
+    assert operation(limit=limit, progress=counts.append) == expected
 
     assert left() == letters[expected:]
     assert counts == [*range(2, expected, 2), expected]
@@ -80,14 +90,6 @@ def test_empty_selection_takes_no_message(letters, operation):
     assert getattr(DeadLetter.objects, operation)(iter(())) == 0
 
 
-@pytest.mark.parametrize("bound", [{}, {"older_than": 0}, {"limit": None, "older_than": None}])
-def test_unbounded_purge_is_refused(letters, bound):
-    with pytest.raises(ValueError, match="older_than"):
-        DeadLetter.objects.purge_queue("jobs", **bound)
-
-    assert left() == letters
-
-
 def test_reason_selects_over_many_batches(clock, queue, operation, monkeypatch):
     monkeypatch.setattr(batches, "BATCH", 3)
     ids = {"Broken": set(), "Lost": set()}
@@ -97,6 +99,6 @@ def test_reason_selects_over_many_batches(clock, queue, operation, monkeypatch):
         message.reject(reason)
         ids[reason].add(message.pk)
 
-    assert operation("jobs", reason="Lost") == 5
+    assert operation(Q(dead_letter_reason="Lost")) == 5
 
     assert set(left()) == ids["Broken"]

@@ -12,10 +12,10 @@ from django.db import OperationalError, connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
-from django_mqlite.operations.store.activate import activate_store
+from django_mqlite.operations.changes import DELETE
+from django_mqlite.operations.store.changes import changes_store
 from django_mqlite.operations.store.dead_letters import dead_letters_store
 from django_mqlite.operations.store.dead_letters.common import Redelivery
-from django_mqlite.operations.store.deletion import deletion_store
 from django_mqlite.operations.store.discard import discard_store
 from django_mqlite.queue.upkeep.sweeps import repair_groups
 from django_mqlite.store import for_connection
@@ -325,6 +325,11 @@ def expired():
     return message
 
 
+def delete(connection, ids):
+    DELETE.lock(connection, ids)
+    return changes_store(connection).delete(ids)
+
+
 ENDS = {
     "complete": End(claimed, FENCED["complete"]),
     "retain": End(claimed, FENCED["retain"]),
@@ -333,7 +338,7 @@ ENDS = {
     "release at the limit": End(claimed, FENCED["release_lease"]),
     "cancel": End(scheduled, lambda c, m: discard_store(c).cancel(m.id, queue=None)),
     "discard": End(active, lambda c, m: discard_store(c).discard([m.id], ["active"], now=now_ms())),
-    "delete": End(active, lambda c, m: deletion_store(c).delete_waiting([m.id])),
+    "delete": End(active, lambda c, m: delete(c, [m.id])),
     "expire": End(
         expired, lambda c, m: for_connection(c).sweeps.dead_letter_ttl_expired([m.id], now=now_ms())
     ),
@@ -596,8 +601,8 @@ BATCHES = {
         [Redelivery(m.pk, 0) for m in batch], now=now_ms()
     ),
     "prune": lambda c, batch: for_connection(c).retention.prune_completed([m.pk for m in batch]),
-    "delete": lambda c, batch: deletion_store(c).delete_waiting([m.pk for m in batch]),
-    "activate": lambda c, batch: activate_store(c).activate([m.pk for m in batch], now=now_ms()),
+    "delete": lambda c, batch: delete(c, [m.pk for m in batch]),
+    "activate": lambda c, batch: changes_store(c).activate([m.pk for m in batch], now=now_ms()),
     "expire": lambda c, batch: for_connection(c).sweeps.delete_ttl_expired(
         [m.pk for m in batch], now=now_ms()
     ),
