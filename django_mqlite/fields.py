@@ -1,7 +1,9 @@
 """Model fields for documents, points in time and durations."""
 
+import json
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from django import forms
 from django.core.exceptions import ValidationError
@@ -10,6 +12,17 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.text import capfirst, format_lazy
 
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
+from .utils.first_use import LazyModule
+
+if TYPE_CHECKING:
+    from . import columns
+
+    NullableTextField = models.TextField[str | None, str | None]
+else:
+    columns = LazyModule("django_mqlite.columns")
+    NullableTextField = models.TextField
+
+M = TypeVar("M", bound=models.Model)
 
 
 class DocumentField(models.JSONField):
@@ -19,11 +32,31 @@ class DocumentField(models.JSONField):
     document must not make a list of rows fail.
     """
 
-    def select_format(self, compiler: "SQLCompiler", sql: str, params: Any) -> tuple[str, Any]:
-        """Read the text: psycopg would parse a JSON column, and Django parses the result again."""
-        if compiler.connection.features.has_native_json_field:
-            sql = f"({sql})::text"
-        return sql, params
+    def __init__(self, *args: Any, is_jsonb: bool = False, **options: Any) -> None:
+        super().__init__(*args, **options)
+        # It only saves a conversion on PostgreSQL, so it is not part of the migration state.
+        self.is_jsonb = is_jsonb
+
+    def get_col(self, alias: str, output_field: Any = None) -> Any:
+        return columns.DocumentColumn(alias, self, output_field)
+
+    def get_lookup(self, lookup_name: str) -> Any:
+        lookup = super().get_lookup(lookup_name)
+        if lookup_name in ("has_key", "has_keys", "has_any_keys"):
+            return partial(columns.has_keys, lookup)
+        return columns.is_null if lookup_name == "isnull" else lookup
+
+    def get_transform(self, name: str) -> Any:
+        return super().get_transform(name) if name.isascii() else partial(columns.key_of, name)
+
+    def get_db_prep_value(
+        self, value: Any, connection: BaseDatabaseWrapper, prepared: bool = False
+    ) -> Any:
+        """Spell the value as an enqueue does, because SQLite compares lists and objects as text."""
+        if connection.vendor != "sqlite":
+            return super().get_db_prep_value(value, connection, prepared)
+        text = json.dumps(value, cls=self.encoder, ensure_ascii=False, separators=(",", ":"))
+        return text.encode(errors="backslashreplace").decode()  # escapes a lone surrogate
 
     def from_db_value(
         self, value: Any, expression: models.Expression, connection: BaseDatabaseWrapper
@@ -32,14 +65,6 @@ class DocumentField(models.JSONField):
             return super().from_db_value(value, expression, connection)
         except (ValueError, RecursionError):
             return value
-
-
-if TYPE_CHECKING:
-    from django.db.models.sql.compiler import SQLCompiler
-
-    NullableTextField = models.TextField[str | None, str | None]
-else:
-    NullableTextField = models.TextField
 
 
 class ComputedTextField(NullableTextField):
@@ -53,7 +78,7 @@ class ComputedTextField(NullableTextField):
 class EpochMillisecondsField(models.Field):
     """INTEGER epoch milliseconds in the table, an aware UTC `datetime` (or None for 0) in Python.
 
-    USE_TZ has no effect, because a lease must not change with a setting.
+    Queries treat 0 as NULL. USE_TZ has no effect, because a lease must not change with a setting.
     """
 
     description = "Epoch milliseconds"
@@ -78,13 +103,28 @@ class EpochMillisecondsField(models.Field):
         except (TypeError, ValueError) as error:
             raise ValidationError(f"Invalid time {value!r}: use ISO 8601") from error
 
-    def get_prep_value(self, value: Any) -> int:
+    def get_prep_value(self, value: Any) -> int | None:
+        if value is None:
+            return None
         at = self.to_python(value)
         return epoch_ms(at) if at else 0
+
+    def get_db_prep_save(self, value: Any, connection: BaseDatabaseWrapper) -> Any:
+        return super().get_db_prep_save(0 if value is None else value, connection)
+
+    def get_col(self, alias: str, output_field: Any = None) -> Any:
+        return columns.TimeColumn(alias, self, output_field)
 
     def value_to_string(self, obj: models.Model) -> str:
         at = self.value_from_object(obj)
         return at.isoformat() if at else ""
+
+
+class IndexedQuerySet(models.QuerySet[M]):
+    """A query set whose order by a time can use an index."""
+
+    def __init__(self, model: Any = None, query: Any = None, *args: Any, **options: Any) -> None:
+        super().__init__(model, query or columns.IndexedQuery(model), *args, **options)
 
 
 class SecondsField(forms.FloatField):

@@ -1,8 +1,14 @@
 """The records that make it safe to repeat an enqueue, a settle or a claim."""
 
+from typing import Any
+
 from django.db import models
 
-from ..fields import EpochMillisecondsField
+from ..fields import EpochMillisecondsField, IndexedQuerySet
+
+
+class _Records(models.Manager[Any]):
+    _queryset_class = IndexedQuerySet
 
 
 class Dedup(models.Model):
@@ -14,6 +20,8 @@ class Dedup(models.Model):
     data_sha256 = models.TextField()
     message = models.BigIntegerField()
     expires_at = EpochMillisecondsField()
+
+    objects = _Records()
 
     class Meta:
         db_table = "mqlite_dedup"
@@ -34,6 +42,8 @@ class SettlementReceipt(models.Model):
     arguments = models.TextField()
     expires_at = EpochMillisecondsField()
 
+    objects = _Records()
+
     class Meta:
         db_table = "mqlite_settlement_receipts"
         default_permissions = ()
@@ -51,6 +61,8 @@ class ReceiveAttempt(models.Model):
     leases = models.TextField()
     deleted = models.TextField(null=True)
     expires_at = EpochMillisecondsField()
+
+    objects = _Records()
 
     class Meta:
         db_table = "mqlite_receive_attempts"

@@ -10,7 +10,8 @@ from django.db.backends.sqlite3.base import DatabaseWrapper
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.checks.sqlite import transaction_mode_of
-from django_mqlite.fields import ComputedTextField, DocumentField
+from django_mqlite.columns import DocumentColumn
+from django_mqlite.fields import ComputedTextField
 from django_mqlite.models import Message
 
 pytestmark = pytest.mark.sample
@@ -51,14 +52,12 @@ def test_find_commands_and_get_commands_name_the_commands_of_an_app():
     assert management.get_commands()["runreaper"] == "django_mqlite"
 
 
-def test_select_format_decides_how_a_field_is_selected(db, monkeypatch):
+def test_select_format_decides_how_a_column_is_selected(db, monkeypatch):
     def select_marker(self, compiler, sql, params):
-        assert compiler.connection.features.has_native_json_field == (
-            connection.vendor == "postgresql"
-        )
+        assert not compiler.query.subquery
         return "'marker'", params
 
-    monkeypatch.setattr(DocumentField, "select_format", select_marker)
+    monkeypatch.setattr(DocumentColumn, "select_format", select_marker)
 
     with CaptureQueriesContext(connection) as queries:
         list(Message.objects.values_list("properties"))

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 from django.core.exceptions import ValidationError
+from django.db import connection
 
 from django_mqlite.fields import EpochMillisecondsField
 
@@ -17,7 +18,7 @@ AT_MS = 1_767_225_600_123
     ids=["None", "0", "empty text", "datetime", "number", "ISO text"],
 )
 def test_field_stores_milliseconds(value, stored):
-    assert EpochMillisecondsField().get_prep_value(value) == stored
+    assert EpochMillisecondsField().get_db_prep_save(value, connection) == stored
 
 
 @pytest.mark.parametrize("value", ["soon", 1.5, []])

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import F, Func, Q
+from django.db.models import Func, Q
 from django.utils.translation import gettext
 
+from ...columns import Stored
 from ...extensions.tasks import extension_for
 from ...message import CELERY
 from ...message.former_names import all_paths
@@ -86,7 +87,7 @@ class LastErrorText(Func):
     )
 
     def __init__(self) -> None:
-        super().__init__(F("errors"))
+        super().__init__(Stored("errors"))
 
     def as_postgresql(self, compiler: Any, connection: BaseDatabaseWrapper, **context: Any) -> Any:
         """Return the JSON of a text with U+0000, which PostgreSQL cannot decode."""

@@ -5,6 +5,7 @@ from typing import Any, NoReturn, TypeVar
 
 from django.db import OperationalError, connections, models
 
+from ...fields import IndexedQuerySet
 from ...store.base.statement import with_any_text
 from ...types import QueueConfig
 
@@ -81,7 +82,7 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
 """The operations that change a column, by model and column. Other columns can be updated freely."""
 
 
-class GuardedQuerySet(models.QuerySet[M]):
+class GuardedQuerySet(IndexedQuerySet[M]):
     """A query set that raises TypeError on creating rows or updating guarded columns."""
 
     def _fetch_all(self) -> None:

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from django.core.exceptions import FieldError
-from django.db.models import Lookup, Q
+from django.db.models import Q
 from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In, IsNull
 from django.db.models.sql import Query
@@ -79,7 +79,7 @@ def _condition(key: str) -> Q:
     return Q(state=State.ACTIVE, blocked=True) if key == BLOCKED else Q(state=key)
 
 
-def lookup_named(name: str) -> Callable[[Any, Any], Lookup[Any]]:
+def lookup_named(name: str) -> Callable[[Any, Any], Any]:
     """Return a lookup of the field `state`. Raises FieldError for one that would compare texts."""
     if name == "isnull":
         return IsNull
@@ -91,7 +91,7 @@ def lookup_named(name: str) -> Callable[[Any, Any], Lookup[Any]]:
     return partial(_select, In if name == "in" else Exact)
 
 
-def _select(lookup: type[Lookup[Any]], column: Any, value: Any) -> Lookup[Any]:
+def _select(lookup: Any, column: Any, value: Any) -> Any:
     if value is None or hasattr(value, "resolve_expression"):
         return lookup(column, value)
     keys = _keys(value if lookup is In else [value])

@@ -12,6 +12,7 @@ from django.db.models.functions import Cast
 from django.db.models.lookups import Contains, In
 from django.utils.translation import gettext as _
 
+from ...columns import Stored
 from ...message import TASK
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
@@ -31,7 +32,7 @@ def runs_condition(reason: str, event: str = "") -> Q:
     if reason in waiting.RUN_IDS:
         return Q(pk__in=RawSQL(waiting.RUN_IDS[reason], []))  # noqa: S611
     # As text, because the JSON operators of both databases raise errors for some stored values.
-    text, has_role = Cast("properties", TextField()), Q()
+    text, has_role = Cast(Stored("properties"), TextField()), Q()
     for role in ('"run"', '"batch"', ' "run"', ' "batch"'):  # libSQL has no regular expressions
         has_role |= Q(Contains(text, f'"{WORKFLOW_ROLE}":{role}'))
     return Q(content_type=TASK) & has_role

@@ -9,7 +9,6 @@ from django.db.models import Max, Q, QuerySet
 
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
-from ...monitoring.inspection.find import without_index
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...types import UNFINISHED, State
 from ..models import Step
@@ -98,8 +97,8 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
 
 def _dead_letters(using: str, ids: Sequence[int]) -> QuerySet[Message]:
     """Select by id. With `state = …`, PostgreSQL might read the index of all dead letters."""
-    letters = Message.objects.using(using).filter(state=State.DEAD_LETTERED)
-    return without_index(letters).filter(pk__in=ids)
+    others = [state for state in State if state != State.DEAD_LETTERED]
+    return Message.objects.using(using).filter(pk__in=ids).exclude(state__in=others)
 
 
 def _await_again(

@@ -205,7 +205,7 @@ def _reopen(using: str, run: int, name: str) -> bool:
         _store_state(using, run, RunState.load(using, run)._replace(begun=(name,), ordinal=last))
         # Later versions belong to the handlers of its error, which the replay no longer enters.
         versions = Step.objects.using(using).filter(run=run, state="pinned")
-        versions.filter(started_at__gte=step.finished_at).update(state="done")
+        versions.filter(started_at__gte=step.finished_at or 0).update(state="done")
         _go_on(using, run, retries_children=True)
     return True
 
