@@ -15,7 +15,7 @@ from django.db.models import Max, QuerySet
 from django.db.models.lookups import Exact, In
 
 from .. import timing
-from ..queue.support.base import get_model
+from ..queue.support.base import checked_connection, get_model
 from ..queue.support.batches import BATCH, batch_sizes, within_bytes
 from ..queue.support.conditions import HasId, among
 from ..queue.support.decorator import operation as as_operation
@@ -134,7 +134,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     """
     if messages._fields is not None:
         raise TypeError("Messages cannot be changed after values() or values_list().")
-    using, matching, discarded = messages.db, _without_ids(messages), []
+    using, matching, discarded = checked_connection(messages.db).alias, _without_ids(messages), []
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
     if operation.skips_discarded and limit:
         discarded = [id for id, *_ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
