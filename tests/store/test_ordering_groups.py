@@ -14,6 +14,7 @@ from tests.support.operations import (
     claim_ids,
     claim_one,
     dead_letter,
+    delete_row,
     enqueue_and_claim,
     reap,
 )
@@ -50,7 +51,7 @@ ENDINGS = {
     "rejected": lambda message, clock: message.reject("R"),
     "abandoned at the limit": lambda message, clock: message.abandon(delay=60),
     "released at the limit": lambda message, clock: (clock.advance(30), reap()),
-    "deleted": lambda message, clock: Message.objects.filter(pk=message.pk).delete(),
+    "deleted": lambda message, clock: delete_row(message),
 }
 
 
@@ -89,7 +90,7 @@ def test_redriven_message_waits_for_a_later_head_in_delivery(clock, group_queue,
 
     assert claim_ids("groups") == []
     assert heads() == [head.pk]
-    Message.objects.filter(pk=head.pk).delete()
+    delete_row(head)
     assert claim_ids("groups") == [dead.pk]
 
 

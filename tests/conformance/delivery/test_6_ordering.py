@@ -6,7 +6,7 @@ from django_mqlite import Draft, GroupRequired, PriorityRefused, enqueue, enqueu
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.upkeep import sweeps
-from tests.support.operations import activate, claim_ids, claim_one, reap
+from tests.support.operations import activate, claim_ids, claim_one, delete_row, reap
 
 pytestmark = pytest.mark.django_db
 
@@ -84,7 +84,7 @@ def test_unfinished_head_blocks_its_group(clock, make_queue, mode, state):
 
     assert claim_ids("jobs") == []
 
-    Message.objects.filter(pk=first.pk).delete()
+    delete_row(first)
     assert claim_ids("jobs") == [second.pk]
 
 

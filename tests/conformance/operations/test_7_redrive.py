@@ -12,6 +12,7 @@ from tests.support.operations import (
     claim_ids,
     claim_one,
     dead_letter,
+    delete_row,
     enqueue_and_claim,
     overwrite,
     row_of,
@@ -76,7 +77,7 @@ def test_moved_messages_are_at_the_end_of_the_group(clock, queue, make_queue):
 
     assert [m.priority for m in Message.objects.order_by("pk")] == [0, 0, 0]
     assert claim_ids("strict") == [waiting]
-    Message.objects.get(pk=waiting).delete()
+    delete_row(Message.objects.get(pk=waiting))
     assert claim_one("strict").data == 0
 
 

@@ -21,6 +21,7 @@ from django_mqlite.worker.upkeep.registry import release_all
 from tests.support.operations import (
     claim_ids,
     dead_letter,
+    delete_row,
     enqueue_and_claim,
     poll_until_idle,
     state_of,
@@ -266,7 +267,8 @@ def test_message_of_a_missing_queue_stops_no_sweep(clock, make_queue):
 
     assert DeadLetter.objects.count() == 3
     assert {m.queue for m in DeadLetter.objects.all()} == {"jobs"}
-    Message.objects.filter(queue="lost").delete()
+    for message in Message.objects.filter(queue="lost"):
+        delete_row(message)
 
 
 OVERDUE = {
@@ -299,7 +301,7 @@ def test_reaper_waits_although_the_queue_of_a_message_is_missing(clock, make_que
 
     assert delays == [MAX_POLL_INTERVAL] * 3
     assert state_of(message) == state
-    Message.objects.all().delete()
+    delete_row(message)
 
 
 @pytest.mark.parametrize("mode", ["group_fifo", "strict_fifo"])
