@@ -10,7 +10,7 @@ from django.db import models
 from django.views.decorators.debug import sensitive_variables
 
 from .conf import queue_config
-from .queue.support.base import KeyT, M, Operations, require_queue
+from .queue.support.base import DatabaseManager, KeyT, M, require_queue
 from .queue.support.decorator import async_twin, operation
 from .store.base.rules import RUNTIME_PREFIX
 from .timing import Duration
@@ -37,7 +37,7 @@ SCHEDULE_ROWS = models.Q(key__startswith="schedule:") | models.Q(key__startswith
 """The rows of mqlite_meta that are schedules."""
 
 
-class QueueManager(Operations[M]):
+class QueueManager(DatabaseManager[M]):
     """Create, configure and count queues: `Queue.objects`.
 
     A single queue has pause() and resume().
@@ -175,7 +175,7 @@ class QueueManager(Operations[M]):
     aoverview = async_twin(overview)
 
 
-class SubscriptionManager(Operations[M]):
+class SubscriptionManager(DatabaseManager[M]):
     """Subscribe queues to topics: `Subscription.objects`.
 
     Message.objects.publish() sends a message to the subscriptions of a topic.
@@ -229,7 +229,7 @@ class SubscriptionManager(Operations[M]):
     aunsubscribe = async_twin(unsubscribe)
 
 
-class ScheduleManager(Operations[M]):
+class ScheduleManager(DatabaseManager[M]):
     """Create, list and control recurring schedules: `Schedule.objects`.
 
     A schedule is created at run time, or declared in MQLITE['SCHEDULES'] or with @periodic.
@@ -346,7 +346,7 @@ class ScheduleManager(Operations[M]):
     arun_now = async_twin(run_now)
 
 
-class AccessKeyManager(Operations[KeyT]):
+class AccessKeyManager(DatabaseManager[KeyT]):
     """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`."""
 
     @sensitive_variables()

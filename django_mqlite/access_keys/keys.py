@@ -14,7 +14,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..queue.support.base import KeyT, Operations
+from ..queue.support.base import DatabaseManager, KeyT
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS
@@ -83,7 +83,7 @@ def create_key(
 
 
 @sensitive_variables()
-def find_key(keys: Operations[KeyT], secret: str) -> KeyT | None:
+def find_key(keys: DatabaseManager[KeyT], secret: str) -> KeyT | None:
     if not isinstance(secret, str):
         raise TypeError(f"secret must be a str, not {type(secret).__name__}")
     if not SECRET.fullmatch(secret):

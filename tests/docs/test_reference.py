@@ -22,14 +22,9 @@ NAMES = write_api.public_names()
 NEEDS_TASKS = {"task"}
 """The public names that `import *` leaves out, because they need the tasks framework."""
 WITHOUT_PROMISE = {
-    "Message": "claimed_at claimed_token delivery run_wait save",
+    "Message": "claimed_at claimed_token delete delivery run_wait save",
     "Queue": "save",
-    "MessageManager": "connection database get_queryset unfinished_ids_of_class",
-    "DeadLetterManager": "connection database get_queryset matching",
-    "QueueManager": "connection database get_queryset",
-    "SubscriptionManager": "connection database get_queryset",
-    "ScheduleManager": "connection database get_queryset",
-    "AccessKeyManager": "connection database get_queryset",
+    **dict.fromkeys(managers.__all__, "connection database get_queryset"),
 }
 """The members that only the worker, the admin and the commands use. They may change at any time."""
 
@@ -44,22 +39,20 @@ OPERATIONS = {
 CLASSES = {
     "Message": models.Message,
     "Queue": models.Queue,
-    "MessageManager": managers.MessageManager,
-    "DeadLetterManager": managers.DeadLetterManager,
-    "QueueManager": managers.QueueManager,
-    "SubscriptionManager": managers.SubscriptionManager,
-    "ScheduleManager": managers.ScheduleManager,
-    "AccessKeyManager": managers.AccessKeyManager,
+    **{name: getattr(managers, name) for name in managers.__all__},
 }
 
 
 def own_members(cls: type) -> set[str]:
-    """Return the names that the class and its bases in this package define."""
+    """Return the names that the class and its bases in this package define.
+
+    The methods that a manager passes on to its query set are documented there.
+    """
     fields = {field.attname for field in cls._meta.fields} if hasattr(cls, "_meta") else set()
     return {
         name
         for base in cls.__mro__
-        if base.__module__.startswith("django_mqlite")
+        if base.__module__.startswith("django_mqlite") and base is not managers.SelectingManager
         for name in vars(base)
         if not name.startswith("_")
         and name not in fields

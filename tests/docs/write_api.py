@@ -80,10 +80,8 @@ PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite.managers": {
         "MessageManager": """enqueue enqueue_many publish publish_many claim claim_deferred
             claim_and_delete complete_many settle_leases renew_many cancel run_now release discard
-            discard_many discard_queue activate activate_many activate_queue empty_queue
-            delete_waiting prune_completed prune peek browse find explain""",
-        "DeadLetterManager": """peek count_by_error redrive redrive_queue redrive_with purge
-            purge_queue""",
+            activate peek browse find explain""",
+        "DeadLetterManager": "peek count_by_error redrive redrive_with purge",
         "QueueManager": """create_queue configure create_or_configure delete_queue sync named limits
             busiest_keys stats stats_of overview""",
         "SubscriptionManager": "subscribe unsubscribe",

@@ -75,9 +75,10 @@ def test_annotations_do_not_point_upwards(imports):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     contract = project["tool"]["importlinter"]["contracts"][0]
     layers = contract["layers"]
-    # For type checkers, the public managers inherit the operations of the features.
+    # For type checkers, the public methods import the functions that they load on first use.
     features = ("access_keys.keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
     exceptions = [f"django_mqlite.*managers -> django_mqlite.{name}" for name in features]
+    exceptions += ["django_mqlite.querysets -> django_mqlite.operations.*"]
     exceptions += contract["ignored_imports"]
     depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
     depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}

@@ -25,8 +25,8 @@ from ...utils.foreign_code import get_logger, safe_repr
 from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import suggestion
 from ..support.base import (
+    DatabaseManager,
     MessageT,
-    Operations,
     checked_connection,
     duplicate_of,
     from_rows,
@@ -162,7 +162,7 @@ def checked_message(
     return with_trace(message, trace) if trace else message
 
 
-def prepare_destination(manager: Operations[Any]) -> None:
+def prepare_destination(manager: DatabaseManager[Any]) -> None:
     """Log a warning if the routers choose a database in which no worker has been seen.
 
     During `migrate`, create the declared queues that do not exist yet, and raise
@@ -198,7 +198,7 @@ def _warn_if_unserved(using: str) -> None:
         )
 
 
-def _create_missing_queues(manager: Operations[Any]) -> None:
+def _create_missing_queues(manager: DatabaseManager[Any]) -> None:
     store, declared = for_connection(manager.connection), get_settings().queues
     for name in sorted({*declared, *required_queues()} - {*store.queues.queue_names()}):
         if store.queues.name_owner(name) is None:  # the end of `migrate` reports a conflict
