@@ -224,7 +224,13 @@ def test_hidden_child_or_parent_is_left_out(viewer, monkeypatch, shown):
 @pytest.mark.sample
 def test_cancel_button_asks_then_cancels_once_and_logs(boss):
     run = started(order.enqueue())
-    assert buttons(boss, run) == ["Send an event", "Cancel run…", "Discard…", "Run now"]
+    assert buttons(boss, run) == [
+        "Send an event",
+        "Cancel run…",
+        "Reschedule…",
+        "Discard…",
+        "Run now",
+    ]
 
     assert "Cancel 1 run?" in text_of(boss.post(url_of(run, "cancel")))
     assert run.explain().code == "waiting_for_event"
@@ -289,7 +295,7 @@ def test_button_needs_its_permission_a_post_and_a_token(make_staff, boss, name, 
 def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     task, members = message_of(child.enqueue(1)), message_of(batch([Call(child, 1)]))
 
-    assert buttons(boss, task) == ["Discard…"]
+    assert buttons(boss, task) == ["Reschedule…", "Discard…"]
     assert buttons(boss, members) == ["Cancel run…", "Discard…", "Activate"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404

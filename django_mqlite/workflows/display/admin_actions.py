@@ -9,24 +9,26 @@ from django import forms
 from django.contrib import messages
 from django.contrib.admin.models import CHANGE
 from django.core.exceptions import PermissionDenied
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
 from ...admin.formatting import printable, with_code
-from ...admin.messages.actions import ACTIVATE, DISCARD, REDRIVE, RETRY, Options, is_permitted
+from ...admin.messages.actions import ACTIVATE, DISCARD, RETRY, is_permitted
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
 from ...admin.messages.single_actions import act_on_message
 from ...admin.words import ngettext_lazy
 from ...models import Message
+from ...operations.bulk import DEAD, Operation
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
 from ...task_backend.values import Conversion
 from ...transactions import write_transaction
-from ...types import BulkCount
+from ...types import UNFINISHED
 from ..events import store_event
 from ..recovery.cancellation import store_cancel
 from ..recovery.doubts import Doubt, doubts_of
@@ -36,11 +38,11 @@ from ..validation import checked_name
 from .timeline import MAX_LISTED
 
 
-def _cancel(runs: Sequence[Message], options: Options) -> BulkCount:
-    (run,) = runs
-    if is_stored := store_cancel(Message.objects.database, run.pk):
+def _cancel(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> bool:
+    run = Message.objects.get(pk=ids[0])
+    if is_stored := store_cancel(connection.alias, run.pk):
         resume_when_committed(run)
-    return BulkCount(is_stored)
+    return is_stored
 
 
 RESUME = replace(RETRY, label=_("Resume"))
@@ -48,8 +50,8 @@ RESUME = replace(RETRY, label=_("Resume"))
 CANCEL_RUN = replace(
     DISCARD,
     name="cancel",
-    operation=_cancel,
-    states=(*DISCARD.states, *REDRIVE.states),
+    # store_cancel() locks the run's unique key before its row.
+    operation=lambda _options: Operation(states=(*UNFINISHED, *DEAD), lock=None, change=_cancel),
     label=_("Cancel run"),
     question=ngettext_lazy(
         "Cancel %(count)d run? Work that has begun ends first, and its workflow can undo its "
