@@ -22,6 +22,7 @@ from ..queue.support.decorator import operation as as_operation
 from ..store import for_connection
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
+from ..utils.validation import checked_integer
 
 DEAD = (State.DEAD_LETTERED,)
 
@@ -46,6 +47,8 @@ class Operation:
     skips_discarded: bool = False
     newest_first: bool = False
     """True if it ends messages. Ending the head of a group first would start the next one."""
+    fills_limit: bool = False
+    """True if a limit counts the changed messages, because only `change` knows which it skips."""
     batch: int = BATCH
     check: Callable[[str, Sequence[int]], BulkCount] | None = None
     """Raises before anything is changed, or returns the messages to skip."""
@@ -134,6 +137,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     """
     if messages._fields is not None:
         raise TypeError("Messages cannot be changed after values() or values_list().")
+    limit = None if limit is None else checked_integer(limit, "limit")
     using, matching, discarded = checked_connection(messages.db).alias, _without_ids(messages), []
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
     if operation.skips_discarded and limit:
@@ -150,6 +154,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     done = BulkCount(discarded=discarded, running=running).plus(check(using, operation, ids))
     if kept := set(done.kept):
         ids = [id for id in ids if id not in kept]
+    ids = ids if operation.fills_limit else ids[:limit]
     if operation.skips_discarded:
         matching = matching.exclude(dead_letter_reason=DISCARDED)
     if operation.newest_first and not limit:

@@ -84,7 +84,9 @@ def retrying(
         return retried.plus(BulkCount(moved_on=sorted(moved_on)))
 
     # No worker changes a dead letter, and the store locks unique keys before their rows.
-    return Operation(states=DEAD, skips_discarded=not discarded, lock=None, change=retry)
+    return Operation(
+        states=DEAD, skips_discarded=not discarded, fills_limit=True, lock=None, change=retry
+    )
 
 
 def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> BulkCount:

@@ -169,7 +169,7 @@ class Import:
             destination = _Destination(
                 get_model("Queue").objects.db_manager(self.database).named(name)
             )
-            letters = get_model("DeadLetter").objects.db_manager(self.database).matching(name)
+            letters = get_model("DeadLetter").objects.using(self.database).filter(queue=name)
             for letter in _read(letters):
                 properties = letter.properties if isinstance(letter.properties, dict) else {}
                 origins = (letter.idempotency_key, properties.get(IMPORTED_FROM))

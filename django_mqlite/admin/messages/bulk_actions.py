@@ -144,8 +144,8 @@ def act_on_many(
         return None
     by_state = _for_state_indexes(request, matching, action)
     form = options_form(model_admin, request, _confirmed_rows(request, by_state, action), action)
-    confirmed = BulkProgress.from_post(request.POST).ids if is_confirmed(request) else ()
-    if is_accepted(form, action, confirmed):
+    posted = BulkProgress.from_post(request.POST) if is_confirmed(request) else None
+    if posted and is_accepted(form, action, () if posted.done else posted.ids):
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
     spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
     selection = bulk.select(

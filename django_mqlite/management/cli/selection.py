@@ -19,7 +19,7 @@ from django_mqlite.queue.support.states import LISTED_STATES, stored_states
 from django_mqlite.queue.support.task_names import of_task, task_path
 from django_mqlite.timing import moment
 from django_mqlite.types import BulkCount, State
-from django_mqlite.utils.formatting import printable
+from django_mqlite.utils.formatting import printable, state_label
 from django_mqlite.utils.validation import optional_error_class, optional_text
 
 from ..terminal.arguments import Options, duration, name_and_value, state, stored_name
@@ -91,7 +91,9 @@ def selected(options: Options, states: Sequence[State] = tuple(State)) -> QueryS
         condition &= Q(queue=queue)
     if name := options["state"]:
         if not set(stored_states(name)) <= set(states):
-            raise CommandError("This command does not apply to calls in that --state.")
+            raise CommandError(
+                f"This command does not apply to the state {state_label(name)}: leave out --state."
+            )
         condition &= Q(state=name)
     return messages.filter(condition & of_task(options["task"]) if options["task"] else condition)
 

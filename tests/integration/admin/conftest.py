@@ -50,7 +50,7 @@ def only_tasks(project_handlers):
 @pytest.fixture
 def one_batch_per_request(_unlimited_time, monkeypatch):
     """Batches of two, and a clock on which each batch takes as long as a request may."""
-    monkeypatch.setattr(bulk_actions, "BATCH", 2)
+    monkeypatch.setattr("django_mqlite.queue.support.batches.BATCH", 2)
     monkeypatch.setattr(bulk_actions, "MAX_SECONDS", 1.5)
     monkeypatch.setattr(bulk_actions.time, "monotonic", iter(range(1000)).__next__)
 

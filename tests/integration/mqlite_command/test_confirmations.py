@@ -96,7 +96,7 @@ def test_prune_with_a_limit_does_not_move_on_to_the_next_result(make_queue, repl
     make_queue("jobs", retain_completed=3_600)
     counted, other = enqueue_and_claim("jobs"), enqueue_and_claim("jobs")
     Message.objects.complete_many([counted, other])
-    reply("y\n", meanwhile=lambda: Message.objects.prune([counted.pk]))
+    reply("y\n", meanwhile=lambda: Message.objects.filter(pk=counted.pk).delete())
 
     mqlite("prune", "--limit", "1")
 

@@ -224,7 +224,7 @@ def test_retrying_messages_are_discarded_by_error_class(queue, reply):
     }  # fmt: skip
     assert mqlite("discard", *selection, "--yes") == "1 call of queue jobs discarded.\n"
     assert mqlite("discard", *selection, "--yes") == "0 calls of queue jobs discarded.\n"
-    with pytest.raises(CommandError, match="--error-class selects within a queue"):
+    with pytest.raises(CommandError, match="either ids or --error-class"):
         mqlite("discard", 1, "--error-class", "ValueError")
 
     assert Message.objects.filter(state="scheduled").count() == 1

@@ -66,7 +66,7 @@ def test_duration_is_accepted_as_people_write_it(queue, clock, text, seconds):
     "redrive",
     [
         lambda: mqlite("redrive", "jobs", "--yes", "--rate", "30/min"),
-        lambda: DeadLetter.objects.redrive_queue("jobs", rate="0.5/s"),
+        lambda: DeadLetter.objects.filter(queue="jobs").retry(rate="0.5/s"),
     ],
     ids=["command", "operation"],
 )
@@ -124,10 +124,12 @@ def test_error_class_with_its_module_is_refused(queue, command):
         mqlite(*command.split(), "--error-class", "builtins.KeyError")
 
 
-def test_operations_refuse_an_error_class_with_its_module(queue):
-    for operation in (DeadLetter.objects.redrive_queue, Message.objects.discard_queue):
-        with pytest.raises(ValueError, match="without its module: 'KeyError'"):
-            operation("jobs", error_class="builtins.KeyError")
+@pytest.mark.parametrize("command", ["list", "retry", "purge", "discard", "activate"])
+def test_commands_refuse_an_error_class_with_its_module(queue, command):
+    options = [] if command == "list" else ["--yes"]
+
+    with pytest.raises(CommandError, match="without its module: 'KeyError'"):
+        mqlite(command, "--queue", "jobs", "--error-class", "builtins.KeyError", *options)
 
 
 # Settings

@@ -64,12 +64,12 @@ def test_answer_for_a_whole_queue_covers_no_discarded_task(reply):
 
 
 @pytest.mark.rule("7.2")
-@pytest.mark.parametrize("selection", [{}, {"task": "shop.bill"}, {"error_class": "OSError"}])
-def test_redrive_queue_leaves_a_discarded_task_alone(selection):
-    assert DeadLetter.objects.redrive_queue("default", **selection) == 1
+@pytest.mark.parametrize("selection", [{}, {"subject": "shop.bill"}, {"error_class": "OSError"}])
+def test_retry_of_a_query_set_leaves_a_discarded_task_alone(selection):
+    assert DeadLetter.objects.filter(**selection).retry() == 1
     assert claimed() == [1]
 
-    assert DeadLetter.objects.redrive_queue("default", reason="Discarded", **selection) == 1
+    assert DeadLetter.objects.filter(**selection).retry(discarded=True) == 1
     assert claimed() == [2]
 
 

@@ -46,7 +46,7 @@ def test_list_reports_a_search_that_was_cut_short(mails, monkeypatch):
 @pytest.mark.parametrize("done", COMMANDS)
 def test_command_selects_by_task(mails, done):
     if done != "discarded":
-        Message.objects.discard_queue("default")
+        Message.objects.filter(queue="default").discard()
     others = list(Message.objects.exclude(pk__in=mails).order_by("pk").values())
 
     assert answer(*COMMANDS[done], "--task", "send_mail", "--yes")[done] == 2
@@ -55,7 +55,7 @@ def test_command_selects_by_task(mails, done):
 
 
 def test_export_selects_by_task(mails):
-    Message.objects.discard_queue("default")
+    Message.objects.filter(queue="default").discard()
 
     assert len(mqlite("export", "default", "--task", "send_mail").splitlines()) == 2
 
@@ -64,7 +64,7 @@ def test_export_selects_by_task(mails):
 @pytest.mark.usefixtures("message_words")
 def test_confirmed_task_is_named_and_changed(mails, reply, done):
     if done == "purged":
-        Message.objects.discard_queue("default")
+        Message.objects.filter(queue="default").discard()
     reply("yes\n", meanwhile=lambda: stored(OTHER_MAIL))
     stderr = io.StringIO()
 
@@ -90,7 +90,7 @@ def test_discard_spares_calls_that_arrive_during_the_question(mails, reply):
         *((command, "Several tasks are named 'send_mail'") for command in COMMANDS.values()),
         (("purge", "default", "--all"), "do not combine"),
         (("redrive", "default", "--id", "1"), "--id and --task cannot be combined"),
-        (("discard", "1"), "--task selects within a queue"),
+        (("discard", "1"), "either ids or --task"),
     ],
 )
 def test_unclear_selection_is_refused(mails, arguments, text):

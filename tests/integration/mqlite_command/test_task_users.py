@@ -70,18 +70,18 @@ def test_limit_of_a_retry_does_not_count_kept_tasks(failed):
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("retry",), "pass a QUEUE, --id, --task or --error-class"),
+        (("retry",), "pass a QUEUE, --id, or a filter"),
         (("retry", "--limit", 1), "Nothing is selected"),
-        (("retry", "--task", ""), "Nothing is selected"),
+        (("retry", "--task", ""), "--task must"),
+        (("purge", "--group", ""), "--group must"),
         (("retry", "", "--task", "transcode"), "(?i)queue"),
         (("retry", 3), "pass --id 3"),
         (("retry", "#3"), "pass --id 3"),
         (("retry", "transcode"), "pass --task transcode"),
-        (("discard", "--queue", "media", "--state", "retrying"), "list --state retrying"),
         (("retry", "--id", 1, 9), "Not among the failed tasks: #9"),
-        (("purge", "--task", "transcode"), "required: QUEUE"),
+        (("purge", "--older-than", "1s"), "pass a QUEUE"),
         (("purge", "", "--id", 1), "(?i)queue"),
-        (("discard", "--queue", "media", "--state", "Waiting"), "two stored states"),
+        (("discard", "--queue", "media", "--state", "Failed"), "not apply to the state"),
     ],
 )
 def test_unclear_selection_changes_nothing(failed, arguments, error):

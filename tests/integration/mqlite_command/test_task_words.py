@@ -138,7 +138,7 @@ def test_dry_run_scans_once(make_queue, run):
     with CaptureQueriesContext(connection) as queries:
         run("prune", "media", "--all", "--dry-run")
 
-    assert sum("'completed'" in query["sql"] for query in queries) == 2  # a batch, and the end
+    assert sum("'completed'" in query["sql"] for query in queries) == 1
 
 
 def test_queue_shows_the_retention_that_applies(make_queue, settings):

@@ -30,7 +30,7 @@ def load(tmp_path):
 
 def export_and_purge(queue="jobs"):
     exported = mqlite("export", queue)
-    DeadLetter.objects.purge_queue(queue, everything=True)
+    DeadLetter.objects.filter(queue=queue).delete()
     return exported
 
 
@@ -130,7 +130,7 @@ def test_redriven_import_keeps_the_order_of_its_group(group_queue, strict_queue,
         Message.objects.discard(message.pk)
 
     load(export_and_purge(name))
-    DeadLetter.objects.redrive_queue(name, reason="Discarded")
+    DeadLetter.objects.filter(queue=name).retry(discarded=True)
 
     for number in range(3):
         message = claim_one(name, limit=3)

@@ -9,6 +9,7 @@ from django_mqlite.admin.messages import MessageAdmin, bulk_actions
 from django_mqlite.admin.messages.actions import DISCARD, PURGE
 from django_mqlite.admin.messages.bulk_actions import BulkProgress
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.bulk import select
 from tests.integration.admin.pages import MESSAGES, act, hidden_in, text_after, text_of
 from tests.support.engines import execute
 from tests.support.operations import (
@@ -134,7 +135,7 @@ def test_page_warns_of_the_limit_of_checks_for_each_row(operator, queue, monkeyp
     assert [text for text in ("Purge 2 dead", "More rows") if text not in page] == []
 
 
-def test_dead_letters_are_moved_in_the_order_of_their_failures(operator, queue, clock):
+def test_dead_letters_are_retried_in_the_order_of_their_enqueues(operator, queue, clock):
     for message in reversed([enqueue_and_claim("jobs", number) for number in range(3)]):
         message.reject("Broken")
         clock.advance(1)
@@ -142,7 +143,7 @@ def test_dead_letters_are_moved_in_the_order_of_their_failures(operator, queue, 
 
     operator.post(MESSAGES, fields)
 
-    assert [message.data for message in Message.objects.order_by("visible_at")] == [2, 1, 0]
+    assert [message.data for message in Message.objects.order_by("visible_at")] == [0, 1, 2]
 
 
 def test_100_000_scattered_ids_fit_into_one_request(db):
@@ -183,13 +184,13 @@ def test_batch_reads_only_the_counted_messages(queue, action, is_distinct):
     def work_after_adding(count):
         ids = [m.pk for m in Message.objects.enqueue_many("jobs", [None] * count)]
         if action is PURGE:
-            Message.objects.discard_many(ids)
-        progress, batch = BulkProgress.start(ids[:100]), []
-        work = work_of(lambda: batch.extend(progress.next_batch(matching, action)))
-        assert [message.pk for message in batch] == ids[:100]
+            Message.objects.filter(pk__in=ids).discard()
+        selection, batch = select(matching, action.operation({})), set()
+        work = work_of(lambda: batch.update(selection.still_matching(ids[:100])))
+        assert batch == set(ids[:100])
         return work
 
-    matching = Message.objects.filter(queue="jobs", state=action.states[0])
+    matching = Message.objects.filter(queue="jobs", state="failed" if action is PURGE else "ready")
     matching = matching.distinct() if is_distinct else matching
     if connection.vendor == "postgresql":
         execute(connection, "SET LOCAL enable_seqscan = off")  # the table is small

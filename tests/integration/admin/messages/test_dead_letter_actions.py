@@ -1,11 +1,16 @@
 """Redrive and purge of dead letters that are selected or match the filters."""
 
+from unittest.mock import Mock
+
 import pytest
 from django.contrib.admin.models import CHANGE, DELETION, LogEntry
+from django.db import connection
 from django.urls import reverse
 
+from django_mqlite import QueueNotFound
 from django_mqlite.admin.messages import bulk_actions
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.store.dead_letters import dead_letters_store
 from tests.integration.admin.pages import (
     ACROSS,
     DEAD_LETTERS,
@@ -137,7 +142,7 @@ def test_action_affects_and_logs_selected_messages(operator, queue, action, stat
 
 
 def test_action_on_all_matching_is_one_log_entry(operator, letters, monkeypatch):
-    monkeypatch.setattr(bulk_actions, "BATCH", 1)
+    monkeypatch.setattr("django_mqlite.queue.support.batches.BATCH", 1)
 
     answer(operator, ask(operator, "purge", "group=a"), "group=a")
     assert "2 dead letters purged." in text_after(operator)
@@ -191,7 +196,7 @@ def test_continued_selection_stays_a_selection(operator, letters, monkeypatch):
 
 
 def test_batches_reach_dead_letters_of_all_times(operator, queue, clock, monkeypatch):
-    monkeypatch.setattr(bulk_actions, "BATCH", 2)
+    monkeypatch.setattr("django_mqlite.queue.support.batches.BATCH", 2)
     for number in range(7):
         dead_letter("jobs")
         clock.advance(number % 2)
@@ -250,9 +255,10 @@ def test_unsuitable_target_queue_is_reported(operator, queue, group_queue):
 
 def test_error_of_the_operation_stops_the_action(operator, queue, monkeypatch):
     dead_letter("jobs")
-    monkeypatch.setattr(bulk_actions, "target_queues", lambda *_: ["deleted"])
+    store = type(dead_letters_store(connection))
+    monkeypatch.setattr(store, "redrive", Mock(side_effect=QueueNotFound("jobs", [])))
 
-    answer(operator, ask(operator, "redrive"), into="deleted")
+    answer(operator, ask(operator, "redrive"))
 
     assert DeadLetter.objects.count() == 1
     assert "Stopped by an error: 0 dead letters redriven. 1 were left. " in text_after(operator)

@@ -32,7 +32,7 @@ def act_on_all(client, url, action):
 
 @pytest.mark.parametrize("url", [MESSAGES, DEAD_LETTERS])
 def test_list_finds_a_task_newest_first(viewer, mails, url):
-    Message.objects.discard_queue("default")
+    Message.objects.filter(queue="default").discard()
 
     for query in ({"q": "send_mail"}, {"task": MAIL}, {"task": MAIL, "q": "send_mail"}):
         assert listed(viewer.get(url, query)) == mails[::-1]
@@ -50,7 +50,7 @@ def test_action_on_all_matching_changes_only_the_task(operator, mails, query):
     act_on_all(operator, f"{MESSAGES}?{query}", "discard")
     assert sorted(DeadLetter.objects.values_list("pk", flat=True)) == mails
 
-    others = Message.objects.discard_queue("default")
+    others = Message.objects.filter(queue="default").discard()
     act_on_all(operator, f"{DEAD_LETTERS}?{query}", "purge")
     assert Message.objects.exclude(pk__in=mails).count() == Message.objects.count() == others
 
