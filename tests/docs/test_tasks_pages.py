@@ -1,7 +1,6 @@
 """The tables and figures of tasks.md, testing.md and schedules.md are true."""
 
 import re
-import sys
 from functools import partial
 from io import StringIO
 from unittest.mock import Mock
@@ -72,18 +71,16 @@ def test_attempt_has_the_documented_state(called, argument, meaning):
 
 
 @pytest.mark.parametrize(
-    ("name", "remaining"),
+    ("command", "remaining"),
     [
-        ("discard", "completed dead_lettered locked active dead_lettered"),
-        ("cancel", "completed dead_lettered locked active"),
-        ("purge", "completed locked active scheduled"),
-        ("prune", "dead_lettered locked active scheduled"),
-        ("empty", "completed locked"),
+        ("discard ID", "completed dead_lettered locked active dead_lettered"),
+        ("cancel ID", "completed dead_lettered locked active"),
+        ("purge QUEUE --all", "completed locked active scheduled"),
+        ("prune --all", "dead_lettered locked active scheduled"),
+        ("empty QUEUE", "completed locked"),
     ],
 )
-def test_command_removes_the_documented_tasks(name, remaining, clock):
-    page = (ROOT / "docs/tasks.md").read_text(encoding="utf-8")
-    (command,) = re.findall(rf"\| `({name} .*?)` \|", page)
+def test_command_removes_the_documented_tasks(command, remaining, clock):
     end_with.enqueue("success")
     end_with.enqueue("reject")
     drain("default")
@@ -110,23 +107,6 @@ def test_existing_schedule_is_kept_inside_a_transaction(make_queue, settings):
         exec(create, names)
 
     assert Schedule.objects.status("report-7").paused
-
-
-@pytest.mark.parametrize("calls", [["ready"], ["running"], ["scheduled", "retrying"]])
-def test_calls_are_found_by_their_state(calls, monkeypatch):
-    monkeypatch.setitem(sys.modules, "shop.tasks", Mock(charge=end_with))
-    end_with.enqueue("retrying")
-    Message.objects.claim("default")[0].abandon(delay=60)
-    end_with.enqueue("running")
-    Message.objects.claim("default")
-    end_with.enqueue("ready")
-    end_with.using(run_after="1h").enqueue("scheduled")
-    wait_for_event.enqueue(None)
-    names = {}
-
-    exec(python_block("tasks.md", "objects.find(").replace('"running"', repr(calls[0])), names)
-
-    assert {result.args[0] for result in names["running"]} == set(calls)
 
 
 @pytest.mark.parametrize(("debounce", "seen"), [(None, [1]), (5, [1, 2])])

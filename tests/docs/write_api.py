@@ -76,7 +76,9 @@ PUBLIC: dict[str, dict[str, str]] = {
         "Schedule": "",
         "AccessKey": "status allows revoke",
     },
-    "django_mqlite.querysets": {"MessageQuerySet": "with_arguments results"},
+    "django_mqlite.querysets": {
+        "MessageQuerySet": "with_arguments results retry discard activate reschedule delete"
+    },
     "django_mqlite.managers": {
         "MessageManager": """enqueue enqueue_many publish publish_many claim claim_deferred
             claim_and_delete complete_many settle_leases renew_many cancel run_now release discard

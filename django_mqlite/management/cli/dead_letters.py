@@ -22,6 +22,7 @@ from django_mqlite.types import UNFINISHED, BulkCount, State
 from ..terminal.arguments import IDS, Options, Subcommand, add_yes, count, rate, sequence_numbers
 from ..terminal.output import Output, plural, require_terminal
 from .selection import (
+    COLUMNS,
     FILTERS,
     OF_CALLS,
     add_filters,
@@ -158,8 +159,8 @@ def _purge(options: Options, output: Output) -> None:
 
 def _check_purge_selection(options: Options, noun: str) -> None:
     check_selection(options)
-    if not given(options, "queue", "ids", *OF_CALLS):
-        text = "Nothing is selected: pass a QUEUE, --id, or a filter such as --task."
+    if not given(options, "queue", *COLUMNS, "argument"):  # a script's variable may be unset
+        text = "Pass a QUEUE, or else --group, --limit-key, --correlation-id or --argument."
         raise CommandError(text, returncode=2)
     if not given(options, *SELECTIONS, "all"):
         raise CommandError(
@@ -209,7 +210,7 @@ SUBCOMMANDS = (
     Subcommand("redrive", "Run failed tasks again; the same as `retry`.",
         _redrive, _add_redrive_arguments,
         "mqlite redrive orders --older-than 1h --rate 10"),
-    Subcommand("purge", "Delete failed tasks: by queue, task, error or id.",
+    Subcommand("purge", "Delete the failed tasks of a queue.",
         _purge, _add_purge_arguments, "mqlite purge orders --older-than 30d"),
 )
 # fmt: on

@@ -19,6 +19,7 @@ PERMISSIONS = {
     "purge": "purge_message",
     "release": "release_message",
     "run_now": "change_message",
+    "reschedule": "change_message",
     "cancel": "delete_message",
     "activate": "change_message",
     "discard": "discard_message",

@@ -45,6 +45,7 @@ STATE_OF_ACTION = {
     "purge": "dead_lettered",
     "release": "locked",
     "run_now": "scheduled",
+    "reschedule": "scheduled",
     "cancel": "scheduled",
     "activate": "deferred",
     "discard": "locked",
@@ -55,6 +56,8 @@ STATE_OF_ACTION = {
 
 def is_possible(action: str, state: str) -> bool:
     """Return whether an action is possible in a state."""
+    if action == "reschedule":
+        return state in UNFINISHED and state != "locked"
     return state in UNFINISHED if action == "discard" else state == STATE_OF_ACTION[action]
 
 

@@ -79,7 +79,7 @@ def test_limit_of_a_retry_does_not_count_kept_tasks(failed):
         (("retry", "#3"), "pass --id 3"),
         (("retry", "transcode"), "pass --task transcode"),
         (("retry", "--id", 1, 9), "Not among the failed tasks: #9"),
-        (("purge", "--older-than", "1s"), "pass a QUEUE"),
+        (("purge", "--task", "transcode"), "Pass a QUEUE"),
         (("purge", "", "--id", 1), "(?i)queue"),
         (("discard", "--queue", "media", "--state", "Failed"), "not apply to the state"),
     ],

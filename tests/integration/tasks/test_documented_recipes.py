@@ -222,16 +222,19 @@ def test_scheduled_task_reads_its_tick_from_the_context(reader, make_queue, cloc
 
 def test_dead_letters_are_redriven_and_purged(make_queue, clock):
     make_queue("emails")
-    dead_letter("emails")
-    clock.advance(timedelta(days=31))
-    recent = dead_letter("emails")
+    ids = iter([dead_letter("emails").pk for _ in range(4)])
 
-    # The example's ids must not match the rows of this test.
     exec(
-        re.sub(r"\b1[789]\b", str(recent.pk + 1), python_block("messages.md", "redrive_queue")), {}
+        re.sub(r"\b(1[789]|20)\b", lambda _: str(next(ids)), python_block("messages.md", "purge")),
+        {},
     )
 
-    assert [letter.pk for letter in DeadLetter.objects.all()] == [recent.pk]
+    assert [m.data for m in Message.objects.order_by("pk")] == [
+        None,
+        None,
+        {"to": "ada@example.com"},
+    ]
+    assert not DeadLetter.objects.exists()
 
 
 @pytest.mark.parametrize(("error", "attempts"), [(ConnectionError, 20), (KeyError, 1)])
