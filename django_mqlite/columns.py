@@ -6,7 +6,7 @@ a value that JSON operators accept. Comparisons and orderings get the stored tim
 
 import json
 from collections.abc import Callable, Iterable
-from functools import partial
+from functools import cache
 from typing import Any
 
 from django.core.exceptions import FieldError
@@ -18,10 +18,19 @@ from django.db.models.lookups import Exact, In, IsNull
 from django.db.models.sql import Query
 from django.db.models.sql.where import AND, WhereNode
 
-from .fields import EpochMillisecondsField
-
 COMPARISONS = ("exact", "in", "lt", "lte", "gt", "gte", "range")
 DATE_FIELDS = (models.DateField, models.TimeField, models.DurationField)
+
+
+@cache
+def built_by(build: Callable[[Any, Any, Any], Any], lookup: Any) -> Any:
+    """Return a lookup that calls `build(lookup, lhs, rhs)`. mypy and django-filter need a class."""
+    methods = {"__new__": lambda _, lhs, rhs: build(lookup, lhs, rhs)}
+    return type(lookup.__name__, (lookup,), methods)
+
+
+def _is_time(field: Any) -> bool:
+    return getattr(field, "has_epoch_ms", False)
 
 
 def stored(column: Any) -> Any:
@@ -48,8 +57,8 @@ class TimeColumn(Col):
         return f"NULLIF({sql}, 0)", params
 
     def get_lookup(self, lookup: str) -> Any:
-        lookup_class = super().get_lookup(lookup)
-        return partial(_compare, lookup_class) if lookup in COMPARISONS else lookup_class
+        lookup_class: Any = super().get_lookup(lookup)
+        return built_by(_compare, lookup_class) if lookup in COMPARISONS else lookup_class
 
 
 def _compare(lookup: Any, column: TimeColumn, value: Any) -> Any:
@@ -59,7 +68,9 @@ def _compare(lookup: Any, column: TimeColumn, value: Any) -> Any:
     comparison = lookup(stored(column), value)
     if lookup in (Exact, In) and comparison.rhs_is_direct_value():
         return comparison
-    are_set = [IsNull(side, False) for side in (column, value) if isinstance(side, TimeColumn)]
+    are_set: list[Any] = [
+        IsNull(side, False) for side in (column, value) if isinstance(side, TimeColumn)
+    ]
     return Exact(WhereNode([comparison, *are_set]), True)
 
 
@@ -69,7 +80,7 @@ def _check_units(expression: Any) -> bool:
     SQLite would compare the number with a text, or take it for microseconds.
     """
     if isinstance(expression, Window):  # its order and partitions do not meet its value
-        return _check_units(expression.source_expression)
+        return _check_units(expression.get_source_expressions()[0])
     if not hasattr(expression, "get_source_expressions"):
         return False
     sources, field = expression.get_source_expressions(), _output_field(expression)
@@ -81,7 +92,7 @@ def _check_units(expression: Any) -> bool:
             "them with a datetime such as timezone.now(), add milliseconds instead of a timedelta, "
             "and give a difference output_field=BigIntegerField()."
         )
-    return has_milliseconds if field is None else isinstance(field, EpochMillisecondsField)
+    return has_milliseconds if field is None else _is_time(field)
 
 
 def _output_field(expression: Any) -> Any:
@@ -95,10 +106,10 @@ class IndexedQuery(Query):
     """A query that sorts stored times, because no index has them with NULL for 0."""
 
     def is_nullable(self, field: Any) -> bool:
-        return isinstance(field, EpochMillisecondsField) or super().is_nullable(field)
+        return _is_time(field) or super().is_nullable(field)
 
     def get_compiler(self, *args: Any, **options: Any) -> Any:
-        query = self
+        query: Query = self
         is_distinct = self.distinct and (self.distinct_fields or self.subquery)
         if is_distinct or self.combinator or self.group_by is not None:
             pass  # these can be ordered only by what they select
@@ -131,7 +142,7 @@ def _indexed_order(query: Any, order: Any) -> Any:
         term = order.asc()
     if isinstance(term, OrderBy) and not (term.nulls_first or term.nulls_last):
         for field in query.get_meta().concrete_fields:
-            if isinstance(field, EpochMillisecondsField) and term.expression == F(field.name):
+            if _is_time(field) and term.expression == F(field.name):
                 return OrderBy(stored(query.resolve_ref(field.name)), descending=term.descending)
     return order
 
@@ -167,16 +178,16 @@ class DocumentColumn(Col):
         return f"{sql}::text" if compiler.connection.vendor == "postgresql" else sql, params
 
 
-def is_null(document: Any, value: Any) -> Any:
+def is_null(lookup: Any, document: Any, value: Any) -> Any:
     """Return the lookup `isnull`, which need not read the document."""
-    return IsNull(stored(document), value)
+    return lookup(stored(document), value)
 
 
 def key_of(key: str, document: Any) -> KeyTransform:
     return KeyTransform(key, _with_escaped_keys(document, [key]))
 
 
-def has_keys(lookup: Callable[[Any, Any], Any], document: Any, keys: Any) -> Any:
+def has_keys(lookup: Any, document: Any, keys: Any) -> Any:
     names = keys if isinstance(keys, list | tuple | set) else [keys]
     return lookup(_with_escaped_keys(document, names), keys)
 

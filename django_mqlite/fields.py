@@ -41,10 +41,10 @@ class DocumentField(models.JSONField):
         return columns.DocumentColumn(alias, self, output_field)
 
     def get_lookup(self, lookup_name: str) -> Any:
-        lookup = super().get_lookup(lookup_name)
+        lookup: Any = super().get_lookup(lookup_name)
         if lookup_name in ("has_key", "has_keys", "has_any_keys"):
-            return partial(columns.has_keys, lookup)
-        return columns.is_null if lookup_name == "isnull" else lookup
+            return columns.built_by(columns.has_keys, lookup)
+        return columns.built_by(columns.is_null, lookup) if lookup_name == "isnull" else lookup
 
     def get_transform(self, name: str) -> Any:
         return super().get_transform(name) if name.isascii() else partial(columns.key_of, name)
@@ -82,6 +82,7 @@ class EpochMillisecondsField(models.Field):
     """
 
     description = "Epoch milliseconds"
+    has_epoch_ms = True
 
     def get_internal_type(self) -> str:
         return "BigIntegerField"

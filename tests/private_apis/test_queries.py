@@ -2,7 +2,7 @@
 
 import pytest
 from django.db import connection
-from django.db.models import Q
+from django.db.models import Lookup, Q
 from django.db.models.expressions import Col
 from django.db.models.lookups import Exact
 from django.db.models.sql import Query
@@ -35,3 +35,13 @@ def test_build_where_makes_a_condition_that_a_lookup_can_hold():
 
     assert isinstance(where, WhereNode)
     assert '"other"."queue" = %s' in sql
+
+
+@pytest.mark.parametrize("path", ["state__in", "result__has_key", "errors__isnull"])
+def test_get_lookup_returns_a_class_as_mypy_and_django_filter_expect(path):
+    field, name = path.split("__")
+
+    lookup = Message._meta.get_field(field).get_lookup(name)
+
+    assert issubclass(lookup, Lookup)
+    assert lookup.lookup_name == name

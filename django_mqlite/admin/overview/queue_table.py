@@ -7,9 +7,9 @@ from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from ...monitoring.health.rules import SCOPES, TASK
-from ...monitoring.inspection.find import BLOCKED
 from ...monitoring.inspection.task_warnings import LONG_RUNNING
 from ...monitoring.statistics.backlog import Trend
+from ...queue.support.states import BLOCKED
 from ...types import QueueOverview, State
 from ...utils.formatting import format_duration, state_label
 from ..formatting import grouped, joined, linked, rough

@@ -14,10 +14,10 @@ from django.http import HttpRequest
 from django.utils.translation import gettext, gettext_lazy
 
 from ...models import Message
-from ...monitoring.inspection.find import RETRYING
 from ...monitoring.inspection.shown_calls import MAX_LISTED_BYTES
 from ...monitoring.statistics.task_counts import EndedAttempt
 from ...monitoring.statistics.task_stats import TaskStats
+from ...queue.support.states import RETRYING
 from ...timing import moment
 from ...types import State
 from ...utils.formatting import format_precise_duration

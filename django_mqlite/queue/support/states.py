@@ -1,8 +1,7 @@
 """The names of states: the stored ones, and those that the admin and the commands show."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
-from functools import partial
 from typing import Any
 
 from django.core.exceptions import FieldError
@@ -11,6 +10,7 @@ from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In, IsNull
 from django.db.models.sql import Query
 
+from ...columns import built_by
 from ...extensions import runs_condition
 from ...message import CELERY_RETRY
 from ...types import State
@@ -79,18 +79,6 @@ def _condition(key: str) -> Q:
     return Q(state=State.ACTIVE, blocked=True) if key == BLOCKED else Q(state=key)
 
 
-def lookup_named(name: str) -> Callable[[Any, Any], Any]:
-    """Return a lookup of the field `state`. Raises FieldError for one that would compare texts."""
-    if name == "isnull":
-        return IsNull
-    if name not in ("exact", "iexact", "in"):
-        raise FieldError(
-            f"state__{name} is not supported, because a state has several names. "
-            "Use state=… or state__in=[…]."
-        )
-    return partial(_select, In if name == "in" else Exact)
-
-
 def _select(lookup: Any, column: Any, value: Any) -> Any:
     if value is None or hasattr(value, "resolve_expression"):
         return lookup(column, value)
@@ -105,3 +93,12 @@ def _select(lookup: Any, column: Any, value: Any) -> Any:
     if column.alias != query.base_table:
         condition = condition.relabeled_clone({query.base_table: column.alias})
     return Exact(condition, True)
+
+
+LOOKUPS: Mapping[str, Any] = {
+    "exact": built_by(_select, Exact),
+    "iexact": built_by(_select, Exact),
+    "in": built_by(_select, In),
+    "isnull": IsNull,
+}
+"""The lookups of the field `state`. Others, such as `contains`, would see only the stored name."""

@@ -132,5 +132,5 @@ def test_unknown_name_raises_with_the_list_of_names(lookup):
 
 @pytest.mark.parametrize("lookup", ["contains", "istartswith", "regex", "gt"])
 def test_lookup_of_the_stored_text_is_refused(lookup):
-    with pytest.raises(FieldError, match=f"state__{lookup} is not supported"):
+    with pytest.raises(FieldError, match=f"Unsupported lookup '{lookup}' for StateField"):
         Message.objects.exclude(**{f"state__{lookup}": "fail"})
