@@ -13,16 +13,18 @@ from .timing import Duration
 from .utils.first_use import LazyModule
 
 if TYPE_CHECKING:
-    from .operations import bulk, changes, dead_letters
+    from .operations import bulk, changes, dead_letters, erasure
     from .operations import reschedule as rescheduling
-    from .queue.selection import arguments, results
+    from .queue.selection import arguments, results, texts
     from .types import BulkCount
 else:
     arguments = LazyModule("django_mqlite.queue.selection.arguments")
+    texts = LazyModule("django_mqlite.queue.selection.texts")
     results = LazyModule("django_mqlite.queue.selection.results")
     bulk = LazyModule("django_mqlite.operations.bulk")
     changes = LazyModule("django_mqlite.operations.changes")
     dead_letters = LazyModule("django_mqlite.operations.dead_letters")
+    erasure = LazyModule("django_mqlite.operations.erasure")
     rescheduling = LazyModule("django_mqlite.operations.reschedule")
 
 __all__ = ["MessageQuerySet"]
@@ -47,6 +49,15 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         the task does not have.
         """
         return self.filter(arguments.with_arguments(self, values))
+
+    def containing(self, text: str) -> Self:
+        """Select the messages that contain the text, which is case-sensitive.
+
+        It is searched in bodies, results, errors, progress, properties and keys, and in the steps
+        of runs, also as JSON escapes it. Of a mail's body, only the recipients match, ignoring
+        case. No index serves this. Raises ValueError for an empty text.
+        """
+        return self.filter(texts.Containing(text))
 
     def results(self) -> Iterator[Any]:
         """Yield the TaskResult of each call of a Django task, and skip all other messages.
@@ -137,9 +148,11 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     def delete(self) -> "tuple[BulkCount, dict[str, int]]":
         """Delete the messages that are not running; return their number, as Django's delete() does.
 
-        Messages that a foreign key refers to are skipped, whatever its `on_delete` says.
+        Messages that a foreign key refers to are skipped, whatever its `on_delete` says. If
+        containing() is the only filter, its text is also removed from batches and stored keys.
         """
         count = self._apply(changes.DELETE)
+        erasure.erase_leftovers(self)
         return count, {self.model._meta.label: int(count)} if count else {}
 
     def _apply(self, change: "bulk.Operation") -> "BulkCount":

@@ -1,5 +1,6 @@
 """The hooks through which the core runs Celery's tasks."""
 
+import json
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
@@ -12,11 +13,14 @@ from ..handlers import Handler
 from ..message import CELERY
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
+from ..queue.selection.documents import BodyContains
+from ..queue.selection.texts import has_text, spellings
 from ..recurrence import Schedule
 from ..utils.first_use import LazyModule, lazy_modules
 from .beat import beat_schedules
 from .catalog import declared_limit_ms, known_tasks, signature_named
 from .envelope import accepted_call, request_of, sender_in
+from .models import Record
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
@@ -84,6 +88,18 @@ class CeleryExtension(Extension):
         """Discard running tasks: the deletion of a locked message would count as its completion."""
         messages = Message.objects.using(using)
         messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
+
+    def erase(self, using: str, text: str) -> None:
+        """Delete results. The sweep still needs an end record, and a chord needs its parts."""
+        records = Record.objects.using(using)
+        records.filter(has_text("value", text), kind__in=("result", "group", "value")).delete()
+        has_it = has_text("value", text) | has_text("body", text, BodyContains)
+        for record in records.filter(has_it, kind="ended"):
+            facts, body = json.loads(record.value or "{}"), bytes(record.body or b"")
+            for spelling in spellings(text):
+                body = body.replace(spelling, b"...")
+            value = json.dumps(facts | {"description": None})
+            records.filter(pk=record.pk).update(value=value, body=body)
 
     def sweep(self, using: str, *, limit: int) -> int:
         return sweep.sweep(using, limit=limit)

@@ -1,6 +1,6 @@
 """The hooks through which the core runs, redrives and explains workflows and batches."""
 
-from . import batches, runs
+from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import retry_advice
@@ -23,7 +23,9 @@ class WorkflowsExtension(StepsExtension):
     check_rescheduled = staticmethod(runs.check_rescheduled)
     before_redrive = staticmethod(redrives.prepare_redrive)
     retry_advice = staticmethod(retry_advice)
-    before_purge = staticmethod(runs.discard_open_children)
+    before_purge = staticmethod(erasure.before_purge)
+    containing = staticmethod(erasure.containing)
+    erase = staticmethod(erasure.erase)
     runs_condition = staticmethod(waiting_runs.runs_condition)
     waits_of = staticmethod(waiting_runs.waits_of)
     count_timed_waits = staticmethod(waiting_runs.count_timed_waits)

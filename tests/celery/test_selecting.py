@@ -2,11 +2,13 @@
 
 from datetime import date
 
+import pytest
 from celery import chord
 
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.integration.tasks import calls
+from tests.support.erasure import TEXTS, tables_with
 
 
 def test_with_arguments_finds_calls_but_not_the_end_of_a_chord(task, total):
@@ -42,3 +44,24 @@ def test_django_task_with_the_id_of_a_celery_task_is_not_taken_for_it(add, make_
     results = list(Message.objects.filter(correlation_id=sent.id).results())
     assert [(r.id, r.status) for r in results] == [(done.id, "SUCCESSFUL"), (waiting.id, "READY")]
     assert results[0].return_value == 42
+
+
+@pytest.mark.sample
+@pytest.mark.parametrize("text", TEXTS)
+def test_erasure_covers_calls_results_and_ends(task, echo, text):
+    @task
+    def bounce():
+        raise ValueError(text)
+
+    echo.delay(text)
+    bounce.delay()
+    drain("celery")
+    waiting = (echo.si(text).set(countdown=60) | echo.si("next")).delay()
+    assert tables_with(text) == {"mqlite_celery", "mqlite_messages"}
+
+    Message.objects.containing(text).delete()
+
+    assert tables_with(text) == set()
+    drain("celery")
+    assert tables_with(text) == set()
+    assert (waiting.parent.state, waiting.state) == ("REVOKED", "REVOKED")

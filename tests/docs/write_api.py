@@ -77,7 +77,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         "AccessKey": "status allows revoke",
     },
     "django_mqlite.querysets": {
-        "MessageQuerySet": "with_arguments results retry discard activate reschedule delete"
+        "MessageQuerySet": """with_arguments containing results retry discard activate reschedule
+            delete"""
     },
     "django_mqlite.managers": {
         "MessageManager": """enqueue enqueue_many publish publish_many claim claim_deferred

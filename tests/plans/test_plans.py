@@ -94,7 +94,6 @@ EXPECTED = {
     "find.ARRIVALS": {"INTEGER PRIMARY KEY (rowid>?)"},
     "find.BROWSE_SIZES": EACH_STATE | {BY_ID},
     "find.MESSAGES_BY_ID": {BY_ID},
-    "find.CONTAINING": {BY_ID},
     "find.ENVELOPES": {BY_ID},
     "find.FIRST_ID_SINCE": {"INTEGER PRIMARY KEY (rowid>?)"},
     "lookup.PEEK": {"INDEX mqlite_messages_active (queue=?)"},

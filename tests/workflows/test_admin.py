@@ -27,6 +27,7 @@ from tests.integration.admin.pages import (
     text_of,
     without_csrf_token,
 )
+from tests.support.engines import execute
 
 from .shown import broken, child, delegate, fan_out, message_of, named, order, saga, started
 
@@ -188,7 +189,7 @@ def test_keys_mask_values_by_key_by_step_name_and_by_the_body_of_a_child(viewer,
     ]
     assert '{ "password": "********", "size": 3 }' in timeline(viewer, message_of(by_key))
     assert '"logged in with ********"' in timeline(viewer, message_of(parent))
-    Message.objects.filter(queue="elsewhere").delete()
+    execute(connection, "DELETE FROM mqlite_messages WHERE queue = 'elsewhere'")  # as the reaper
     assert "Value: hidden" in timeline(viewer, message_of(parent))
 
 

@@ -290,7 +290,7 @@ class WorkerFilter(TextFilter):
 
 
 class ContentsFilter(TextFilter):
-    """Filter by a text in the body or the errors; only find() can apply it."""
+    """Filter by a text, as containing() does; only find() can apply it."""
 
     title = _("text in body or errors")
     parameter_name = CONTAINS

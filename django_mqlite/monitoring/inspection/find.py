@@ -17,6 +17,7 @@ from ...extensions.tasks import extension_for
 from ...message import CELERY
 from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
+from ...queue.selection.texts import Containing
 from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
 from ...queue.support.conditions import without_index
 from ...queue.support.message_ids import sequence_number
@@ -271,15 +272,14 @@ def _matching(
     address: str | None,
 ) -> set[int]:
     store, kept = find_store(connection), set(ids)
+    if text:
+        messages = get_model("Message").objects.using(connection.alias) if among is None else among
+        among = messages.filter(Containing(text))
     if among is not None:
         kept &= set(without_index(among).filter(pk__in=ids).values_list("pk", flat=True))
-    envelopes = store.envelopes(sorted(kept)) if kept and (text or address) else {}
-    mails = {id: recipients_of(envelope) for id, envelope in envelopes.items()}
-    if address:
-        kept &= {id for id, recipients in mails.items() if has_address(recipients, address)}
-    if text and kept:
-        addressed = {id for id in mails if text.lower() in "\n".join(mails[id]).lower()}
-        kept &= addressed | store.containing(sorted(kept), text)
+    if address and kept:
+        envelopes = store.envelopes(sorted(kept)).items()
+        kept = {id for id, envelope in envelopes if has_address(recipients_of(envelope), address)}
     return kept
 
 

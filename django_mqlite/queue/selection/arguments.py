@@ -20,7 +20,7 @@ from ...message.typed_json import TYPES
 from ...utils.foreign_code import safe_repr
 from ...utils.signatures import POSITIONAL, VARIADIC
 from ..support.task_names import IS_TASK, check_names, parameters_of, selected_task
-from .documents import Condition, InDocument, as_jsonb, body_contains, readable
+from .documents import Condition, If, InDocument, any_of, as_jsonb, body_contains, readable
 
 Place = tuple[str] | tuple[str, int | str]
 """A part of a call, such as ("args", 0) or ("kwargs", "customer_id")."""
@@ -29,8 +29,7 @@ Tasks = Iterable[tuple[str, str]]
 """The path and the content type of each task."""
 
 # A call with typed arguments is the `value` of its document.
-SQLITE_PATH = """char(36) || iif(json_type(document, char(36) || '."' || $0 || '"') IS NULL,
-                                 '', '.value') || $1"""
+SQLITE_PATH = """iif(json_type(document, '$."' || $0 || '"') IS NULL, '$', '$.value') || $1"""
 POSTGRESQL_PART = """CASE WHEN document -> $0::text IS NULL THEN document
                           ELSE document -> 'value' END #> $2::text[]"""
 
@@ -116,28 +115,24 @@ def _one_of(name: str, values: Sequence[Any], tasks: Tasks) -> Q:
     spellings = sorted(text.encode(errors="backslashreplace") for text in forms | escaped)
 
     def at(place: Place) -> When:
-        equals = Q(*(Equals(place, text) for text in spellings), _connector=Q.OR)
+        equals = any_of(Equals(place, text) for text in spellings)
         return When(Has(place), then=equals & _is_same_model(place, values[0]))
 
     cases, with_default = [at(("kwargs", name))], Q(pk__in=[])
     for (content_type, layouts), paths in _layouts(name, forms, tasks).items():
         is_task = Q(content_type=content_type, subject__in=paths)
         for position, default_matches, required, excess in layouts:
-            fits = [Q(*map(Has, places), _connector=Q.OR) for places in required]
+            fits = [any_of(map(Has, places)) for places in required]
             fits += [~Q(Has(place)) for place in excess]
             given = [] if position is None else [at(("args", position))]
             cases.append(When(Q(is_task, *fits), then=Case(*given, default=default_matches)))
             with_default |= is_task if default_matches else Q()
     # Parsing takes far longer than a search for a part of the value that no escape changes.
     words = {max(re.findall("[0-9A-Za-z]+", form), key=len, default="") for form in forms}
-    may_match = Q(with_default, *map(body_contains, sorted(words)), _connector=Q.OR)
+    may_match = with_default | any_of(map(body_contains, sorted(words)))
     is_call = Q(Has(("args",))) & ~Q(Equals(("args",), b"null"))  # a pickled call has null
-    matches = InDocument("body", Case(When(is_call, then=Case(*cases, default=False))))
-    return (
-        IS_TASK
-        & ~Q(reply_to__in=CELERY_OWN)
-        & Q(Case(When(may_match, then=matches), default=False))
-    )
+    matches = InDocument("body", If(is_call, Case(*cases, default=False), False))
+    return IS_TASK & ~Q(reply_to__in=CELERY_OWN) & Q(If(may_match, matches, False))
 
 
 def _stored_forms(value: object, name: str) -> set[str]:
@@ -165,7 +160,7 @@ def _is_same_model(place: Place, value: object) -> Q:
         return Q()
     note, table = f'[{encode_json(place, "place")},"model",["', value._meta.concrete_model
     labels = [m._meta.label for m in apps.get_models() if m._meta.concrete_model is table]
-    return Q(~body_contains(note), *(body_contains(f'{note}{x}"') for x in labels), _connector=Q.OR)
+    return ~body_contains(note) | any_of(body_contains(f'{note}{label}"') for label in labels)
 
 
 def _layouts(

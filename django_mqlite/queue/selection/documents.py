@@ -4,6 +4,8 @@ PostgreSQL refuses `\u0000` and lone surrogates in JSON, and SQLite ends a strin
 So both a document and the value that it is compared with get other characters in their place.
 """
 
+import re
+from collections.abc import Iterable
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -50,13 +52,24 @@ class Condition(Func):
 
     def as_sql(self, compiler: Any, connection: BaseDatabaseWrapper, **context: Any) -> Any:  # type: ignore[override]
         arguments = [compiler.compile(source) for source in self.get_source_expressions()]
-        sql, *parts = getattr(self, connection.vendor).split("$")
+        sql, *parts = re.split(r"\$(?=[0-9])", getattr(self, connection.vendor))
         params = []
         for part in parts:
             argument, values = arguments[int(part[0])]
             sql += argument + part[1:]
             params += values
         return f"({sql})", tuple(params)
+
+
+class If(Condition):
+    """If(condition, then, otherwise): unlike AND, it fixes the order of evaluation."""
+
+    sqlite = postgresql = "CASE WHEN $0 THEN $1 ELSE $2 END"
+
+
+def any_of(conditions: Iterable[Any]) -> Q:
+    """Return the condition that one of these is true."""
+    return Q(*conditions, _connector=Q.OR)
 
 
 class Contains(Condition):

@@ -15,7 +15,7 @@ from ..recovery.doubts import IS_IN_DOUBT
 from ..recovery.redrives import reopened_steps
 from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
-from ..values import unstored_cause
+from ..values import unstored_cause, unstored_class
 
 FIRST_CHILDREN = 5
 """The number of children that are shown with their step."""
@@ -140,7 +140,7 @@ def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
     if step.kind == "receive":
         return {name: plain_value(value) for name, value in document.items()}, None
     if step.state == "done" and step.child and (cause := unstored_cause(document)):
-        return None, {"class": "ReturnValueRefused", "message": cause, "traceback": ""}
+        return None, {"class": unstored_class(cause), "message": cause, "traceback": ""}
     if step.state in ("done", "pinned"):
         return document, None
     reason = document.get("reason")

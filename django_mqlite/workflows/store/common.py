@@ -27,6 +27,7 @@ class Steps(Protocol):
     UNSTARTED: Statement
     RUN_STATUS: Statement
     STOPPED: Statement
+    SPARE: Statement
     LAST_ATTEMPT: Statement
     STARTED_RUNS: Statement
     REQUESTS: Statement
@@ -100,6 +101,10 @@ class Steps(Protocol):
     def open_children(self, run: int) -> list[int]:
         """Return the ids of the run's children that have not ended."""
         return self._column(self.OPEN_CHILDREN, run=run)
+
+    def with_spare_outcomes(self, children: Sequence[int]) -> list[int]:
+        """Return those of the children that have left an outcome in a run that has completed."""
+        return self._column(self.SPARE, ids=self._array(children))
 
     PARENT: Statement = Statement("SELECT run, name, state FROM mqlite_steps WHERE child = %(id)s")
 

@@ -129,6 +129,12 @@ class PostgreSQLSteps(common.Steps):
          WHERE {sql.must_not_start(f"c.run = {RUNS}")}
     """)
 
+    SPARE = Statement(f"""
+        SELECT c.child FROM unnest(%(ids)s::bigint[]) AS given
+         CROSS JOIN LATERAL (SELECT * FROM mqlite_steps WHERE child = given LIMIT 1) AS c
+         WHERE {sql.IS_SPARE}
+    """)
+
     LAST_ATTEMPT = Statement(sql.LAST_ATTEMPT)
 
     STARTED_RUNS = Statement(sql.STARTED_RUNS)

@@ -183,6 +183,10 @@ SYNC_REDRIVEN = """UPDATE mqlite_steps AS s
          WHERE s.state = 'failed'
            AND (SELECT m.state FROM mqlite_messages AS m WHERE m.id = s.child) <> 'dead_lettered'"""
 
+IS_SPARE = """c.value <> 'null'
+           AND (SELECT state FROM mqlite_messages WHERE id = c.run) = 'completed'"""
+"""The condition that the child `c` has an outcome that its run no longer needs."""
+
 IS_HISTORY = f"""name || '' NOT IN ('{CANCEL}', '{STATE}') AND kind <> 'event'
            AND NOT (kind = 'wait' AND ordinal = 0 AND state = 'done')"""
 """The condition that a restart deletes the row. It keeps the unread events; see inbox.py."""

@@ -109,6 +109,11 @@ class SQLiteSteps(common.Steps):
          WHERE c.child IN {IDS} AND {sql.must_not_start(f"c.run IN {RUNS}")}
     """)
 
+    SPARE = Statement(f"""
+        SELECT c.child FROM mqlite_steps AS c INDEXED BY mqlite_steps_child
+         WHERE c.child IN {IDS} AND {sql.IS_SPARE}
+    """)
+
     LAST_ATTEMPT = Statement(_indexed(sql.LAST_ATTEMPT))
 
     STARTED_RUNS = Statement(STARTED_RUNS)

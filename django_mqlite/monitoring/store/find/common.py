@@ -22,10 +22,6 @@ class Find(Lists, Protocol):
         """Return the lowest id of the messages that were enqueued at or after this time."""
         return int(self.FIRST_ID_SINCE.value(self.connection, at=at))
 
-    @abstractmethod
-    def containing(self, ids: Sequence[int], text: str) -> set[int]:
-        """Return those of the messages whose body or errors contain the text, case-sensitive."""
-
     def envelopes(self, ids: Sequence[int]) -> dict[int, bytes]:
         """Return the first line of each mail among these messages, by id."""
         rows = self.ENVELOPES.all(self.connection, ids=self.array(ids))

@@ -1,8 +1,5 @@
 """The statements for lists of messages on PostgreSQL."""
 
-import json
-from collections.abc import Sequence
-
 from ....message.mail import MAIL
 from ....store.base.postgresql import M_COLUMNS, MESSAGE_COLUMNS, PostgreSQL
 from ....store.base.rows import MessageRow
@@ -273,17 +270,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
         SELECT low FROM bisected WHERE low >= high
     """)
 
-    # Reads the bodies of messages that were found by their ids. A search must not reveal a mail.
-    CONTAINING = Statement(f"""
-        SELECT m.id
-          FROM mqlite_messages AS m
-         WHERE m.id = ANY(%(ids)s::bigint[])
-           AND (m.content_type IS DISTINCT FROM '{MAIL}'
-                AND position(%(bytes)s::bytea IN m.body) > 0
-                OR strpos(m.errors::text, %(escaped)s) > 0
-                OR strpos(m.dead_letter_description, %(text)s::text) > 0)
-    """)
-
     # A sent mail has no line feed. position() reads its whole argument, so it first gets only the
     # beginning of the body, where most envelopes end.
     ENVELOPES = Statement(f"""
@@ -293,16 +279,6 @@ class PostgreSQLFind(PostgreSQL, common.Find):
           FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[]) AND content_type = '{MAIL}'
     """)
-
-    def containing(self, ids: Sequence[int], text: str) -> set[int]:
-        rows = self.CONTAINING.all(
-            self.connection,
-            ids=list(ids),
-            bytes=text.encode(),
-            escaped=json.dumps(text, ensure_ascii=False)[1:-1],
-            text=None if "\0" in text else text,  # PostgreSQL stores no text with U+0000
-        )
-        return {id for (id,) in rows}
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep PostgreSQL
     # from walking the primary key, which would read the rows of other queues.

@@ -1,8 +1,5 @@
 """The statements for lists of messages on SQLite."""
 
-import json
-from collections.abc import Sequence
-
 from ....message.mail import MAIL
 from ....store.base.rows import MessageRow
 from ....store.base.rules import IS_RETRY, TASK_TYPES, union_of_states
@@ -227,16 +224,6 @@ class SQLiteFind(SQLite, common.Find):
         SELECT low FROM bisected WHERE low >= high
     """)
 
-    # Reads the bodies of messages that were found by their ids. A search must not reveal a mail.
-    CONTAINING = Statement(f"""
-        SELECT m.id
-          FROM json_each(%(ids)s) AS listed
-         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
-         WHERE m.content_type IS NOT '{MAIL}' AND instr(m.body, %(bytes)s)
-            OR instr(m.errors, %(escaped)s)
-            OR instr(m.dead_letter_description, %(text)s)
-    """)
-
     # A sent mail has no line feed.
     ENVELOPES = Statement(f"""
         SELECT m.id, substr(m.body, 1, coalesce(nullif(instr(m.body, x'0a'), 0), length(m.body)))
@@ -244,16 +231,6 @@ class SQLiteFind(SQLite, common.Find):
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
          WHERE m.content_type = '{MAIL}'
     """)
-
-    def containing(self, ids: Sequence[int], text: str) -> set[int]:
-        rows = self.CONTAINING.all(
-            self.connection,
-            ids=json.dumps(list(ids)),
-            bytes=text.encode(),
-            escaped=json.dumps(text)[1:-1],
-            text=text,
-        )
-        return {id for (id,) in rows}
 
     # Each partial index covers one state, and the ids are sorted. The plus signs keep SQLite from
     # walking the primary key, which would read the rows of other queues.

@@ -1,0 +1,60 @@
+"""Find a text in the steps of runs, and remove the outcomes of deleted children.
+
+A run is deleted with its own steps. A child's outcome is replaced instead, so that the counts stay
+true. But a replay needs it, so an unfinished workflow that has the text in one is itself a match.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from django.db import connections
+from django.db.models import Case, Exists, OuterRef, Q, Value, When
+
+from ..message.typed_json import document_of
+from ..models import Message
+from ..queue.selection.texts import has_text
+from ..queue.support.batches import BATCH as CHUNK
+from ..transactions import write_transaction
+from ..types import State
+from .models import Step
+from .runs import discard_open_children
+from .store import steps_of
+from .store.rows import BATCH, CANCEL, STATE
+from .values import DELETED, UNSTORED_NOTE
+
+
+def containing(text: str) -> Q:
+    """Return the condition for the runs that cannot do without a step that has the text."""
+    steps = Step.objects.filter(run=OuterRef("pk")).exclude(name__in=(BATCH, CANCEL, STATE))
+    is_needed = Q(child=None) | ~_of_completed_run()
+    in_value = has_text("value", text) & ~Q(kind="gather") & is_needed  # a gather has digests
+    return Q(Exists(steps.filter(has_text("name", text) | in_value)))
+
+
+def erase(using: str, text: str) -> None:
+    """Remove the outcomes with this text from all batches and from completed workflows."""
+    rows = Step.objects.using(using).filter(has_text("value", text), child__isnull=False)
+    spare = rows.filter(Q(name=BATCH) | _of_completed_run())
+    _remove_outcomes(using, list(spare.values_list("child", flat=True)))
+
+
+def before_purge(using: str, ids: Sequence[int]) -> None:
+    """Stop the children of discarded runs, and remove children's outcomes from completed runs."""
+    discard_open_children(using, ids)
+    _remove_outcomes(using, steps_of(connections[using]).with_spare_outcomes(ids))
+
+
+def _of_completed_run() -> Q:
+    return Q(Exists(Message.objects.filter(pk=OuterRef("run"), state=State.COMPLETED)))
+
+
+def _remove_outcomes(using: str, ids: Sequence[Any]) -> None:
+    rows = Step.objects.using(using).exclude(state="open")
+    removed = Case(
+        When(state="done", then=Value(json.dumps(document_of(DELETED, [UNSTORED_NOTE])))),
+        default=Value('{"reason": "Deleted"}'),
+    )
+    for start in range(0, len(ids), CHUNK):
+        with write_transaction(using):
+            rows.filter(child__in=ids[start : start + CHUNK]).update(value=removed)

@@ -1,0 +1,177 @@
+"""Search for a text, and erase it from every table."""
+
+import pytest
+from django.core.mail import EmailMessage
+
+from django_mqlite import task
+from django_mqlite.mail import EmailBackend
+from django_mqlite.message.mail import MAIL, MAIL_QUEUE
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.testing import drain
+from django_mqlite.workflows import Call, StepFailed, batch, send, workflow
+from tests.support.erasure import TEXTS, tables_with
+from tests.support.operations import enqueue_and_claim
+
+from . import calls
+
+pytestmark = [pytest.mark.usefixtures("unique_queue"), pytest.mark.sample]
+
+ANN = TEXTS[0]
+
+
+@task
+def look_up(index):
+    return {"address": TEXTS[index]}
+
+
+@task(max_attempts=1)
+def bounce(index):
+    raise ValueError(f"unknown: {TEXTS[index]}")
+
+
+@task(takes_context=True)
+def report(context, index):
+    context.set_progress(1, f"writing to {TEXTS[index]}")
+
+
+@task(takes_context=True)
+def count(context):
+    return [context.batch.succeeded, context.batch.failed]
+
+
+@task(unique="{to}", limit_key="{to}", correlation_id="{to}", debounce=60)
+def remind(to):
+    pass
+
+
+@workflow
+def with_step(flow, index):
+    flow.step("read", lambda: TEXTS[index])
+
+
+@workflow
+def with_child(flow, index, waits):
+    flow.gather("read", [Call(look_up, index)])
+    if waits:
+        flow.wait("go")
+
+
+@workflow
+def waiting(flow):
+    flow.wait("go")
+
+
+def ids(messages):
+    return list(messages.order_by("pk").values_list("message_id", flat=True))
+
+
+@pytest.mark.parametrize("index", range(len(TEXTS)))
+def test_no_table_has_the_text_after_its_matches_are_deleted(index, make_queue, settings):
+    settings.MQLITE = {"MAIL_BACKEND": "django.core.mail.backends.locmem.EmailBackend"}
+    text = TEXTS[index]
+    make_queue("jobs", dedup_window=600)
+    make_queue(MAIL_QUEUE)
+    calls.note.enqueue([{"to": text}])
+    for function in (look_up, bounce, report, with_step):
+        function.enqueue(index)
+    remind.enqueue(text)
+    for option in ("group_id", "correlation_id", "message_id"):
+        calls.bare.using(**{option: f"for {text}"}).enqueue()
+    members = [Call(look_up, index), Call(bounce, index), Call(calls.bare)]
+    kept = [batch(members, then=Call(count)).id, with_child.enqueue(index, False).id]
+    with_child.enqueue(index, True)
+    send(waiting.enqueue().id, "other", text)
+    drain("default")
+    enqueue_and_claim("jobs", 1).reject("Refused", text)
+    enqueue_and_claim("jobs", 2, message_id=text).complete()
+    enqueue_and_claim("jobs", 3).abandon(error=text, delay=60)
+    Message.objects.enqueue_many("jobs", [{"to": text}, "other"])
+    Message.objects.claim_and_delete("jobs", limit=2, attempt_id="first")
+    for option in ("subject", "reply_to", "unique_key"):
+        Message.objects.enqueue("jobs", option, **{option: text})
+    Message.objects.enqueue("jobs", 4, properties={"user": text})
+    to = text if "@" in text else f"{text} <bob@example.com>"
+    EmailBackend().send_messages([EmailMessage("Hello", "Text", "shop@example.com", [to])])
+    assert tables_with(text) >= {"mqlite_dedup", "mqlite_messages", "mqlite_steps"}
+
+    Message.objects.containing(text).delete()
+
+    assert tables_with(text) == set()
+    assert set(kept) <= set(ids(Message.objects.all()))
+    repeated = Message.objects.claim_and_delete("jobs", limit=2, attempt_id="first")
+    assert [message.data for message in repeated] == ["other"]
+
+
+def test_batch_keeps_its_counts_and_its_work_after_an_erasure():
+    later = Call(calls.bare.using(run_after=60))
+    result = batch([Call(look_up, 0), Call(bounce, 0), later], then=Call(count))
+    drain("default")
+
+    assert Message.objects.containing(ANN).delete()[0] == 2
+    Message.objects.run_now(calls.bare.calls.get().pk)
+    drain("default")
+
+    result = count.get_result(result.id)
+    succeeded, failed, other = result.batch.outcomes()
+    assert result.return_value == [2, 1]
+    assert (failed.error, other.value) == ("Deleted", "bare")
+    with pytest.raises(StepFailed, match="Deleted in #"):
+        succeeded.value["address"]
+
+
+def test_ordinary_deletion_removes_outcomes_only_from_completed_runs():
+    completed, unfinished = with_child.enqueue(0, False), with_child.enqueue(1, True)
+    batch([Call(look_up, 2), Call(calls.bare.using(run_after=60))])
+    drain("default")
+
+    look_up.calls.delete()
+
+    assert [tables_with(text) for text in TEXTS] == [set(), {"mqlite_steps"}, {"mqlite_steps"}]
+    assert ids(with_child.calls) == [completed.id, unfinished.id]
+
+
+def test_deleting_some_matches_leaves_the_keys_of_others(make_queue):
+    make_queue("jobs", dedup_window=600)
+    enqueue_and_claim("jobs", 1, message_id=ANN).complete()
+
+    Message.objects.filter(queue="default").containing(ANN).delete()
+    DeadLetter.objects.containing(ANN).delete()
+
+    assert Message.objects.enqueue("jobs", 1, message_id=ANN).duplicate
+
+
+def test_search_ignores_bookkeeping():
+    result = bounce.using(timeout=1799).enqueue(0)
+    unique = calls.bare.using(unique=True, run_after=60).enqueue()
+    report.enqueue(0)
+    drain("default")
+    (error,) = Message.objects.get(message_id=result.id).errors
+    digest = Message.objects.get(message_id=unique.id).unique_key[-20:]
+
+    for text in (
+        str(error["failed_at"]),
+        error["worker"],
+        "failed_at",
+        "1799000",
+        digest,
+        result.id,
+    ):
+        assert ids(Message.objects.containing(text)) == [], text
+    assert ids(Message.objects.containing("ValueError")) == [result.id]
+
+
+def test_odd_texts_and_rows_do_not_fail_the_search():
+    odd = calls.note.enqueue("100%_\0[^]*")
+    Message.objects.enqueue("default", b"\xff\0", properties={"a": "\0 100%"})
+    Message.objects.enqueue("default", b"{damaged", content_type=MAIL)
+
+    for text in ("%_\0", "[^]*"):
+        assert ids(Message.objects.containing(text)) == [odd.id]
+    assert Message.objects.containing("100%").count() == 2
+    assert Message.objects.containing("damaged").count() == 0
+
+
+@pytest.mark.parametrize(("text", "error"), [("", ValueError), (None, TypeError), (42, TypeError)])
+def test_search_needs_a_text(text, error):
+    with pytest.raises(error, match="text must"):
+        Message.objects.containing(text)
