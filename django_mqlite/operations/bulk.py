@@ -22,7 +22,7 @@ from ..queue.support.decorator import operation as as_operation
 from ..store import for_connection
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
-from ..utils.validation import checked_integer
+from ..utils.validation import checked_integer, clamped
 
 DEAD = (State.DEAD_LETTERED,)
 
@@ -138,28 +138,39 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     if messages._fields is not None:
         raise TypeError("Messages cannot be changed after values() or values_list().")
     limit = None if limit is None else checked_integer(limit, "limit")
-    using, matching, discarded = checked_connection(messages.db).alias, _without_ids(messages), []
+    using, matching = checked_connection(messages.db).alias, _without_ids(messages)
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
-    if operation.skips_discarded and limit:
-        discarded = [id for id, *_ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
-        messages = messages.exclude(dead_letter_reason=DISCARDED)
-    states = (*operation.states, *[State.LOCKED] * operation.skips_running)
-    columns = ["dead_letter_reason"] * operation.skips_discarded
-    ids, running = [], []
-    for id, state, *reason in _rows(messages, states, columns, limit):
-        if state not in operation.states:
-            running.append(id)
-        else:
-            (discarded if reason == [DISCARDED] else ids).append(id)
-    done = BulkCount(discarded=discarded, running=running).plus(check(using, operation, ids))
-    if kept := set(done.kept):
-        ids = [id for id in ids if id not in kept]
+    if not operation.fills_limit:
+        ids, skipped = _candidates(messages, operation, limit)
+    if operation.fills_limit or (limit and skipped.kept):
+        ids, skipped = _candidates(messages, operation, limit and clamped(limit + MAX_PASSED))
     ids = ids if operation.fills_limit else ids[:limit]
     if operation.skips_discarded:
         matching = matching.exclude(dead_letter_reason=DISCARDED)
     if operation.newest_first and not limit:
         ids.reverse()
-    return Selection(using, operation, deque(ids), matching, until, limit, done)
+    return Selection(using, operation, deque(ids), matching, until, limit, skipped)
+
+
+def _candidates(
+    messages: QuerySet[Any], operation: Operation, limit: int | None
+) -> tuple[list[int], BulkCount]:
+    """Return the ids to change, and those that are skipped."""
+    ids, running, discarded = [], [], []
+    if operation.skips_discarded and limit:  # they must not use the limit up
+        discarded = [id for id, _ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
+        messages = messages.exclude(dead_letter_reason=DISCARDED)
+    states = (*operation.states, *[State.LOCKED] * operation.skips_running)
+    columns = ["dead_letter_reason"] * operation.skips_discarded
+    for id, state, *reason in _rows(messages, states, columns, limit):
+        if state not in operation.states:
+            running.append(id)
+        else:
+            (discarded if reason == [DISCARDED] else ids).append(id)
+    skipped = BulkCount(discarded=discarded, running=running)
+    skipped = skipped.plus(check(messages.db, operation, ids))
+    kept = set(skipped.kept)
+    return [id for id in ids if id not in kept], skipped
 
 
 def check(using: str, operation: Operation, ids: Sequence[int]) -> BulkCount:
@@ -182,7 +193,7 @@ def _rows(
     if limit and states[0] in (State.COMPLETED, State.DEAD_LETTERED):
         by_queue = ["queue"] * (states[0] == State.COMPLETED)  # as in its only index
         oldest = rows.filter(state=states[0]).order_by(*by_queue, "finished_at", "pk")
-        return list(oldest[: limit + MAX_PASSED])
+        return list(oldest[:limit])
     if not (messages.query.is_sliced or any(map(_is_by_id, messages.query.where.children))):
         # Each index has only one state.
         first, *others = (rows.filter(state=state).order_by() for state in states)

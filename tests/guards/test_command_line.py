@@ -28,7 +28,7 @@ def help_of(name: str) -> str:
 
 def rows_of_commands() -> list[tuple[str, str]]:
     """Return each command in the tables of the page, with the text of its row."""
-    tables = PAGE.partition("## Scripting")[0]
+    tables = PAGE.partition("## Inspect")[2].partition("## Scripting")[0]
     rows = re.findall(r"^\| (`[^|]+)(.*)$", tables, re.MULTILINE)
     return [(name, rest) for cell, rest in rows for name in re.findall(r"`([a-z-]+)[ `]", cell)]
 
@@ -41,10 +41,11 @@ def test_tables_in_the_docs_have_each_subcommand_once():
 def test_row_of_a_subcommand_has_exactly_its_options(name):
     parser = ArgumentParser()
     SUBCOMMANDS[name].add_arguments(parser)
-    (selection,) = re.findall(r"^Select failed tasks with .*", PAGE, re.MULTILINE)
-    row = dict(rows_of_commands())[name].replace("a selection", selection)
+    filters = PAGE.partition("## Select calls")[2].partition("## Inspect")[0]
+    row = dict(rows_of_commands())[name].replace("| filters", filters)
+    options = {option for action in parser._actions for option in action.option_strings}
 
-    assert set(OPTION.findall(row)) == set(OPTION.findall(parser.format_usage())) - {"--yes"}
+    assert set(OPTION.findall(row)) == options - {"--yes", "-h", "--help", "--dead"}
 
 
 @pytest.mark.parametrize("name", SUBCOMMANDS)

@@ -148,6 +148,7 @@ def unannounced(lines: Iterable[str], text: str) -> list[str]:
     removed = text.split("\n## ")[1].partition("\n### Removed\n")[2].partition("\n### ")[0]
     names = re.findall(r"`([^`]+)`", "".join(re.findall(r"^\|[^|]*", removed, re.MULTILINE)))
     endings = {ending_of(name) for name in names}
+    endings |= {ending.replace("Manager.", "Manager.a") for ending in endings}  # async twins
     return [line for line in lines if ending_of(name_of(line)) not in endings]
 
 

@@ -15,7 +15,7 @@ from django_mqlite.queue.support import batches
 from tests.integration.admin.pages import MAKERS
 from tests.support.operations import claim_ids, dead_letter, enqueue_and_claim, state_of
 
-pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.20"), pytest.mark.usefixtures("queue")]
+pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.5"), pytest.mark.usefixtures("queue")]
 
 WAITING = ("active", "scheduled", "deferred")
 EFFECTS = {
@@ -149,7 +149,7 @@ def test_retry_in_batches_keeps_the_order_of_a_group(clock, monkeypatch):
     assert started == [first.pk] != [second.pk]
 
 
-@pytest.mark.rule("30.21")
+@pytest.mark.rule("30.6")
 def test_usual_cleanup_deletes_only_finished_messages(by_state, clock):
     clock.advance(timedelta(days=2))
     cutoff = timing.moment(timing.now_ms()) - timedelta(days=1)
@@ -160,7 +160,7 @@ def test_usual_cleanup_deletes_only_finished_messages(by_state, clock):
     assert set(Message.objects.values_list("state", flat=True)) == {*WAITING, "locked"}
 
 
-@pytest.mark.rule("30.21")
+@pytest.mark.rule("30.6")
 @pytest.mark.parametrize("is_instance", [False, True])
 def test_delete_starts_no_message_beside_a_running_one(is_instance):
     running = enqueue_and_claim("jobs", group_id="a")

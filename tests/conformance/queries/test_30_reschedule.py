@@ -20,7 +20,7 @@ from tests.support.operations import (
     state_of,
 )
 
-pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.22")]
+pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.7")]
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from tests.support.runs import (
     value_of,
 )
 
-pytestmark = pytest.mark.rule("30.22")
+pytestmark = pytest.mark.rule("30.7")
 
 
 @pytest.fixture(autouse=True)

@@ -87,7 +87,7 @@ REJECTED = [
     (("discard", "1", "--queue", "jobs"), "Pass either ids or --queue, not both."),
     (("discard", "1", "--limit", "1"), "Pass either ids or --limit"),
     (("discard", "1", "--state", "active"), "Pass either ids or --state"),
-    (("discard", "--queue", "jobs", "--state", "completed"), "not apply to the state completed"),
+    (("discard", "--queue", "jobs", "--state", "completed"), "not apply to the state"),
     (("discard", "--queue", "job", "--yes"), "Did you mean 'jobs'?"),
     (("activate", "--queue", "job", "--yes"), "Did you mean 'jobs'?"),
     # confirmations

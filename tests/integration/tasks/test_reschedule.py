@@ -14,7 +14,7 @@ from django_mqlite.testing import drain
 
 from . import calls
 
-pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.22")]
+pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.7")]
 
 
 @pytest.fixture(autouse=True)

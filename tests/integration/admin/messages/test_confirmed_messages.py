@@ -90,7 +90,7 @@ def test_skipped_messages_are_counted_by_reason(operator, queue, one_batch_per_r
     others = [Message.objects.enqueue("jobs", number) for number in range(3)]
     Message.objects.filter(pk=others[0].pk).delete()
     page = text_of(act(operator, MESSAGES, "activate", activated, *waiting, *others))
-    Message.objects.activate_many([activated.pk])
+    Message.objects.activate(activated.pk)
 
     answer(operator, text_of(answer(operator, page, "")), "")
 
