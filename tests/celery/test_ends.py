@@ -96,7 +96,7 @@ def expire_as_dead_letter(message, clock):
 
 
 def empty(message, clock):
-    assert Message.objects.filter(queue=message.queue).delete()[0] == 1
+    assert Message.objects.filter(queue=message.queue).exclude(state="completed").delete()[0] == 1
 
 
 def delete_queue(message, clock):

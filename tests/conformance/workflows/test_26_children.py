@@ -183,7 +183,7 @@ def test_outcomes_outlive_the_children_and_end_with_the_run():
     drain()
 
     assert (value_of(run), Step.objects.filter(name="all").count()) == ([1, "Broken: 2"], 3)
-    Message.objects.filter(pk=run.id).delete()
+    Message.objects.filter(message_id=run.id).delete()
     assert not Step.objects.exists()
 
 
