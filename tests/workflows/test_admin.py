@@ -297,7 +297,7 @@ def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     task, members = message_of(child.enqueue(1)), message_of(batch([Call(child, 1)]))
 
     assert buttons(boss, task) == ["Reschedule…", "Discard…"]
-    assert buttons(boss, members) == ["Cancel run…", "Discard…", "Activate"]
+    assert buttons(boss, members) == ["Cancel run…", "Reschedule…", "Discard…", "Activate"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
 
