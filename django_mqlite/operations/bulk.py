@@ -135,7 +135,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     They are changed in the order of their ids, which is that of a group. A `limit` takes those that
     were the first to finish, or else to be enqueued.
     """
-    if messages._fields is not None:
+    if messages._fields is not None:  # type: ignore[attr-defined]
         raise TypeError("Messages cannot be changed after values() or values_list().")
     limit = None if limit is None else checked_integer(limit, "limit")
     using, matching = checked_connection(messages.db).alias, _without_ids(messages)
@@ -156,7 +156,7 @@ def _candidates(
     messages: QuerySet[Any], operation: Operation, limit: int | None
 ) -> tuple[list[int], BulkCount]:
     """Return the ids to change, and those that are skipped."""
-    ids, running, discarded = [], [], []
+    ids, running, discarded = list[int](), list[int](), list[int]()
     if operation.skips_discarded and limit:  # they must not use the limit up
         discarded = [id for id, _ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
         messages = messages.exclude(dead_letter_reason=DISCARDED)

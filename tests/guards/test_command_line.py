@@ -15,7 +15,7 @@ from tests.support.source import PACKAGE, ROOT
 PAGE = (ROOT / "docs" / "reference/commands.md").read_text(encoding="utf-8")
 MENTIONED = re.compile(r"`manage\.py (runworker|runreaper|mqlite)\b([^`]*)`")
 LISTED = sorted(SUBCOMMANDS.keys() - {"redrive"})  # an alias, which the end of the help names
-OPTION = re.compile(r"--[a-z-]+")
+OPTION = re.compile(r"--[a-z][a-z-]*")
 CODE = re.compile(r'(?:explanation_of\(\s*\w+,\s*|code ?= ?|code, text = )"(\w+)"')
 
 

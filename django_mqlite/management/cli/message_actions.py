@@ -124,9 +124,9 @@ def _change_selected(
     operation: Operation, question: str, done: str, options: Options, output: Output
 ) -> BulkCount:
     """Change only the messages that were confirmed, and report the result."""
-    require_terminal(options)
     options = with_task_path(options)
     messages = selected(options, operation.states)
+    require_terminal(options)
     ids = sequence_numbers(Message.objects.db_manager(messages.db), options["ids"])
     selection = select(
         messages.filter(HasId(ids)) if ids else messages, operation, options["limit"]

@@ -35,7 +35,7 @@ class HasId(Func):
         self.ids = list(ids)
 
     def as_sql(self, compiler: Any, connection: Any, *args: Any, **context: Any) -> Any:
-        lookup = for_connection(connection).lookup
+        lookup: Any = for_connection(connection).lookup
         sql, _ = compiler.compile(self.source_expressions[0])
         return f"{sql} {lookup.WORDS['in_ids'].replace('%(ids)s', '%s')}", [lookup.array(self.ids)]
 
