@@ -100,7 +100,7 @@ def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> B
 def redrive_with(using: str, id: int | str, data: Any) -> "Message | None":
     number = sequence_number(connections[using], id, DEAD)
     settings, letters = get_settings(), get_model("DeadLetter").objects.using(using)
-    kind = letters.filter(pk=number).values_list("content_type", flat=True).first()
+    kind = letters.filter(pk__in=[number]).values_list("content_type", flat=True).first()
     limit = settings.max_celery_bytes if kind == CELERY else settings.max_body_bytes
     body, content_type = encode_again(data, kind, settings.encoder, limit=limit)
     check_body_size(body, limit)
