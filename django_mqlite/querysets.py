@@ -68,7 +68,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
 
     async def aresults(self) -> list[Any]:
         """Return results() as a list, from async code."""
-        return await sync_to_async(list)(self.results())
+        return await sync_to_async(lambda: list(self.results()))()
 
     @operation
     def retry(

@@ -5,6 +5,7 @@ from base64 import b64decode
 from itertools import zip_longest
 from typing import Any
 
+from django.apps import apps
 from django.db.models import Exists, OuterRef, QuerySet
 
 from ..extensions import extensions
@@ -27,14 +28,17 @@ def erase_leftovers(deleted: QuerySet[Any]) -> None:
 
 def _erase_keys(using: str, text: str) -> None:
     """Delete the deduplication keys of messages that are gone."""
-    keys = get_model("Dedup").objects.using(using).filter(key__startswith="id:")
+    keys = (
+        apps.get_model("django_mqlite", "Dedup").objects.using(using).filter(key__startswith="id:")
+    )
     is_stored = Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
     keys.filter(has_text("key", text), ~is_stored).delete()
 
 
 def _erase_attempts(using: str, text: str) -> None:
     """Remove matching messages from the copies with which claim_and_delete() can be repeated."""
-    attempts = get_model("ReceiveAttempt").objects.using(using).filter(deleted__isnull=False)
+    model = apps.get_model("django_mqlite", "ReceiveAttempt")
+    attempts = model.objects.using(using).filter(deleted__isnull=False)
     for attempt in attempts:
         # Up to 0.8.0, the last columns of each row are in `leases`.
         parts = zip_longest(json.loads(attempt.deleted), json.loads(attempt.leases), fillvalue=())

@@ -167,7 +167,7 @@ def _layouts(
     name: str, forms: set[str], tasks: Tasks
 ) -> dict[tuple[str, tuple[Layout, ...]], list[str]]:
     """Return the subjects of the tasks with this parameter, by content type and layouts."""
-    subjects = defaultdict(list)
+    subjects: dict[tuple[str, tuple[Layout, ...]], list[str]] = defaultdict(list)
     for path, content_type in tasks:
         by_names = {tuple(p.name for p in ps): ps for ps in parameters_of(path, content_type, 0)}
         lists = list(by_names.values())

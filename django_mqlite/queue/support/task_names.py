@@ -144,7 +144,7 @@ def _refuse_misspelled_path(connection: BaseDatabaseWrapper, path: str) -> None:
             raise ValueError(f"There is no task {path!r}, and no call of it.{similar}")
 
 
-class OfTask(In):  # type: ignore[type-arg]
+class OfTask(In):
     """The condition that the subject is one of a task's paths.
 
     The index of the subjects has all of the task's results. So this rules it out if the query has
