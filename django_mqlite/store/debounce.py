@@ -77,7 +77,8 @@ class Debounce(Subject, Protocol):
                expires_at = CASE WHEN expires_at = 0 THEN 0
                                  ELSE expires_at - visible_at + %(now)s END
          WHERE id = {LATEST} AND line || '' = %(series)s AND blocked AND state || '' = 'active'
-           AND errors IS NULL AND (expires_at = 0 OR expires_at > %(now)s)
+           AND queue || '' = %(queue)s AND errors IS NULL
+           AND (expires_at = 0 OR expires_at > %(now)s)
         RETURNING $message_columns
     """)
 
@@ -110,7 +111,7 @@ class Debounce(Subject, Protocol):
            AND delivery_count < coalesce(
                    nullif(max_delivery_count, 0),
                    (SELECT max_delivery_count FROM mqlite_queues WHERE name = %(queue)s))
-           AND delivery_count > 0 AND coalesce(turn, 0) >= 0
+           AND delivery_count > 0 AND coalesce(turn, 0) >= 0 AND queue || '' = %(queue)s
     """)
 
     SUPERSEDE: Statement = Statement(f"""

@@ -9,7 +9,7 @@ from hypothesis.stateful import initialize, rule
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.inspection.explain.limit_keys import MAX_NAMED
-from tests.model.dead_letters import DeadLetters
+from tests.model.changes import Changes
 from tests.model.machine import all_options, rate_option
 from tests.model.strategies import (
     any_options,
@@ -17,20 +17,22 @@ from tests.model.strategies import (
     backlogs,
     bursts,
     earlies,
+    filters,
     keyed_news,
     keyed_queues,
     limits,
+    priorities,
     queues,
     requests,
     two_key_options,
 )
-from tests.model.values import New, Options, Rate
+from tests.model.values import Filter, New, Options, Rate
 
 KeyOptions = tuple[int, Rate | None, bool]
 """`max_in_flight_per_key`, `rate_per_key` and `fair`."""
 
 
-class Keys(DeadLetters):
+class Keys(Changes):
     """Send with limit keys and debouncing, change the options, and work off the backlogs."""
 
     @initialize(drawn=all_options, keyed=two_key_options, backlog=backlogs, burst=bursts)
@@ -119,6 +121,31 @@ class Keys(DeadLetters):
                 self.world.settle(message, request)
                 self.enqueue(queue, New(body=b"late", limit_key=message.limit_key))
             self.claim(queue, limit, None, None)
+
+    @rule(backlog=backlogs, filter=filters, priority=priorities, back=st.booleans())
+    def reschedule_a_backlog(
+        self, backlog: Sequence[New], filter: Filter, priority: int, back: bool
+    ) -> None:
+        """Change messages that have turns, and claim: no key may be left without its turn."""
+        source, target = ("news-all", "loose") if back else ("loose", "news-all")
+        self.enqueue_backlog(source, backlog)
+        self.claim(source, 1, None, None)
+        for change in ((None, priority, None), (None, None, target), (1_000, None, None)):
+            self.reschedule(replace(filter, queue=source), *change)
+            self.claim(source, 2, None, None)
+            self.claim(target, 2, None, None)
+
+    @rule(queue=keyed_queues, burst=bursts, into=st.sampled_from(["news-all", "loose", "strict"]))
+    def move_a_series(self, queue: str, burst: Sequence[tuple[New, int]], into: str) -> None:
+        """Move a debounced message with its successor, go on in both queues, and retry them."""
+        for new, _ in burst[:2]:
+            self.enqueue(queue, replace(new, priority=0, limit_key=None))
+            self.reschedule(Filter(queue=queue), 0, None, None)
+        self.reschedule(Filter(queue=queue), None, None, into)
+        for name in (queue, into):
+            self.enqueue(name, burst[2][0])
+        self.discard_selection(Filter(queue=into), "active", None)
+        self.retry(Filter(queue=into), None, None, True, None, False)
 
     @rule(queue=keyed_queues)
     def explain_keys(self, queue: str) -> None:

@@ -5,7 +5,7 @@ lock tokens, the delays of a backoff, and the choices that turns.py judges.
 """
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -117,8 +117,9 @@ class Reference(Turns):
         if new.debounce:
             record.debounced_until = self.now + (new.debounce_max or math.inf)
             if older := self.latest(queue, new):
-                self.supersede(older, due=record.visible_at)
+                self.supersede(older, queue, due=record.visible_at)
             has_group, record.series = self.ordering_group(record), (new.unique, new.group)
+            record.latest_of = (queue, *record.series)
             if not has_group:
                 self.enter(record)
         return record
@@ -126,24 +127,25 @@ class Reference(Turns):
     # Rule 27.12: the series of a debounced key
 
     def latest(self, queue: str, new: New) -> Record | None:
-        series = [m for m in self.of(queue) if new.debounce and m.series == (new.unique, new.group)]
-        return next((m for m in series if not m.is_superseded), None)
+        """Return the last message of the series, even if it has moved to another queue."""
+        series = (queue, new.unique, new.group) if new.debounce else ()
+        return next((m for m in self.messages.values() if m.latest_of == series), None)
 
-    def is_in_group_of_series(self, record: Record) -> bool:
-        return self.ordering_group(record) == (record.queue, str(record.series))
+    def is_in_group_of_series(self, record: Record, queue: str) -> bool:
+        return self.ordering_group(record) == (queue, str(record.series))
 
-    def supersede(self, older: Record, *, due: int) -> None:
-        older.is_superseded = True
+    def supersede(self, older: Record, queue: str, *, due: int) -> None:
+        older.is_superseded, older.latest_of = True, None
         awaits_retry = older.state == "scheduled" and older.deliveries and not older.awaits_token
         bound = older.new.bound or self.queues[older.queue].max_attempts
         may_retry = awaits_retry or (older.state == "locked" and older.deliveries < bound)
-        if may_retry and self.is_in_group_of_series(older):
+        if may_retry and self.is_in_group_of_series(older, queue):
             older.new = replace(older.new, bound=older.deliveries + 1)
             older.visible_at = min(older.visible_at, due)
 
     def replace_blocked(self, queue: str, new: New) -> Record | None:
         record = self.latest(queue, new)
-        if not (record and record.state == "active" and self.is_in_group_of_series(record)):
+        if not (record and record.state == "active" and self.is_in_group_of_series(record, queue)):
             return None
         if (
             self.heads[self.ordering_group(record)] == record.id
@@ -368,17 +370,12 @@ class Reference(Turns):
 
     # Rule 15: discard and activate
 
-    def discard(self, id: int, states: Collection[str] = UNFINISHED) -> bool:
+    def discard(self, id: int) -> bool:
         record = self.messages.get(id)
-        if record is None or record.state not in states:
+        if record is None or record.state not in UNFINISHED:
             return False
         self.bury(record, "Discarded")
         return True
-
-    def discard_queue(self, queue: str, state: str | None) -> int:
-        self.require_queue(queue)
-        states = UNFINISHED if state is None else {state}
-        return sum([self.discard(m.id, states) for m in self.of(queue)])
 
     def activate(self, id: int) -> bool:
         record = self.messages.get(id)
@@ -389,19 +386,10 @@ class Reference(Turns):
         record.ignored_limit = True
         return True
 
-    def activate_queue(self, queue: str) -> int:
-        self.require_queue(queue)
-        return sum([self.activate(m.id) for m in self.of(queue)])
-
     def dead(self, queue: str) -> list[Record]:
         """Return the dead letters of the queue, the oldest first."""
         found = [m for m in self.of(queue) if m.state == "dead_lettered"]
         return sorted(found, key=lambda m: (m.finished_at, m.id))
-
-    def dead_ids(self, queue: str, limit: int | None = None, age: int | None = None) -> list[int]:
-        self.require_queue(queue)
-        dead = self.dead(queue)
-        return [m.id for m in dead if age is None or m.finished_at <= self.now - age][:limit]
 
     def redrive(
         self, ids: Sequence[int], *, into: str | None = None, interval: int = 0, first: int = 0
@@ -442,6 +430,58 @@ class Reference(Turns):
         for record in dead:
             self.delete(record, "purged")
         return len(dead)
+
+    # reschedule(), of messages that wait
+
+    def check_rescheduled(
+        self, records: Sequence[Record], priority: int | None, queue: str | None
+    ) -> None:
+        by_queue: dict[str, list[New]] = {}
+        for record in records if priority is not None or queue else ():
+            new = replace(record.new, priority=record.priority if priority is None else priority)
+            if new.priority and new.group:
+                raise PriorityRefused(record.queue)
+            by_queue.setdefault(queue or record.queue, []).append(new)
+        for name in sorted(by_queue):
+            self.check(name, *by_queue[name])
+
+    def immovable(self, records: Sequence[Record], queue: str) -> dict[str, list[int]]:
+        """Return the messages whose unique key is in use there, and those of incomplete groups."""
+        moving = [m for m in records if m.queue != queue]
+        free = self.with_free_keys(moving, queue)
+        return {
+            "duplicates": [m.id for m in moving if m not in free],
+            "grouped": [
+                m.id
+                for m in free
+                if (group := self.ordering_group(m))
+                and any(other not in free for other in self.unfinished(group))
+            ],
+        }
+
+    def move(self, records: Sequence[Record], queue: str) -> None:
+        for record in records:
+            self.heads.pop(self.ordering_group(record), None)
+            if self.queues[record.queue].ordering_mode == "strict_fifo":
+                record.series = None
+            record.queue = queue
+        for record in records:
+            self.enter(record)
+
+    def reschedule(self, record: Record, at: int | None, priority: int | None) -> None:
+        record.priority = record.priority if priority is None else priority
+        record.awaits_token = False
+        self.last_ready = record.ready_since = self.last_ready + 1
+        if at is None:
+            return
+        at = max(at, self.now)
+        if record.expires_at:
+            record.expires_at += max(0, at - record.visible_at)
+        if record.debounced_until and at == self.now:
+            record.new = replace(record.new, unique=None)
+        record.ignored_limit |= record.state == "deferred"
+        self.wait(record, at - self.now)
+        self.enter(record)
 
     # Rules 7.4, 8 and 10: the reaper
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from hypothesis import strategies as st
 
-from tests.model.values import New, Options
+from tests.model.values import Filter, New, Options
 
 LENGTHS = (1, 1_000, 5_000, 5_000, 30_000, 30_000, 1_800_000, 86_400_000)
 """Milliseconds: a moment, leases, a receipt's life, a day."""
@@ -16,6 +16,12 @@ TOPICS = {
 }
 SUBSCRIPTIONS = [name for subscriptions in TOPICS.values() for name in subscriptions]
 
+STORED_STATES = {
+    **{state: state for state in ("active", "scheduled", "deferred", "completed")},
+    "running": "locked",
+    "failed": "dead_lettered",
+}
+
 queues = st.sampled_from([*MODES, *MODES, *SUBSCRIPTIONS[:2]])
 any_queue = st.sampled_from([*MODES, *SUBSCRIPTIONS[:2]] * 2 + ["nowhere"])
 indexes = st.integers(0, 9)
@@ -24,7 +30,6 @@ lengths = st.sampled_from(LENGTHS)
 limits = st.integers(1, 4)
 locks = st.sampled_from([None, None, 1_000, 60_000])
 few = st.sampled_from([None, 1, 2])
-ages = st.sampled_from([None, None, None, 1_000, 5_000, 60_000, 0])
 
 bodies = st.sampled_from([b"", b"a", b"bb"])
 news = st.builds(
@@ -70,10 +75,15 @@ requests = st.one_of(
 
 attempts = st.sampled_from([None, None, "x", "y"])
 parts = st.sampled_from(["claimed_token", "queue", "pk"])
-selections = st.tuples(
-    few, ages, st.sampled_from([None, None, 2]), st.sampled_from([False, False, False, True])
+filters = st.builds(
+    Filter,
+    queue=st.one_of(any_queue, st.none()),
+    state=st.sampled_from([None] * 8 + [*STORED_STATES]),
+    group=st.sampled_from([None, None, None, "a", "b"]),
+    limit_key=st.sampled_from([None] * 7 + ["k"]),
+    age=st.sampled_from([None] * 8 + [1_000, 60_000]),
+    indexes=st.one_of(st.none(), st.none(), some_indexes),
 )
-"""Limit, age, a rate or whether everything is meant, and whether the clock is set back before."""
 earlies = st.sampled_from([0, 0, 1])
 """Milliseconds before the moment at which something ends."""
 moments = st.sampled_from(["at once", "lease over", "claimed again", "forgotten"])

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 
 from django_mqlite.models import DeadLetter, Queue
-from tests.model.dead_letters import DeadLetters
+from tests.model.changes import Changes
 from tests.model.keys import Keys
 from tests.model.reference import MAX_UNCOUNTED
 from tests.model.sizes import sizes
@@ -33,14 +33,14 @@ SITUATIONS = {
 """Even the simplest example reaches each of these."""
 
 
-class QueueMachine(DeadLetters):
+class QueueMachine(Changes):
     """Every operation, the passing of time, and transactions of the caller."""
 
     @rule(queue=queues)
     def look(self, queue: str) -> None:
         self.both(
             lambda: [m.pk for m in DeadLetter.objects.peek(queue, limit=99)],
-            lambda: self.model.dead_ids(queue),
+            lambda: [m.id for m in self.model.dead(queue)],
         )
         counts = next(stats.counts for stats in Queue.objects.stats() if stats.queue == queue)
         assert Counter(counts) == self.model.counts(queue)

@@ -77,6 +77,20 @@ class New(Terse):
     debounce_max: int | None = None
 
 
+@dataclass(frozen=True, kw_only=True, repr=False)
+class Filter(Terse):
+    """The conditions of a query set; None means not given."""
+
+    queue: str | None = None
+    state: str | None = None
+    group: str | None = None
+    limit_key: str | None = None
+    age: int | None = None
+    """The minimum time since a message has finished."""
+    indexes: list[int] | None = None
+    """The messages that are given by id, as World.ids() takes them."""
+
+
 class Key(NamedTuple):
     """The messages that share turns: those of a limit key, of a group, or with neither."""
 
@@ -111,6 +125,7 @@ class Record:
     predates_turns: bool = False  # stored before the queue's options, and not delivered since
     debounced_until: float = 0
     series: tuple | None = None  # rule 27.12
+    latest_of: tuple | None = None  # the queue of the enqueue, and the series
     is_superseded: bool = False
 
     @property

@@ -99,6 +99,7 @@ class World:
         self.held: list[Message] = []
         self.requests: list[tuple[Message, tuple]] = []
         self.redriven: set[int] = set()
+        self.moved: set[int] = set()
         self.open: list[transaction.Atomic] = []
 
     def both(self, real: Callable[[], Any], expected: Callable[[], Any]) -> Any:
@@ -159,12 +160,12 @@ class World:
         )  # fmt: skip
 
     def check_order(self, record: Record) -> None:
-        """Check that no other message of the group is locked and only redriven ones are earlier."""
+        """Check that no other of the group is locked, and that earlier ones have joined later."""
         ordering_group = self.model.ordering_group(record)
         if ordering_group is not None:
             others = [m for m in self.model.unfinished(ordering_group) if m is not record]
             assert not [m for m in others if m.state == "locked"]
-            assert {m.id for m in others if m.id < record.id} <= self.redriven
+            assert {m.id for m in others if m.id < record.id} <= self.redriven | self.moved
 
     # Settlements
 
@@ -293,8 +294,9 @@ class World:
         }
         assert ordering_groups == set(self.model.heads)
         for ordering_group in ordering_groups:
-            states = [m.state for m in self.model.unfinished(ordering_group)]
-            assert states.count("locked") + states.count("deferred") <= 1
+            behind = [m for m in self.model.unfinished(ordering_group) if not self.model.is_head(m)]
+            assert not [m for m in behind if m.state == "locked"]
+            assert {m.id for m in behind if m.state == "deferred"} <= self.moved
 
 
 class Undo(Exception):

@@ -51,10 +51,6 @@ EACH_STATE = {
     f"INDEX mqlite_messages_{state} (queue=?)"
     for state in ("active", "locked", "scheduled", "deferred", "dead", "completed")
 }
-UNFINISHED = EACH_STATE - {
-    "INDEX mqlite_messages_dead (queue=?)",
-    "INDEX mqlite_messages_completed (queue=?)",
-}
 
 STATS = EACH_STATE | {
     HEADS,
@@ -100,7 +96,6 @@ EXPECTED = {
     "lookup.TOTAL_BYTES": {BY_ID},
     "dead_letters.PEEK_DEAD_LETTERS": {DEAD},
     "discard.CANCEL": {BY_ID},
-    "dead_letters.NEWEST_FINISHED_AT": {DEAD},
     "retention.KEEP_LONGER": {BY_ID},
     "claim.CLAIM": {BY_ID, HEADS},
     "claim.CLAIMABLE": {HEADS},
@@ -213,12 +208,18 @@ EXPECTED = {
     "causes.OF_DEAD_LETTERS": {"INDEX mqlite_messages_died (finished_at>?)"},
     "causes.OF_DEAD_LETTERS_IN_QUEUE": {DEAD},
     "causes.OF_IDS": {BY_ID},
-    "dead_letters.NEXT_BATCH": {DEAD_BETWEEN},
-    "deletion.WAITING_IDS": UNFINISHED - {"INDEX mqlite_messages_locked (queue=?)"} | {DEAD},
-    "deletion.DELETE_WAITING": {BY_ID},
-    "deletion.COMPLETED_BATCH": {
-        "INDEX mqlite_messages_completed (queue=? AND finished_at>? AND finished_at<?)"
+    "changes.ACTIVATE": {BY_ID},
+    "changes.BLOCK_HEAD": {"INDEX mqlite_messages_head (queue=? AND line=?)"},
+    "changes.DELETE": {BY_ID},
+    "changes.LEAVE_KEYS": {BY_ID},
+    "changes.MEMBERS": {
+        "INDEX mqlite_messages_head (queue=? AND line=?)",
+        "INDEX mqlite_messages_waiting (queue=? AND line=?)",
     },
+    "changes.MOVE": {BY_ID},
+    "changes.MOVE_MARKS": {BY_ID},
+    "changes.RESCHEDULE": {BY_ID},
+    "changes.SET_PROPERTIES": {BY_ID},
     "dead_letters.IMPORT": set(),
     "retention.PURGE": {BY_ID},
     "dead_letters.DUPLICATES_IN_QUEUE": {BY_ID, UNIQUE_KEY},
@@ -229,11 +230,8 @@ EXPECTED = {
     "leases.INTERRUPT": {BY_ID},
     "leases.RELEASE_LEASE": {BY_ID},
     "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix
-    "activate.ACTIVATE": {BY_ID},
     "discard.DISCARD": {BY_ID},
     "sweeps.RUN_NOW": {BY_ID},
-    "discard.UNFINISHED_IDS": UNFINISHED,
-    "discard.UNFINISHED_IDS_OF_CLASS": UNFINISHED,
     "cancellations.OF_LEASES": {BY_ID},
     "cancellations.RECALL": {BY_ID},
     "cancellations.UNBLOCK": {BY_ID},
@@ -387,8 +385,6 @@ def test_every_statement_on_messages_has_an_expected_plan():
             and name not in ("find.NEARBY_SIZES", "find.SUBJECT_IDS_AMONG")  # a bounded list
         ),
         "queue_counts.QUEUE_STATS",
-        "dead_letters.NEXT_BATCH",
-        "deletion.COMPLETED_BATCH",
     ],
 )
 def test_statement_reads_rows_in_index_order_without_sorting(databases, name):

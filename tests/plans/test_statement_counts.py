@@ -182,16 +182,27 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
     assert (held, len(messages)) == ([True] * limit, limit)
 
 
-def test_discards_and_activations_read_sizes_and_write_once():
-    claimed = Message.objects.claim("jobs", limit=64)
-    for message in claimed:
-        message.defer()
-    ids = [message.pk for message in claimed]
+@pytest.mark.parametrize("count", [2, 64])
+@pytest.mark.parametrize(
+    ("state", "change", "expected"),
+    [
+        ("deferred", lambda messages: messages.activate(), 6),
+        ("deferred", lambda messages: messages.discard(), 6),
+        ("deferred", lambda messages: messages.delete()[0], 9),
+        ("deferred", lambda messages: messages.reschedule(run_after=60), 8),
+        ("deferred", lambda messages: messages.reschedule(priority=5), 10),
+        ("deferred", lambda messages: messages.reschedule(queue="other"), 25),
+        ("failed", lambda messages: messages.retry(), 8),
+    ],
+    ids=["activate", "discard", "delete", "postpone", "priority", "move", "retry"],
+)
+def test_statements_of_a_change_do_not_depend_on_its_size(state, change, expected, count):
+    Queue.objects.create_queue("other")
+    for message in Message.objects.claim("jobs", limit=count):
+        message.defer() if state == "deferred" else message.reject("Broken")
 
-    with counted(4):
-        assert Message.objects.activate_many(ids) == 64
-    with counted(4):
-        assert Message.objects.discard_many(ids) == 64
+    with counted(expected):
+        assert change(Message.objects.filter(queue="jobs", state=state)) == count
 
 
 @pytest.mark.rule("15.3")

@@ -93,6 +93,13 @@ class Changes(Subject, Protocol):
         f"UPDATE mqlite_messages SET state = state WHERE {IS_WAITING} AND turn IS NOT NULL"
     )
 
+    # Without its mark, a debounced message could be retried after the one that has followed it.
+    MOVE_MARKS: Statement = Template("""
+        UPDATE mqlite_dedup SET queue = %(queue)s
+         WHERE (queue, key) IN (SELECT queue, 'superseded:' || id FROM mqlite_messages
+                                 WHERE id $in_ids AND debounce_until > 0)
+    """)
+
     MOVE: Statement = Template(f"""
         UPDATE mqlite_messages
            SET queue = %(queue)s, line = CAST(%(line)s AS text), turn = NULL,
@@ -114,6 +121,7 @@ class Changes(Subject, Protocol):
         """
         values = {"ids": self.array(ids), "queue": queue, "line": line, "first": min(ids)}
         self.LEAVE_KEYS.run(self.connection, **values)  # marks their keys dirty in the old queue
+        self.MOVE_MARKS.run(self.connection, **values)
         self.MOVE.run(self.connection, **values)
         if line is not None:
             self.BLOCK_HEAD.run(self.connection, **values)
