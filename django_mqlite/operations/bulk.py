@@ -12,6 +12,7 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Max, QuerySet
+from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In
 
 from .. import timing
@@ -194,18 +195,33 @@ def _rows(
         by_queue = ["queue"] * (states[0] == State.COMPLETED)  # as in its only index
         oldest = rows.filter(state=states[0]).order_by(*by_queue, "finished_at", "pk")
         return list(oldest[:limit])
-    if not (messages.query.is_sliced or any(map(_is_by_id, messages.query.where.children))):
-        # Each index has only one state.
-        first, *others = (rows.filter(state=state).order_by() for state in states)
+    conditions = where.children if (where := messages.query.where).connector == "AND" else []
+    if not (messages.query.is_sliced or any(map(_is_by_id, conditions))):
+        # Each index has only one state. PostgreSQL would read that of the results in vain.
+        unread = [State.COMPLETED] * any(map(_rules_out_results, conditions))
+        read = [state for state in states if state not in unread] or states
+        first, *others = (rows.filter(state=state).order_by() for state in read)
         rows = first.union(*others, all=True) if others else first
     return sorted({row for row in rows if row[1] in states})
 
 
-def _is_by_id(condition: Any) -> bool:
+def _compares(condition: Any, column: str) -> bool:
+    """Return True if the condition compares this column of the messages themselves with values."""
     if not (isinstance(condition, Exact | In) and condition.rhs_is_direct_value()):
         return False
-    column = getattr(condition.lhs, "target", None)
-    return isinstance(condition.lhs, HasId) or column is get_model("Message")._meta.pk
+    meta, left = get_model("Message")._meta, condition.lhs
+    return isinstance(left, Col) and (left.alias, left.target.name) == (meta.db_table, column)
+
+
+def _is_by_id(condition: Any) -> bool:
+    return _compares(condition, "id") or isinstance(getattr(condition, "lhs", None), HasId)
+
+
+def _rules_out_results(condition: Any) -> bool:
+    """Return True for `exclude(state="completed")`, and for a filter by other states."""
+    is_excluded = getattr(condition, "negated", False) and len(condition.children) == 1
+    lookup = condition.children[0] if is_excluded else condition
+    return _compares(lookup, "state") and (State.COMPLETED in lookup.rhs) == is_excluded
 
 
 def _without_ids(messages: QuerySet[Any]) -> QuerySet[Any]:

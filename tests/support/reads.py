@@ -72,3 +72,16 @@ def cost_of(function):
     with reads() as statements:
         function()
     return sum(statement.rows for statement in statements)
+
+
+FORGET_STATISTICS = {
+    "sqlite": [f"DROP TABLE IF EXISTS sqlite_stat{number}" for number in (1, 4)],
+    "postgresql": ["DELETE FROM pg_statistic WHERE starelid::regclass::text ~ '^mqlite_'"],
+}
+
+
+def forget_statistics():
+    """Undo ANALYZE, so that it does not affect later tests."""
+    for sql in FORGET_STATISTICS[connection.vendor]:
+        execute(connection, sql)
+    connection.close()  # SQLite keeps the statistics that it has loaded

@@ -9,7 +9,7 @@ from django_mqlite.models import Message, Queue
 from tests.settings import ENGINE, OWN_ENGINE
 from tests.support.engines import execute
 from tests.support.old_site import OldSite
-from tests.support.reads import cost_of
+from tests.support.reads import cost_of, forget_statistics
 
 pytestmark = pytest.mark.not_on_libsql("counts SQLite's steps")
 
@@ -32,20 +32,13 @@ EXCEPTIONS = {OWN_ENGINE: set(), "postgresql": {"delete an empty queue", "unsubs
     ENGINE, {"migration of the project", "delete an empty queue", "unsubscribe"}
 )
 
-FORGET_STATISTICS = {
-    "sqlite": [f"DROP TABLE IF EXISTS sqlite_stat{number}" for number in (1, 4)],
-    "postgresql": ["DELETE FROM pg_statistic WHERE starelid::regclass::text ~ '^mqlite_'"],
-}
-
 
 @pytest.fixture
 def site(transactional_db, new_tables, clock, monkeypatch):
     for name in LIMITS:
         monkeypatch.setattr(f"django_mqlite.{name}", 200)
     yield OldSite()
-    for sql in FORGET_STATISTICS[connection.vendor]:
-        execute(connection, sql)
-    connection.close()  # SQLite keeps the statistics that it has loaded
+    forget_statistics()
 
 
 def costs_with(site, results, *, is_analyzed):
