@@ -50,6 +50,8 @@ MAX_SEARCHED_BYTES = 32 * 1024 * 1024
 """The bytes of bodies after which the search for one page stops."""
 MIN_SEARCH_BATCH = 100
 """Messages that are searched before their bytes are counted."""
+MAX_COMPARED = 500
+"""Messages that one query searches. For more, PostgreSQL's JIT would take seconds to compile it."""
 
 BY_FILTERS = "f"
 """The prefix of a position in the list of a search's filters."""
@@ -271,6 +273,9 @@ def _matching(
     among: models.QuerySet[Any] | None,
     address: str | None,
 ) -> set[int]:
+    if text and len(ids) > MAX_COMPARED:
+        parts = (ids[start : start + MAX_COMPARED] for start in range(0, len(ids), MAX_COMPARED))
+        return {id for part in parts for id in _matching(connection, part, text, among, address)}
     store, kept = find_store(connection), set(ids)
     if text:
         messages = get_model("Message").objects.using(connection.alias) if among is None else among
