@@ -53,8 +53,8 @@ class Operation:
     batch: int = BATCH
     check: Callable[[str, Sequence[int]], BulkCount] | None = None
     """Raises before anything is changed, or returns the messages to skip."""
-    prepare: Callable[[str, Sequence[int]], Iterable[int] | None] | None = None
-    """Runs before the transaction; may return other ids that must be in the same batch."""
+    prepare: Callable[[str, Sequence[int]], set[int] | None] | None = None
+    """Runs before the transaction; may return the ids that form the batch instead."""
     lock: Callable[[BaseDatabaseWrapper, Sequence[int]], object] | None = lock_messages
     """Keeps workers from changing the messages between the test of the selection and `change`."""
     change: Callable[[BaseDatabaseWrapper, Sequence[int], int], int]
@@ -92,16 +92,14 @@ class Selection:
         sizes = batch_sizes(self.using)
         while self.ids and (room := self.limit - self.done if self.limit else BATCH):
             size = min(next(sizes), self.operation.batch, room)
-            batch = first = within_bytes(self.using, list(islice(self.ids, size)))
-            prepare = self.operation.prepare
-            if others := {*((prepare and prepare(self.using, first)) or ())}.difference(first):
-                batch = [*first, *(id for id in self.ids if id in others)]
+            batch = within_bytes(self.using, list(islice(self.ids, size)))
+            if chosen := self.operation.prepare and self.operation.prepare(self.using, batch):
+                batch = [id for id in self.ids if id in chosen]
+                self.ids = deque([*batch, *(id for id in self.ids if id not in chosen)])
             with yield_to_other_writers(self.using):
                 self.done = self.done.plus(_change_batch(self.using, self, batch))
-            for _ in first:
+            for _ in batch:
                 self.ids.popleft()
-            if others:
-                self.ids = deque(id for id in self.ids if id not in others)
             yield self.done
 
     def still_matching(self, ids: Sequence[int]) -> set[int]:

@@ -69,7 +69,7 @@ def rescheduling(
         states=WAITING,
         skips_running=True,
         check=target.check,
-        prepare=target.rest_of_groups,
+        prepare=target.whole_groups,
         lock=target.lock,
         change=target.change,
     )
@@ -105,10 +105,16 @@ class Target:
             extension.check_rescheduled(using, messages)
         return BulkCount()
 
-    def rest_of_groups(self, using: str, ids: Sequence[int]) -> list[int]:
-        """Return the other messages of the groups that would move."""
-        store = changes_store(connections[using])
-        return [id for group in _groups(self._moving(using, ids)) for id in store.members(group)]
+    def whole_groups(self, using: str, ids: Sequence[int]) -> set[int] | None:
+        """Return a batch of about this size that has all messages of the groups that move."""
+        if not (groups := _groups(self._moving(using, ids))):
+            return None
+        batch = set(ids).difference(*groups.values())
+        for group, selected in groups.items():
+            batch |= selected | changes_store(connections[using]).members(group)
+            if len(batch) >= len(ids):
+                break
+        return batch
 
     def lock(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
         """Take the locks of an enqueue into the new queue, and then those of the messages."""

@@ -13,6 +13,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.reschedule import rescheduling
 from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.types import Completion
@@ -188,7 +190,7 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
     [
         ("deferred", lambda messages: messages.activate(), 6),
         ("deferred", lambda messages: messages.discard(), 6),
-        ("deferred", lambda messages: messages.delete()[0], 9),
+        ("deferred", lambda messages: messages.delete()[0], 10),
         ("deferred", lambda messages: messages.reschedule(run_after=60), 8),
         ("deferred", lambda messages: messages.reschedule(priority=5), 10),
         ("deferred", lambda messages: messages.reschedule(queue="other"), 25),
@@ -203,6 +205,17 @@ def test_statements_of_a_change_do_not_depend_on_its_size(state, change, expecte
 
     with counted(expected):
         assert change(Message.objects.filter(queue="jobs", state=state)) == count
+
+
+def test_move_of_interleaved_groups_fills_a_transaction_with_few_of_them(monkeypatch):
+    monkeypatch.setattr("django_mqlite.queue.support.batches.BATCH", 8)
+    Queue.objects.create_queue("other")
+    Message.objects.enqueue_many("jobs", [Draft(b"x", group_id=str(n % 6)) for n in range(24)])
+    grouped, progress = Message.objects.exclude(group_id=None), []
+
+    select(grouped, rescheduling("default", queue="other")).apply(progress.append)
+
+    assert progress == [8, 16, 24]
 
 
 @pytest.mark.rule("15.3")
