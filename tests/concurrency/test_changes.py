@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 import pytest
 from django.db.models import Q
 
+from django_mqlite.extensions import extensions
 from django_mqlite.models import Message
 from tests.concurrency.changed_calls import DIRECTORY, step
 from tests.concurrency.test_deadlocks import DEADLOCKS, OTHER_CONNECTIONS
@@ -17,7 +18,8 @@ from tests.support.workers import ALIAS, IS_POSTGRESQL, WorkerRouter
 
 pytestmark = [
     pytest.mark.skipif(os.name != "posix", reason="NOT TESTED: flock() is POSIX"),
-    pytest.mark.rule("6.4"),
+    pytest.mark.rule("30.5"),
+    pytest.mark.rule("30.6"),
 ]
 
 PLAIN = {"lock_duration": HOUR, "max_attempts": 1_000}
@@ -155,6 +157,7 @@ def test_changes_lose_repeat_and_reorder_no_call(database, settings, monkeypatch
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every dead letter is logged
     settings.DATABASE_ROUTERS = [f"{WorkerRouter.__module__}.{WorkerRouter.__name__}"]
     settings.TASKS = {"default": {**settings.TASKS["default"], "QUEUES": []}}
+    monkeypatch.delitem(extensions, "mqlite_workflows")  # the workers' database lacks its table
     monkeypatch.setenv(DIRECTORY, str(database.beside))
     project = {"QUEUES": QUEUES, "TASK_MODULES": [step.func.__module__]}
     monkeypatch.setenv("MQLITE_TEST_OPTIONS", json.dumps(project))
