@@ -49,6 +49,7 @@ ARGUMENTS = {
     "discard": ("--queue celery --yes",),
     "release": ("{locked} --yes",),
     "activate": ("{deferred}",),
+    "reschedule": ("{active} --priority 5 --yes", "{active} --into audit --yes"),
     "enqueue": ("celery 1",),
     "publish": ("events 1",),
     "subscribe": ("events more",),
@@ -138,6 +139,7 @@ def run_actions(client, ids):
     for name, action in ACTIONS.items():
         id = ids[action.states[0]]
         form = {"action": name, "_selected_action": id, "confirmed": "yes", "lease": lease}
+        form |= {"priority": 5} if name == "reschedule" else {}
         for path in ["?queue=celery"] if action.on_queue else ["", f"{id}/{name}/"]:
             with undone():
                 url = f"/admin/django_mqlite/message/{path}"
