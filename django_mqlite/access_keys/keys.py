@@ -89,7 +89,8 @@ def find_key(keys: DatabaseManager[KeyT], secret: str) -> KeyT | None:
     if not SECRET.fullmatch(secret):
         return None
     digest = digest_of(secret)
-    key = cached_key(keys.database, digest) or _read(keys.using(keys.database), digest)
+    using = keys.database
+    key: KeyT | None = cached_key(using, digest) or _read(keys.using(using), digest)
     if key is None or not hmac.compare_digest(key.digest, digest) or key.status != "valid":
         return None
     return key
