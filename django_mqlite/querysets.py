@@ -148,11 +148,10 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     def delete(self) -> "tuple[BulkCount, dict[str, int]]":
         """Delete the messages that are not running; return their number, as Django's delete() does.
 
-        Messages that a foreign key refers to are skipped, whatever its `on_delete` says. If
-        containing() is the only filter, its text is also removed from batches and stored keys.
+        Messages that a foreign key refers to are skipped, whatever its `on_delete` says. After
+        containing(), its text is also removed from batches and stored keys.
         """
-        count = self._apply(changes.DELETE)
-        erasure.erase_leftovers(self)
+        self._result_cache, count = None, erasure.delete(self)
         return count, {self.model._meta.label: int(count)} if count else {}
 
     def _apply(self, change: "bulk.Operation") -> "BulkCount":

@@ -89,8 +89,10 @@ class CeleryExtension(Extension):
         messages = Message.objects.using(using)
         messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
 
-    def erase(self, using: str, text: str) -> None:
+    def erase(self, using: str, text: str, ids: Collection[int] | None) -> None:
         """Delete results. The sweep still needs an end record, and a chord needs its parts."""
+        if ids is not None:  # a record does not name its message
+            return
         records = Record.objects.using(using)
         records.filter(has_text("value", text), kind__in=("result", "group", "value")).delete()
         has_it = has_text("value", text) | has_text("body", text, BodyContains)

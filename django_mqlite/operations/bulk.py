@@ -11,9 +11,11 @@ from itertools import islice
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Max, QuerySet
+from django.db.models import Max, QuerySet, Window
 from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In
+from django.db.models.sql import Query
+from django.db.models.sql.where import WhereNode
 
 from .. import timing
 from ..queue.support.base import checked_connection, get_model
@@ -31,7 +33,7 @@ DISCARDED = "Discarded"
 """The reason of a dead letter that someone has stopped on purpose."""
 
 MAX_PASSED = 10_000
-"""Maximum messages that a selection with a limit skips to reach that limit."""
+"""Maximum referenced messages that a deletion with a limit skips to reach that limit."""
 
 
 def lock_messages(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
@@ -131,23 +133,21 @@ def apply_to_ids(using: str, operation: Operation, ids: Iterable[int]) -> BulkCo
 def select(messages: QuerySet[Any], operation: Operation, limit: int | None = None) -> Selection:
     """Fix the messages to which the operation applies now.
 
-    They are changed in the order of their ids, which is that of a group. A `limit` takes those that
-    were the first to finish, or else to be enqueued.
+    They are changed in the order of their ids, which is that of a group. `limit` takes the oldest.
     """
-    if messages._fields is not None:  # type: ignore[attr-defined]
-        raise TypeError("Messages cannot be changed after values() or values_list().")
+    if messages._fields is not None or messages.query.distinct_fields:  # type: ignore[attr-defined]
+        raise TypeError("Messages cannot be changed after values() or distinct(*fields).")
     limit = None if limit is None else checked_integer(limit, "limit")
-    using, matching = checked_connection(messages.db).alias, _without_ids(messages)
+    using, messages = checked_connection(messages.db).alias, messages.all()
+    messages.query.select_for_update = False  # each batch takes its own locks
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
-    if not operation.fills_limit:
-        ids, skipped = _candidates(messages, operation, limit)
-    if operation.fills_limit or (limit and skipped.kept):
-        ids, skipped = _candidates(messages, operation, limit and clamped(limit + MAX_PASSED))
-    ids = ids if operation.fills_limit else ids[:limit]
+    ids, skipped = _candidates(messages, operation, None if operation.fills_limit else limit)
+    if limit and skipped.kept:
+        ids, skipped = _candidates(messages, operation, clamped(limit + MAX_PASSED))
+    ids = sorted(ids if operation.fills_limit else ids[:limit], reverse=operation.newest_first)
+    matching = _for_batches(messages)
     if operation.skips_discarded:
         matching = matching.exclude(dead_letter_reason=DISCARDED)
-    if operation.newest_first and not limit:
-        ids.reverse()
     return Selection(using, operation, deque(ids), matching, until, limit, skipped)
 
 
@@ -156,9 +156,6 @@ def _candidates(
 ) -> tuple[list[int], BulkCount]:
     """Return the ids to change, and those that are skipped."""
     ids, running, discarded = list[int](), list[int](), list[int]()
-    if operation.skips_discarded and limit:  # they must not use the limit up
-        discarded = [id for id, _ in _rows(messages.filter(dead_letter_reason=DISCARDED), DEAD)]
-        messages = messages.exclude(dead_letter_reason=DISCARDED)
     states = (*operation.states, *[State.LOCKED] * operation.skips_running)
     columns = ["dead_letter_reason"] * operation.skips_discarded
     for id, state, *reason in _rows(messages, states, columns, limit):
@@ -182,10 +179,7 @@ def check(using: str, operation: Operation, ids: Sequence[int]) -> BulkCount:
 
 
 def _rows(
-    messages: QuerySet[Any],
-    states: Sequence[State],
-    columns: Sequence[str] = (),
-    limit: int | None = None,
+    messages: QuerySet[Any], states: Sequence[State], columns: Sequence[str], limit: int | None
 ) -> list[tuple[Any, ...]]:
     """Return the id, the state and the columns of the messages in these states, in one snapshot."""
     rows = messages.values_list("pk", "state", *columns)
@@ -194,7 +188,8 @@ def _rows(
         oldest = rows.filter(state=states[0]).order_by(*by_queue, "finished_at", "pk")
         return list(oldest[:limit])
     conditions = where.children if (where := messages.query.where).connector == "AND" else []
-    if not (messages.query.is_sliced or any(map(_is_by_id, conditions))):
+    depends_on_all_rows = messages.query.is_sliced or where.contains_over_clause
+    if not (depends_on_all_rows or any(map(_is_by_id, conditions))):
         # Each index has only one state. PostgreSQL would read that of the results in vain.
         unread = [State.COMPLETED] * any(map(_rules_out_results, conditions))
         read = [state for state in states if state not in unread] or states
@@ -222,13 +217,23 @@ def _rules_out_results(condition: Any) -> bool:
     return _compares(lookup, "state") and (State.COMPLETED in lookup.rhs) == is_excluded
 
 
-def _without_ids(messages: QuerySet[Any]) -> QuerySet[Any]:
-    """Remove a slice and a list of ids: the selection has applied them, and the list is slow."""
+def _for_batches(messages: QuerySet[Any]) -> QuerySet[Any]:
+    """Keep the conditions that each batch tests again: those on the message itself.
+
+    An earlier batch can change what a slice, a window or a subquery selects. A list of ids is slow.
+    """
     matching = messages.all()
     matching.query.clear_limits()
-    if (where := matching.query.where).connector == "AND":
-        where.children = [condition for condition in where.children if not _is_by_id(condition)]
+    where = matching.query.where
+    conditions = where.children if where.connector == "AND" else [where]
+    own = [c for c in conditions if not (_is_by_id(c) or _reads_other_rows(c))]
+    matching.query.where = WhereNode(own)
     return matching
+
+
+def _reads_other_rows(expression: Any) -> bool:
+    sources = getattr(expression, "get_source_expressions", list)()
+    return isinstance(expression, Query | Window) or any(map(_reads_other_rows, sources))
 
 
 def time_of_selection(using: str) -> int:

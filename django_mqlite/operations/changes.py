@@ -56,8 +56,9 @@ def _activate(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> 
 
 
 def _run_now(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:
-    notify_after_commit(connection)
-    return sum(for_connection(connection).sweeps.run_now(id, now=now) for id in ids)
+    if count := sum(for_connection(connection).sweeps.run_now(id, now=now) for id in ids):
+        notify_after_commit(connection)
+    return count
 
 
 def _cancel(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
@@ -81,8 +82,10 @@ def _lock_to_delete(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None
 
 def _delete(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
     kept = _referenced(connection.alias, ids)
-    deletable = set(ids).difference(kept.referenced)
-    return kept.plus(changes_store(connection).delete(sorted(deletable)))
+    deletable = sorted(set(ids).difference(kept.referenced))
+    for extension in extensions.values():
+        extension.on_purge(connection.alias, deletable)
+    return kept.plus(changes_store(connection).delete(deletable))
 
 
 def _purge(

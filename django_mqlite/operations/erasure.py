@@ -1,38 +1,67 @@
-"""Remove a text from the tables that outlive messages, after its matches were deleted."""
+"""Delete messages, and remove the text that has selected them from the tables that outlive them."""
 
 import json
 from base64 import b64decode
+from collections.abc import Collection, Iterator
 from itertools import zip_longest
 from typing import Any
 
 from django.apps import apps
 from django.db.models import Exists, OuterRef, QuerySet
+from django.db.models.sql.where import WhereNode
 
 from ..extensions import extensions
 from ..queue.selection.texts import Containing, has_text, spellings
 from ..queue.support.base import get_model
 from ..store.base.rows import MessageRow
 from ..transactions import write_transaction
+from ..types import BulkCount
+from .bulk import select
+from .changes import DELETE, PURGE
 
 
-def erase_leftovers(deleted: QuerySet[Any]) -> None:
-    """Erase the text of containing(), unless the query set has only some of its matches."""
-    where = deleted.query.where
-    match [getattr(condition, "lhs", None) for condition in where.children]:
-        case [Containing(text=text)] if not (where.negated or deleted.query.is_sliced):
-            _erase_keys(deleted.db, text)
-            _erase_attempts(deleted.db, text)
-            for extension in extensions.values():
-                extension.erase(deleted.db, text)
+def delete(messages: QuerySet[Any]) -> BulkCount:
+    """Delete the messages, and erase the texts of containing() from what outlives them.
+
+    Without another filter, that includes what is left of messages that were deleted earlier.
+    """
+    operation = PURGE if messages.model is get_model("DeadLetter") else DELETE
+    selection, using = select(messages, operation), messages.db
+    texts = list(_searched_texts(messages.query.where))
+    ids = set(selection.ids) if None in texts or messages.query.is_sliced else None
+    count = selection.apply()
+    if ids is not None:
+        ids -= {*count.kept, *count.changed}
+    for text in filter(None, texts):
+        _erase_keys(using, text, ids)
+        for extension in extensions.values():
+            extension.erase(using, text, ids)
+        if ids is None:
+            _erase_attempts(using, text)
+    return count
 
 
-def _erase_keys(using: str, text: str) -> None:
+def _searched_texts(condition: Any) -> Iterator[str | None]:
+    """Yield the text of each containing(), and None for anything that narrows its matches."""
+    if isinstance(condition, WhereNode) and not condition.negated:
+        if condition.connector != "OR" and len(condition.children) > 1:
+            yield None
+        for child in condition.children:
+            yield from _searched_texts(child)
+    else:
+        search = getattr(condition, "lhs", None)
+        yield search.text if isinstance(search, Containing) else None
+
+
+def _erase_keys(using: str, text: str, ids: Collection[int] | None) -> None:
     """Delete the deduplication keys of messages that are gone."""
     keys = (
         apps.get_model("django_mqlite", "Dedup").objects.using(using).filter(key__startswith="id:")
     )
     is_stored = Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
-    keys.filter(has_text("key", text), ~is_stored).delete()
+    for key in keys.filter(has_text("key", text), ~is_stored):
+        if ids is None or key.message in ids:
+            keys.filter(pk=key.pk, message=key.message).delete()
 
 
 def _erase_attempts(using: str, text: str) -> None:

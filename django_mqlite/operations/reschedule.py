@@ -128,7 +128,6 @@ class Target:
         lock_messages(connection, ids)
 
     def change(self, connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
-        self.check(connection.alias, ids)  # the queues may have changed since the selection
         skipped = BulkCount() if self.queue is None else self._move(connection, ids, self.queue)
         ids = sorted(set(ids).difference(skipped.kept))
         visible_at = None
@@ -156,6 +155,7 @@ class Target:
 
     def _move(self, connection: BaseDatabaseWrapper, ids: Sequence[int], queue: str) -> BulkCount:
         """Move the messages that can move; return the others."""
+        self.check(connection.alias, ids)  # the queue may have changed since the selection
         moving, by_line = self._moving(connection.alias, ids), defaultdict(list)
         skipped = _immovable(connection, moving, queue)
         kept = set(skipped.kept)

@@ -5,7 +5,7 @@ true. But a replay needs it, so an unfinished workflow that has the text in one 
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from django.db import connections
@@ -18,7 +18,6 @@ from ..queue.support.batches import BATCH as CHUNK
 from ..transactions import write_transaction
 from ..types import State
 from .models import Step
-from .runs import discard_open_children
 from .store import steps_of
 from .store.rows import BATCH, CANCEL, STATE
 from .values import DELETED, UNSTORED_NOTE
@@ -32,16 +31,16 @@ def containing(text: str) -> Q:
     return Q(Exists(steps.filter(has_text("name", text) | in_value)))
 
 
-def erase(using: str, text: str) -> None:
+def erase(using: str, text: str, ids: Collection[int] | None) -> None:
     """Remove the outcomes with this text from all batches and from completed workflows."""
     rows = Step.objects.using(using).filter(has_text("value", text), child__isnull=False)
     spare = rows.filter(Q(name=BATCH) | _of_completed_run())
-    _remove_outcomes(using, list(spare.values_list("child", flat=True)))
+    children = spare.values_list("child", flat=True)
+    _remove_outcomes(using, [child for child in children if ids is None or child in ids])
 
 
-def before_purge(using: str, ids: Sequence[int]) -> None:
-    """Stop the children of discarded runs, and remove children's outcomes from completed runs."""
-    discard_open_children(using, ids)
+def on_purge(using: str, ids: Sequence[int]) -> None:
+    """Remove the outcomes of these children from completed runs."""
     _remove_outcomes(using, steps_of(connections[using]).with_spare_outcomes(ids))
 
 

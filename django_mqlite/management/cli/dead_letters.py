@@ -1,7 +1,6 @@
 """Commands for dead letters: retry, which is also named redrive, and purge."""
 
 from argparse import ArgumentParser
-from collections.abc import Iterator, Sequence
 
 from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -14,8 +13,7 @@ from django_mqlite.monitoring.inspection.unserved import unserved_warnings
 from django_mqlite.operations.bulk import DEAD, DISCARDED, Selection, select
 from django_mqlite.operations.changes import PURGE
 from django_mqlite.operations.dead_letters import retrying
-from django_mqlite.queue.support.batches import BATCH
-from django_mqlite.queue.support.conditions import HasId
+from django_mqlite.queue.support.conditions import HasId, among
 from django_mqlite.queue.support.task_names import searched_tasks
 from django_mqlite.types import UNFINISHED, BulkCount, State
 
@@ -86,7 +84,10 @@ def _redrive(options: Options, output: Output) -> None:
     _answer_bulk(options, "redriven", redriven, output)
     notes = [_left_alone(len(redriven.discarded), output), advice]
     if redriven:
-        queues = [into or queue] if into or queue else _waiting_in(letters.database, ids)
+        waiting = among(Message.objects.using(matching.db).filter(state__in=UNFINISHED), ids)
+        queues = (
+            [into or queue] if into or queue else waiting.values_list("queue", flat=True).distinct()
+        )
         notes += unserved_warnings(letters.database, queues)
     for note in filter(None, notes):
         output.note(note)
@@ -119,15 +120,6 @@ def _retry_question(count: int, options: Options, output: Output) -> str:
     which = f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
     where = f" of queue {queue}" + (f" into queue {into}" if into else "")
     return f"{output.worded('Retry', 'Redrive')} {which}{where}?"
-
-
-def _waiting_in(using: str, ids: Sequence[int]) -> Iterator[str]:
-    """Yield the queues of the messages that are unfinished."""
-    for start in range(0, len(ids), BATCH):
-        batch = Message.objects.using(using).filter(pk__in=ids[start : start + BATCH])
-        yield from (
-            name for name, state in batch.values_list("queue", "state") if state in UNFINISHED
-        )
 
 
 def _refuse_id_or_task(queue: str, connection: BaseDatabaseWrapper) -> None:

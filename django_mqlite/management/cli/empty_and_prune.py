@@ -32,10 +32,8 @@ def _empty(options: Options, output: Output) -> None:
         "This is permanent."
     )
     deleted = output.apply_confirmed(pending, question, f"{output.noun}s", options)
-    locked = _counts_of_queue(queue, options)[State.LOCKED]
+    locked = len(deleted.running)
     text = f"{plural(deleted, output.noun)} of queue {queue} deleted."
-    if locked:
-        text += f"\nKept because they are running: {plural(locked, output.noun)}"
     output.answer(
         {"queue": queue, "deleted": deleted, "kept": list(deleted.kept), "locked": locked},
         text + kept_lines(deleted),

@@ -137,8 +137,6 @@ def _change_selected(
         question += f" This includes retrying {output.noun}s, and runs that wait until a deadline."
     changed = output.apply_confirmed(selection, question, f"{output.noun}s", options)
     text = f"{plural(changed, output.noun)}{scope(options, 'queue')} {done}.{kept_lines(changed)}"
-    if changed.running:
-        text += f"\nKept because they are running: {format_ids(changed.running)}"
     if ended := sorted({*ids} - {*chosen, *changed.running}):
         text += f"\nFinished or deleted: {format_ids(ended)}"
     document = {"queue": options["queue"], done: changed}

@@ -138,6 +138,8 @@ def kept_lines(count: BulkCount) -> str:
         f"their run has moved on ({len(count.moved_on):,}; see --force)": count.moved_on,
         "unfinished or newer work has their unique key": count.duplicates,
         "a call of their group is running or is not selected": count.grouped,
+        "they are running": count.running,
+        "they have changed in the meantime": count.changed,
     }
     return "".join(
         f"\nKept because {reason}: {format_ids(ids)}" for reason, ids in reasons.items() if ids

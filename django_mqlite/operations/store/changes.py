@@ -40,16 +40,17 @@ class Changes(Subject, Protocol):
         """Delete those of the locked rows whose message is not running; return their number."""
         return self.DELETE.run(self.connection, ids=self.array(ids))
 
-    # The time to live counts from the time at which a message is due, so it is postponed too. A
-    # debounced message that becomes due frees its key. Setting `state` marks the limit key dirty.
+    # The time to live counts from the time at which a message is due, so what is left of it is
+    # postponed too. A debounced message that becomes due frees its key.
+    # Setting `state` marks the limit key dirty.
     RESCHEDULE: Statement = Template(f"""
         UPDATE mqlite_messages
            SET state = CASE WHEN {VISIBLE_AT} > %(now)s THEN 'scheduled'
                             WHEN {VISIBLE_AT} <= %(now)s THEN 'active' ELSE state END,
                visible_at = coalesce({VISIBLE_AT}, visible_at),
-               expires_at = CASE WHEN expires_at > 0 AND {VISIBLE_AT} > visible_at
-                                 THEN $least(expires_at - visible_at + {VISIBLE_AT},
-                                             {LAST_VISIBLE_AT})
+               expires_at = CASE WHEN expires_at > %(now)s AND {VISIBLE_AT} > visible_at
+                                 THEN $least(expires_at - $greatest(visible_at, %(now)s)
+                                             + {VISIBLE_AT}, {LAST_VISIBLE_AT})
                                  ELSE expires_at END,
                unique_key = CASE WHEN debounce_until > 0 AND {VISIBLE_AT} <= %(now)s THEN NULL
                                  ELSE unique_key END,

@@ -19,7 +19,7 @@ from ...transactions import write_lock, write_transaction
 from ...transactions.migrate_runs import migrate_phase, refuse_real_database
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
-from ...types import UNFINISHED, NewMessage
+from ...types import NewMessage
 from ...utils.first_use import LazyModule
 from ...utils.foreign_code import get_logger, safe_repr
 from ...utils.tracing import current_trace, with_trace
@@ -92,16 +92,6 @@ def enqueue_many(
     pairs = zip(messages, _store_many(using, queue, messages), strict=True)
     notify_after_commit(checked_connection(using))
     return [instance_or_conflict(model, using, new, stored) for new, stored in pairs]
-
-
-def run_now(using: str, id: int | str) -> bool:
-    if (number := message_ids.sequence_number(checked_connection(using), id, UNFINISHED)) is None:
-        return False
-    with write_transaction(using) as (connection, now):
-        activated = for_connection(connection).sweeps.run_now(number, now=now)
-        if activated:
-            notify_after_commit(connection)
-    return activated
 
 
 def instance_or_conflict(

@@ -20,8 +20,8 @@ CREATED_BY: Mapping[str, str] = {
 }
 
 SETTLE = (
-    "complete(), abandon(), reject() or defer() of a claimed message, Message.objects.discard() "
-    "or activate(), or DeadLetter.objects.redrive()"
+    "complete(), abandon(), reject() or defer() of a claimed message, or discard(), activate() or "
+    "retry() of a query set"
 )
 CLAIM = "Message.objects.claim(), or renew() and the other operations of a claimed message"
 ENQUEUE = "Message.objects.enqueue(), which sets it once"
@@ -39,7 +39,7 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Message": {
         **dict.fromkeys(
             (
-                *("id", "priority", "line", "blocked", "group_id", "enqueued_at", "expires_at"),
+                *("id", "line", "blocked", "group_id", "enqueued_at", "expires_at"),
                 *(
                     "max_delivery_count",
                     "message_id",
@@ -66,8 +66,9 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
             SETTLE,
         ),
         "progress": "set_progress() of a claimed message",
-        "queue": "DeadLetter.objects.redrive(ids, into=…)",
-        "visible_at": "Message.objects.run_now() or cancel()",
+        "queue": "reschedule(queue=…) or retry(into=…)",
+        "visible_at": "reschedule(run_after=…)",
+        "priority": "reschedule(priority=…)",
     },
     "MetaEntry": dict.fromkeys(("key", "value"), "change_schedule(), pause() or resume()"),
     "Queue": {

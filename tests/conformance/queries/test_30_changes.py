@@ -5,12 +5,15 @@ from datetime import timedelta
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection, transaction
+from django.db.models import Window
+from django.db.models.functions import RowNumber
 from django.template import Context, Template
 
 from django_mqlite import enqueue, timing
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.operations import changes
 from django_mqlite.operations.bulk import select
+from django_mqlite.operations.dead_letters import retrying
 from django_mqlite.queue.support import batches
 from tests.integration.admin.pages import MAKERS
 from tests.support.operations import claim_ids, dead_letter, enqueue_and_claim, state_of
@@ -94,6 +97,49 @@ def test_slice_limits_the_change():
     assert state_of(first) == "dead_lettered"
 
 
+UNUSUAL = {
+    "window": lambda rows: rows.annotate(
+        n=Window(RowNumber(), partition_by="correlation_id", order_by="pk")
+    ).filter(n__gt=1),
+    "first of window": lambda rows: rows.annotate(
+        n=Window(RowNumber(), partition_by="correlation_id", order_by="-pk")
+    ).filter(n=1),
+    "subquery": lambda rows: rows.filter(
+        correlation_id__in=rows.filter(state="failed").values("correlation_id")
+    ),
+    "locking": lambda rows: rows.select_for_update().filter(correlation_id="a"),
+}
+
+
+@pytest.mark.parametrize("name", UNUSUAL)
+def test_delete_removes_exactly_what_the_query_set_lists(monkeypatch, name):
+    monkeypatch.setattr(batches, "BATCH", 1)
+    *_, failed = (enqueue("jobs", None, correlation_id=id) for id in "bbaaa")
+    Message.objects.discard(failed.pk)
+    before, selected = set(Message.objects.all()), UNUSUAL[name](Message.objects.all())
+    listed = set(selected)
+
+    selected.delete()
+
+    assert before - set(Message.objects.all()) == listed != set()
+
+
+def test_distinct_fields_are_refused():
+    with pytest.raises(TypeError, match="distinct"):
+        Message.objects.distinct("correlation_id").delete()
+
+
+def test_retry_with_a_limit_begins_with_the_head_of_a_group(clock):
+    group = Message.objects.enqueue_many("jobs", range(3), group_id="a")
+    for message in reversed(group):
+        Message.objects.discard(message.pk)
+        clock.advance(1)
+
+    select(Message.objects.all(), retrying("default", discarded=True), 1).apply()
+
+    assert claim_ids("jobs") == [group[0].pk]
+
+
 def test_retry_of_one_discarded_message_needs_the_option():
     message = Message.objects.filter(pk=enqueue("jobs", None).pk)
     message.discard()
@@ -117,13 +163,14 @@ def test_message_that_no_longer_matches_is_reported():
 
 
 @pytest.mark.parametrize("operation", [changes.DISCARD, changes.DELETE], ids=["discard", "delete"])
-def test_no_follower_starts_between_two_batches(clock, monkeypatch, operation):
+@pytest.mark.parametrize("limit", [None, 3])
+def test_no_follower_starts_between_two_batches(clock, monkeypatch, operation, limit):
     monkeypatch.setattr(batches, "BATCH", 1)
     enqueue_and_claim("jobs", group_id="a").abandon(delay=60)
     Message.objects.enqueue_many("jobs", [1, 2], group_id="a")
     started = []
 
-    count = select(Message.objects.all(), operation).apply(
+    count = select(Message.objects.all(), operation, limit).apply(
         lambda _: started.extend(claim_ids("jobs"))
     )
 

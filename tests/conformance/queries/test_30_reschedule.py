@@ -83,6 +83,18 @@ def test_postponed_message_does_not_expire_before_it_is_due(clock):
     assert state_of(message) == "dead_lettered"
 
 
+@pytest.mark.parametrize("run_after", [0, 60])
+def test_expired_message_is_not_revived(clock, run_after):
+    message = enqueue("jobs", None, ttl=10)
+    clock.advance(3_600)
+
+    only(message).reschedule(run_after=run_after)
+
+    clock.advance(run_after)
+    activate()
+    assert claim_ids("jobs") == []
+
+
 @pytest.mark.parametrize("options", [{}, {"fair": True}, {"max_in_flight_per_key": 1}], ids=str)
 def test_raised_priority_is_claimed_first(make_queue, options):
     make_queue("keyed", **options)

@@ -1,5 +1,8 @@
 """Search for a text, and erase it from every table."""
 
+from dataclasses import replace
+from unittest.mock import Mock
+
 import pytest
 from django.core.mail import EmailMessage
 
@@ -7,6 +10,8 @@ from django_mqlite import task
 from django_mqlite.mail import EmailBackend
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations.bulk import select
+from django_mqlite.operations.changes import DELETE
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, StepFailed, batch, send, workflow
 from tests.support.erasure import TEXTS, tables_with
@@ -175,3 +180,43 @@ def test_odd_texts_and_rows_do_not_fail_the_search():
 def test_search_needs_a_text(text, error):
     with pytest.raises(error, match="text must"):
         Message.objects.containing(text)
+
+
+@pytest.mark.parametrize(
+    "matches",
+    [
+        lambda: Message.objects.containing(ANN) | Message.objects.containing("nobody"),
+        lambda: look_up.calls.containing(ANN),
+    ],
+    ids=["two texts", "one task"],
+)
+def test_outcome_in_an_unfinished_batch_is_erased_with_its_member(matches):
+    batch([Call(look_up, 0), Call(look_up.using(run_after="9d"), 1)])
+    drain("default")
+
+    matches().delete()
+
+    assert not tables_with(ANN)
+
+
+def test_further_filter_erases_only_the_keys_of_its_messages(make_queue):
+    make_queue("other", dedup_window=600)
+    for queue in ("default", "other"):
+        enqueue_and_claim(queue, message_id=ANN).reject("Broken")
+    Message.objects.filter(queue="other").delete()
+
+    Message.objects.filter(queue="default").containing(ANN).delete()
+
+    repeats = [Message.objects.enqueue(q, None, message_id=ANN) for q in ("default", "other")]
+    assert [message.duplicate for message in repeats] == [False, True]
+
+
+def test_member_that_is_not_deleted_keeps_its_outcome():
+    batch([Call(look_up, 0)], then=Call(count))
+    drain("default")
+    selection = select(look_up.calls, replace(DELETE, change=Mock(side_effect=PermissionError)))
+
+    with pytest.raises(PermissionError):
+        selection.apply()
+
+    assert "mqlite_steps" in tables_with(ANN)
