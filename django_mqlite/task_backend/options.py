@@ -275,8 +275,7 @@ class MqliteTask(TypedTask[P, R_co], AnyTask):
         It includes those under its former names, and the members of batches and workflows.
         """
         messages = get_model("Message").objects
-        calls = messages.filter(task_names.of_task(self.module_path), content_type=TASK)
-        return cast("MessageQuerySet[Message]", calls)
+        return messages.filter(task_names.of_task(self.module_path), content_type=TASK)
 
     def _own(self, result: MqliteTaskResult) -> MqliteTaskResult[R_co]:
         if result.task.func != self.func:

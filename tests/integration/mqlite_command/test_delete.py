@@ -32,7 +32,7 @@ def test_empty_asks_with_the_counts_and_deletes(queue, make_queue, reply):
     )
     reply("y\n")
     assert mqlite("empty", "jobs") == (
-        "4 messages of queue jobs deleted.\nKept because they are running: 1 message\n"
+        "4 messages of queue jobs deleted.\nKept because they are running: #3\n"
     )
     assert answer("empty", "jobs", "--yes") == {
         "queue": "jobs", "deleted": 0, "kept": [], "locked": 1,
