@@ -1,7 +1,7 @@
 """Model fields for documents, points in time and durations."""
 
 import json
-from datetime import datetime
+from datetime import date, datetime, time
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -13,6 +13,7 @@ from django.utils.text import capfirst, format_lazy
 
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
 from .utils.first_use import LazyModule
+from .utils.local_time import aware_time
 
 if TYPE_CHECKING:
     from . import columns
@@ -99,6 +100,8 @@ class EpochMillisecondsField(models.Field):
             return value
         if isinstance(value, int):
             return moment(value)
+        if isinstance(value, date):  # its beginning, as for Django's DateTimeField
+            return aware_time(datetime.combine(value, time()))
         try:
             return datetime.fromisoformat(value)
         except (TypeError, ValueError) as error:

@@ -232,7 +232,7 @@ def _for_batches(messages: QuerySet[Any]) -> QuerySet[Any]:
 
 
 def _reads_other_rows(expression: Any) -> bool:
-    sources = getattr(expression, "get_source_expressions", list)()
+    sources: list[Any] = getattr(expression, "get_source_expressions", list)()
     return isinstance(expression, Query | Window) or any(map(_reads_other_rows, sources))
 
 

@@ -86,7 +86,7 @@ def test_command_postpones_an_endpoint(shop):
 
     run_command(1)
 
-    assert Message.objects.get(state="scheduled").group_id == "endpoint-8"
+    assert Message.objects.get(state="scheduled", queue="slow").group_id == "endpoint-8"
 
 
 def test_export_of_a_customer_runs_first(shop):

@@ -329,7 +329,7 @@ PRUNE = Action(
     operation=lambda _options: changes.PRUNE,
     label=_("Prune"),
     label_for_selected=_("Prune selected"),
-    label_for_all=_("Prune all completed"),
+    label_for_all=_("Prune all matching"),
     question=ngettext_lazy(
         "Prune %(count)d completed %(noun)s? It is deleted permanently, with its result.",
         "Prune %(count)d completed %(noun)s? They are deleted permanently, with their results.",

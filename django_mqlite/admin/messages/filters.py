@@ -2,11 +2,10 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any
 
-from django.contrib import admin
+from django.contrib import admin, messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import ChangeList
 from django.db.models import Q, QuerySet
@@ -114,14 +113,17 @@ class ArgumentFilter(TextFilter):
     parameter_name = "argument"
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        """Return no rows for a text that cannot be an argument of the chosen task."""
+        """Return no rows, and say why, for a text that cannot be an argument of the task."""
         if not (text := self.value()):
             return queryset
         name, equals, value = map(str.strip, text.partition("="))
-        with suppress(TypeError, ValueError):
-            if equals:
-                return queryset.filter(with_argument_texts({name: value}, request.GET.get("task")))
-        return queryset.none()
+        try:
+            if not equals:
+                raise ValueError(_("Write an argument as name=value."))
+            return queryset.filter(with_argument_texts({name: value}, request.GET.get("task")))
+        except (TypeError, ValueError) as error:
+            messages.warning(request, str(error))
+            return queryset.none()
 
 
 class TaskFilter(TextFilter):

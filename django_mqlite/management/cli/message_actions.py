@@ -163,9 +163,11 @@ def _reschedule(options: Options, output: Output) -> None:
     operation = rescheduling(
         using, run_after=options["run_after"], priority=options["priority"], queue=into
     )
-    if _change_selected(operation, "Reschedule {count}?", "rescheduled", options, output) and into:
-        for warning in unserved_warnings(using, [into]):
-            output.note(warning)
+    changed = _change_selected(operation, "Reschedule {count}?", "rescheduled", options, output)
+    for warning in unserved_warnings(using, [into]) if changed and into else ():
+        output.note(warning)
+    if options["queue"] and not (changed or into):
+        output.note("--queue selects the calls of a queue. To move calls, pass --into.")
 
 
 def _refusal(action: Action, explanation: Explanation) -> str:

@@ -8,6 +8,7 @@ from django.db import connection, transaction
 from django.db.models import Window
 from django.db.models.functions import RowNumber
 from django.template import Context, Template
+from django.utils.timezone import localdate
 
 from django_mqlite import enqueue, timing
 from django_mqlite.models import DeadLetter, Message
@@ -218,3 +219,11 @@ def test_delete_starts_no_message_beside_a_running_one(is_instance):
     assert (count, count.running, claim_ids("jobs")) == (0, (running.pk,), [])
     running.complete()
     assert claim_ids("jobs") == [following.pk]
+
+
+def test_date_stands_for_its_beginning(settings):
+    settings.TIME_ZONE = "Asia/Tokyo"
+    day = localdate(dead_letter("jobs").finished_at)
+
+    assert DeadLetter.objects.filter(finished_at__gte=day + timedelta(days=1)).retry() == 0
+    assert DeadLetter.objects.filter(finished_at__gte=day).retry() == 1

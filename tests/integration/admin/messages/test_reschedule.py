@@ -99,3 +99,10 @@ def test_one_call_is_rescheduled_from_its_page(operator, queue):
 
     assert row_of(message)["visible_at"].year == 2999
     assert "#1 of jobs was rescheduled." in text_after(operator)
+
+
+@pytest.mark.parametrize(("text", "hint"), [("frist%3D1", "&#x27;first&#x27;?"), ("1", "as name=")])
+def test_invalid_argument_is_explained_once(operator, text, hint):
+    page = text_of(operator.get(f"{MESSAGES}?task={one_or_two.module_path}&argument={text}"))
+
+    assert page.count(hint) == 1
