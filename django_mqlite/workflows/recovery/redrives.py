@@ -10,6 +10,7 @@ from django.db.models import Max, Q, QuerySet
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
+from ...queue.support.conditions import HasId
 from ...types import UNFINISHED, State
 from ..models import Step
 from ..replaying.run_state import RunState
@@ -98,7 +99,7 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
 def _dead_letters(using: str, ids: Sequence[int]) -> QuerySet[Message]:
     """Select by id. With `state = …`, PostgreSQL might read the index of all dead letters."""
     others = [state for state in State if state != State.DEAD_LETTERED]
-    return Message.objects.using(using).filter(pk__in=ids).exclude(state__in=others)
+    return Message.objects.using(using).filter(HasId(ids)).exclude(state__in=others)
 
 
 def _await_again(
