@@ -192,7 +192,7 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
         ("deferred", lambda messages: messages.discard(), 6),
         ("deferred", lambda messages: messages.delete()[0], 10),
         ("deferred", lambda messages: messages.reschedule(run_after=60), 8),
-        ("deferred", lambda messages: messages.reschedule(priority=5), 10),
+        ("deferred", lambda messages: messages.reschedule(priority=5), 8),
         ("deferred", lambda messages: messages.reschedule(queue="other"), 25),
         ("failed", lambda messages: messages.retry(), 8),
     ],
