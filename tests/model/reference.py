@@ -475,8 +475,8 @@ class Reference(Turns):
         if at is None:
             return
         at = max(at, self.now)
-        if record.expires_at:
-            record.expires_at += max(0, at - record.visible_at)
+        if record.expires_at > self.now:
+            record.expires_at += max(0, at - max(record.visible_at, self.now))
         if record.debounced_until and at == self.now:
             record.new = replace(record.new, unique=None)
         record.ignored_limit |= record.state == "deferred"
