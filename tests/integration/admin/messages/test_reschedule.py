@@ -59,10 +59,11 @@ def test_groups_move_whole_across_requests(operator, queue, make_queue):
         Message.objects.enqueue("jobs", None, group_id=group)
 
     page = text_of(reschedule(operator, "queue=jobs", into="slow", run_after="1h"))
-    operator.post(f"{MESSAGES}?queue=jobs", hidden_in(page))
+    response = operator.post(f"{MESSAGES}?queue=jobs", hidden_in(page), follow=True)
 
-    assert "is running or is not selected: #3" in page
-    assert "4 messages rescheduled." in text_after(operator)
+    assert "3 messages rescheduled. 2 left." in page
+    assert "is running or is not selected: #3" in text_of(response)
+    assert "4 messages rescheduled." in text_of(response)
     moved = Message.objects.filter(queue="slow", state="scheduled").order_by("pk")
     assert [message.pk for message in moved] == [2, 4, 5, 6]
     assert LogEntry.objects.get().change_message == "Rescheduled to run after 1h into slow."
