@@ -4,9 +4,10 @@ Query sets, commands, the admin and HTTP all use this loop. The ids are fixed fi
 messages may match by the time an operator has confirmed a change.
 """
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from itertools import islice
 from typing import Any
 
@@ -144,7 +145,10 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     ids, skipped = _candidates(messages, operation, None if operation.fills_limit else limit)
     if limit and skipped.kept:
         ids, skipped = _candidates(messages, operation, clamped(limit + MAX_PASSED))
-    ids = sorted(ids if operation.fills_limit else ids[:limit], reverse=operation.newest_first)
+    if limit and operation.fills_limit:
+        ids = _by_failure(messages, set(ids))
+    else:
+        ids = sorted(ids[:limit], reverse=operation.newest_first)
     matching = _for_batches(messages)
     if operation.skips_discarded:
         matching = matching.exclude(dead_letter_reason=DISCARDED)
@@ -167,6 +171,17 @@ def _candidates(
     skipped = skipped.plus(check(messages.db, operation, ids))
     kept = set(skipped.kept)
     return [id for id in ids if id not in kept], skipped
+
+
+def _by_failure(letters: QuerySet[Any], ids: set[int]) -> list[int]:
+    """Sort dead letters by their failures, except that those of one group stay in order."""
+    rows = letters.filter(state=State.DEAD_LETTERED).order_by("finished_at", "pk")
+    places, groups = [], defaultdict[object, list[int]](list)
+    for id, queue, line in rows.values_list("pk", "queue", "line"):
+        if id in ids:
+            places.append(group := groups[id if line is None else (queue, line)])
+            heappush(group, id)
+    return [heappop(group) for group in places]
 
 
 def check(using: str, operation: Operation, ids: Sequence[int]) -> BulkCount:

@@ -7,7 +7,7 @@ from itertools import zip_longest
 from typing import Any
 
 from django.apps import apps
-from django.db.models import Exists, OuterRef, QuerySet
+from django.db.models import Exists, OuterRef, Q, QuerySet
 from django.db.models.sql.where import WhereNode
 
 from ..extensions import extensions
@@ -33,7 +33,7 @@ def delete(messages: QuerySet[Any]) -> BulkCount:
     if ids is not None:
         ids -= {*count.kept, *count.changed}
     for text in filter(None, texts):
-        _erase_keys(using, text, ids)
+        _erase_records(using, text, ids)
         for extension in extensions.values():
             extension.erase(using, text, ids)
         if ids is None:
@@ -53,15 +53,17 @@ def _searched_texts(condition: Any) -> Iterator[str | None]:
         yield search.text if isinstance(search, Containing) else None
 
 
-def _erase_keys(using: str, text: str, ids: Collection[int] | None) -> None:
-    """Delete the deduplication keys of messages that are gone."""
-    keys = (
-        apps.get_model("django_mqlite", "Dedup").objects.using(using).filter(key__startswith="id:")
-    )
-    is_stored = Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
-    for key in keys.filter(has_text("key", text), ~is_stored):
-        if ids is None or key.message in ids:
-            keys.filter(pk=key.pk, message=key.message).delete()
+def _erase_records(using: str, text: str, ids: Collection[int] | None) -> None:
+    """Delete the deduplication keys and the receipts of rejections whose messages are gone."""
+    is_gone = ~Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
+    for name, has_it in (
+        ("Dedup", Q(key__startswith="id:") & has_text("key", text)),
+        ("SettlementReceipt", Q(verb="reject") & has_text("arguments", text)),
+    ):
+        records = apps.get_model("django_mqlite", name).objects.using(using).filter(has_it, is_gone)
+        for id, pk in records.values_list("message", "pk"):
+            if ids is None or id in ids:
+                records.filter(pk=pk).delete()
 
 
 def _erase_attempts(using: str, text: str) -> None:

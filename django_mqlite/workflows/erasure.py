@@ -11,10 +11,12 @@ from typing import Any
 from django.db import connections
 from django.db.models import Case, Exists, OuterRef, Q, Value, When
 
+from ..message.task_properties import REPLY_TO
 from ..message.typed_json import document_of
 from ..models import Message
 from ..queue.selection.texts import has_text
 from ..queue.support.batches import BATCH as CHUNK
+from ..queue.support.conditions import among
 from ..transactions import write_transaction
 from ..types import State
 from .models import Step
@@ -41,7 +43,9 @@ def erase(using: str, text: str, ids: Collection[int] | None) -> None:
 
 def on_purge(using: str, ids: Sequence[int]) -> None:
     """Remove the outcomes of these children from completed runs."""
-    _remove_outcomes(using, steps_of(connections[using]).with_spare_outcomes(ids))
+    children = among(Message.objects.using(using).filter(reply_to__startswith=REPLY_TO), ids)
+    if ids := list(children.values_list("pk", flat=True)):
+        _remove_outcomes(using, steps_of(connections[using]).with_spare_outcomes(ids))
 
 
 def _of_completed_run() -> Q:

@@ -3,7 +3,6 @@
 import pytest
 
 from django_mqlite.models import DeadLetter, Message
-from tests.support.extensions import without_workflows
 from tests.support.subsets import cross_product
 from tests.support.waiting import HOUR, wait_until
 from tests.support.workers import ALIAS, GRACES
@@ -111,9 +110,8 @@ def test_redriven_message_does_not_overlap_itself(database, messages, start_stub
 
 @cross_product(pool=POOLS, kind=["unique key", "per key"])
 def test_worker_renews_the_cancellation_lease_of_a_purged_call(
-    database, messages, start_stubborn, shared_clock, monkeypatch, pool, kind
+    database, messages, start_stubborn, shared_clock, pool, kind
 ):
-    without_workflows(monkeypatch)
     of_queue, options = KINDS[kind]
     _, old = start_stubborn([*POOLS[pool], "--no-reaper"], 30, of_queue, **options)
     database.start("--queues=jobs,more-jobs").wait_ready()

@@ -10,7 +10,6 @@ import pytest
 from django_mqlite import signals
 from django_mqlite.models import DeadLetter
 from django_mqlite.transactions import sqlite
-from tests.support.extensions import without_workflows
 from tests.support.files import running
 from tests.support.transactions import another_connection
 from tests.support.workers import ALIAS
@@ -59,8 +58,7 @@ def test_purge_of_a_large_queue_lets_another_process_write(queue, batches, monke
 
 @pytest.mark.exhaustive
 @pytest.mark.rule("7.3")
-def test_pauses_of_a_purge_are_long_enough_for_a_real_writer(database, batches, monkeypatch):
-    without_workflows(monkeypatch)
+def test_pauses_of_a_purge_are_long_enough_for_a_real_writer(database, batches):
     with database.other_program() as other:
         other.execute(FILL.format(count=DEAD))
     with running("tests.concurrency.writer", database.path, "nobody") as writer:

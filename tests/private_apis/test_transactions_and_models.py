@@ -12,7 +12,7 @@ from django.dispatch import Signal
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
-from django_mqlite.queue.support.orm_guards import GuardedQuerySet
+from django_mqlite.querysets import MessageQuerySet
 from django_mqlite.transactions.django_internals import (
     check_before_next_query,
     is_only_in_test_case,
@@ -50,7 +50,7 @@ def test_query_set_reads_its_rows_in_fetch_all(queue, monkeypatch):
 
 
 def test_queryset_class_of_a_manager_is_the_class_of_its_query_sets():
-    assert type(Message.objects.all()) is GuardedQuerySet
+    assert type(Message.objects.all()) is MessageQuerySet
 
 
 def test_model_state_of_a_built_instance_is_that_of_a_loaded_one(queue):

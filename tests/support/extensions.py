@@ -10,10 +10,3 @@ def without_tasks(monkeypatch, *content_types: str) -> None:
             content_types or [extension.content_type]
         ):
             monkeypatch.delitem(extensions, label)
-
-
-def without_workflows(monkeypatch) -> None:
-    """Remove the extension of workflows, whose table the database of the test workers lacks."""
-    for label, extension in list(extensions.items()):
-        if "mqlite_steps" in extension.tables:
-            monkeypatch.delitem(extensions, label)

@@ -144,7 +144,7 @@ def _stored_forms(value: object, name: str) -> set[str]:
         except (TypeError, ValueError) as error:
             errors.append(error)
     if errors and not forms:
-        raise errors[0]
+        raise min(errors, key=lambda error: name not in str(error))  # Celery names none
     return set(map(_normalized, forms or [encode_json(value, name)]))
 
 

@@ -57,7 +57,7 @@ class Change:
     def fields(self) -> dict[str, Any]:
         if self.place == "page":
             lease = Message.objects.get(pk=self.message.pk).lease_fingerprint
-            return {"lease": lease or "", "confirmed": "yes"}
+            return {"lease": lease or "", "confirmed": "yes", "priority": "5"}
         if self.action == "pause":
             return {"pause": "jobs"}
         across = {"select_across": "1"} if self.place == "all matching" else {}

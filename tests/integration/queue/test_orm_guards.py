@@ -39,17 +39,17 @@ def test_new_row_is_refused_with_the_operation_to_use(queue, new, way):
 
 
 CHANGES = {
-    "state": (Message, {"state": "active"}, "redrive"),
+    "state": (Message, {"state": "active"}, "retry"),
     "blocked": (Message, {"blocked": False}, "enqueue"),
     "lease": (Message, {"lock_token": None}, "claim"),
-    "time": (Message, {"visible_at": None}, "run_now"),
+    "time": (Message, {"visible_at": None}, "reschedule"),
     "body": (Message, {"body": b"x"}, "enqueue"),
     "content type": (Message, {"content_type": "text/plain"}, "enqueue"),
     "properties": (Message, {"properties": 5}, "enqueue"),
     "message id": (Message, {"message_id": "x"}, "enqueue"),
     "delivery limit": (Message, {"max_delivery_count": -1}, "enqueue"),
     "id": (Message, {"pk": 7}, "enqueue"),
-    "queue of a message": (Message, {"queue": "another"}, "redrive"),
+    "queue of a message": (Message, {"queue": "another"}, "reschedule"),
     "order": (Queue, {"ordering_mode": "strict_fifo"}, "configure"),
     "lock duration": (Queue, {"lock_duration_ms": -1}, "configure"),
     "pause": (Queue, {"paused": True}, "pause"),

@@ -114,7 +114,7 @@ class Reference:
         return self.delete(node, ("completed",))
 
     def delete_waiting(self, node: Node) -> bool:
-        return self.delete(node, ("active", "waiting", "dead_lettered"))
+        return self.purge(node) or self.delete(node, ("active", "waiting"))
 
     def redrive(self, node: Node) -> bool:
         if node.state != "dead_lettered":

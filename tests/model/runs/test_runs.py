@@ -46,8 +46,10 @@ OPERATIONS = {
     "wake": lambda row: Message.objects.run_now(row.pk) or Message.objects.activate(row.pk),
     "redrive": lambda row: DeadLetter.objects.redrive([row.pk]),
     "purge": lambda row: DeadLetter.objects.purge([row.pk]),
-    "prune": lambda row: Message.objects.prune([row.pk]),
-    "delete_waiting": lambda row: Message.objects.delete_waiting([row.pk]),
+    "prune": lambda row: Message.objects.filter(pk=row.pk, state="completed").delete()[0],
+    "delete_waiting": lambda row: (
+        Message.objects.filter(pk=row.pk).exclude(state="completed").delete()[0]
+    ),
 }
 """Each has a method of the same name in the model."""
 
