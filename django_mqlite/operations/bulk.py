@@ -222,7 +222,7 @@ def _compares(condition: Any, column: str) -> bool:
 
 
 def _is_by_id(condition: Any) -> bool:
-    return _compares(condition, "id") or isinstance(getattr(condition, "lhs", None), HasId)
+    return _compares(condition, "id") or isinstance(condition, HasId)
 
 
 def _rules_out_results(condition: Any) -> bool:

@@ -20,6 +20,7 @@ from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue
 from django_mqlite.queue.workers import registered_workers, unregister
 from django_mqlite.types import WorkerRecord
 from example_project.processes import Child, Processes
+from tests.support.engines import execute
 from tests.support.forks import start_module
 from tests.support.operations import counters, register_counted
 from tests.support.waiting import wait_until
@@ -188,7 +189,7 @@ class Site:
     def clear(self) -> None:
         """Delete all messages and what workers have left behind, and resume all queues."""
         MetaEntry.objects.using(ALIAS).filter(key__in=["crashes", "deaths", "settled"]).delete()
-        Message.objects.using(ALIAS).all().delete()
+        execute(connections[ALIAS], "DELETE FROM mqlite_messages")  # also the running ones
         for queue in Queue.objects.using(ALIAS):
             queue.resume()
 

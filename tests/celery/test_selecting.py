@@ -57,7 +57,7 @@ def test_erasure_covers_calls_results_and_ends(task, echo, text):
     bounce.delay()
     drain("celery")
     waiting = (echo.si(text).set(countdown=60) | echo.si("next")).delay()
-    assert tables_with(text) == {"mqlite_celery", "mqlite_messages"}
+    assert tables_with(text) == {"mqlite_celery", "mqlite_messages", "mqlite_settlement_receipts"}
 
     Message.objects.containing(text).delete()
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from django.db.models import BooleanField, F, Func, Q, QuerySet
+from django.db.models import F, Lookup, Q, QuerySet
 
 from ... import timing
 from ...store import for_connection
@@ -25,19 +25,22 @@ def without_index(matching: QuerySet[M]) -> QuerySet[M]:
     return matching.order_by()
 
 
-class HasId(Func):
-    """The same as `pk__in`, with one parameter: Django takes 3 ms to compile 1,000 of them."""
+class HasId(Lookup):  # type: ignore[type-arg]
+    """The same as `pk__in`, with one parameter: Django takes 3 ms to compile 1,000 of them.
 
-    output_field = BooleanField()
+    Django 6.1 would compare a Func with True, which hides the primary key from SQLite.
+    """
+
+    prepare_rhs = False
 
     def __init__(self, ids: Iterable[int]) -> None:
-        super().__init__(F("pk"))
-        self.ids = list(ids)
+        super().__init__(F("pk"), tuple(ids))
 
-    def as_sql(self, compiler: Any, connection: Any, *args: Any, **context: Any) -> Any:
+    def as_sql(self, compiler: Any, connection: Any) -> Any:
         lookup: Any = for_connection(connection).lookup
-        sql, _ = compiler.compile(self.source_expressions[0])
-        return f"{sql} {lookup.WORDS['in_ids'].replace('%(ids)s', '%s')}", [lookup.array(self.ids)]
+        sql, _ = compiler.compile(self.lhs)
+        words = lookup.WORDS["in_ids"].replace("%(ids)s", "%s")
+        return f"{sql} {words}", (lookup.array(self.rhs),)
 
 
 def among(matching: QuerySet[M], ids: Iterable[int]) -> QuerySet[M]:
