@@ -11,16 +11,13 @@ from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.text import capfirst, format_lazy
 
+from . import columns
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
-from .utils.first_use import LazyModule
 from .utils.local_time import aware_time
 
 if TYPE_CHECKING:
-    from . import columns
-
     NullableTextField = models.TextField[str | None, str | None]
 else:
-    columns = LazyModule("django_mqlite.columns")
     NullableTextField = models.TextField
 
 M = TypeVar("M", bound=models.Model)

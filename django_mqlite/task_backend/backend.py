@@ -14,7 +14,6 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import connections
-from django.db.models import QuerySet
 from django.db.transaction import Atomic
 from django.dispatch import receiver
 
@@ -477,8 +476,7 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
     if getattr(task, "message_id", None) is None:
         return
     queue = task.queue_name
-    # The manager's query set would import a module under the write lock.
-    stored = QuerySet[Any](get_model("Queue"), using=manager.database).filter(name=queue)
+    stored = get_model("Queue").objects.using(manager.database).filter(name=queue)
     if stored.values_list("dedup_window_ms", flat=True).first() == 0:
         raise InvalidTask(
             f"Queue {queue!r} has no dedup_window, which message_id needs: set one in "
