@@ -25,7 +25,7 @@ def without_index(matching: QuerySet[M]) -> QuerySet[M]:
     return matching.order_by()
 
 
-class HasId(Lookup):  # type: ignore[type-arg]
+class HasId(Lookup):
     """The same as `pk__in`, with one parameter: Django takes 3 ms to compile 1,000 of them.
 
     Django 6.1 would compare a Func with True, which hides the primary key from SQLite.
