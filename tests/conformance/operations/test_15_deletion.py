@@ -203,6 +203,7 @@ def test_prune_with_a_limit_passes_referenced_messages_in_one_batch(clock, queue
 
 @pytest.mark.rule("15.9")
 @TRANSACTIONAL
+@pytest.mark.usefixtures("full_batches")
 def test_completed_messages_are_pruned_in_batches(clock, make_queue):
     make_queue("kept", retain_completed=60)
     Message.objects.enqueue_many("kept", [b""] * 1_200)

@@ -33,6 +33,7 @@ def costly(queries):
     return {name: work for name, work in works.items() if work > ROWS / 30}
 
 
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_each_name_reads_only_the_index_of_its_state(queue):
     insert("completed", ROWS, "n")
     for state in ("active", "deferred", "scheduled"):
@@ -45,6 +46,7 @@ def test_each_name_reads_only_the_index_of_its_state(queue):
     assert costly(queries) == {}
 
 
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_filters_and_orders_by_a_time_read_only_their_rows(queue):
     insert("dead_lettered", ROWS, "n")
     insert("completed", ROWS, "n")

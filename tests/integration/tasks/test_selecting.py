@@ -286,6 +286,7 @@ def test_children_inherit_the_correlation_id_unless_they_have_one(run_all):
 
 
 @pytest.mark.parametrize("has_statistics", [False, True])
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 def test_selections_do_not_read_the_kept_results(has_statistics):
     execute(
         connection,
