@@ -7,7 +7,8 @@ import math
 import time
 from collections import deque
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any, Self
 
@@ -46,6 +47,7 @@ from .action_feedback import (
     warn_of_kept,
     warn_of_unserved,
 )
+from .action_forms import ActionForm
 from .actions import REDRIVE, Action, Options, is_permitted
 from .bulk_log import entry_of, log_batch
 from .causes import CAUSE
@@ -147,6 +149,18 @@ def act_on_many(
     posted = BulkProgress.from_post(request.POST) if is_confirmed(request) else None
     if posted and is_accepted(form, action, () if posted.done else posted.ids):
         return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
+    return _ask(model_admin, request, matching, action, form)
+
+
+def _ask(
+    model_admin: BaseAdmin,
+    request: HttpRequest,
+    matching: QuerySet[Message],
+    action: Action,
+    form: ActionForm,
+) -> TemplateResponse | None:
+    """Select the messages, and return the page that confirms them; None if there are none."""
+    by_state = _for_state_indexes(request, matching, action)
     spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
     selection = bulk.select(
         by_state.filter(action.condition),
@@ -234,6 +248,64 @@ def _start(
     return replace(BulkProgress.start(ids), unfit=unfit, changed=changed)
 
 
+@dataclass(slots=True)
+class _Batches:
+    """The batches of one request, each with its permission checks and its update of the log."""
+
+    model_admin: BaseAdmin
+    request: HttpRequest
+    matching: QuerySet[Message]
+    action: Action
+    options: Options
+    progress: BulkProgress
+    """The position after the last committed batch."""
+    result: BulkCount = field(default_factory=BulkCount)
+    queues: set[str] = field(default_factory=set)
+    """The queues of the changed messages."""
+    _uncommitted: BulkProgress = field(init=False)
+
+    def run(self) -> None:
+        """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
+        start, stop_at = self.progress, time.monotonic() + MAX_SECONDS
+        operation = self.action.operation(_with_delay(self.options, start))
+        # A lease that began later is not one that the user has confirmed to end.
+        unchanged = self.matching.filter(self.action.condition)
+        unchanged = unchanged.exclude(state=State.LOCKED, locked_at__gt=start.due)
+        ids = deque(sorted(start.ids, reverse=operation.newest_first))
+        logged = replace(operation, change=partial(self._change, operation))
+        selection = bulk.Selection(Message.objects.database, logged, ids, unchanged, start.until)
+        batches = selection.batches()
+        while selection.ids and time.monotonic() < stop_at:
+            self._uncommitted = self.progress
+            self.result = next(batches)
+            changed = start.left - len(selection.ids) - self.result - len(self.result.kept)
+            self.progress = replace(
+                self._uncommitted, ids=list(selection.ids), changed=start.changed + changed
+            )
+
+    def _change(
+        self,
+        operation: bulk.Operation,
+        connection: BaseDatabaseWrapper,
+        ids: Sequence[int],
+        now: int,
+    ) -> int:
+        model_admin, request, into = self.model_admin, self.request, self.options.get("into")
+        batch = list(among(self.matching, ids).only("queue"))
+        _require_permission(model_admin, request, self.action, batch)
+        if into and model_admin.checks_each_row:
+            require_target(model_admin, request, into, batch)
+        count = BulkCount().plus(operation.change(connection, ids, now))
+        if count:
+            following = self.progress.after(count, self.options.get("rate"))
+            rows = [row for row in batch if row.pk not in count.kept]
+            entry = entry_of(request, self.action, self.options, self.progress.entry)
+            log_batch(model_admin, request, entry, rows, action=self.action, done=following.done)
+            self._uncommitted = replace(following, entry=entry.pk)
+            self.queues.update(into or row.queue for row in rows)
+        return count
+
+
 def _run_on_many(
     model_admin: BaseAdmin,
     request: HttpRequest,
@@ -241,46 +313,14 @@ def _run_on_many(
     action: Action,
     options: Options,
 ) -> TemplateResponse | None:
-    """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
-    progress = logged = BulkProgress.from_post(request.POST)
-    operation, queues = action.operation(_with_delay(options, progress)), set[str]()
-    stop_at = time.monotonic() + MAX_SECONDS
-
-    def change(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:
-        """Check the permissions, and write the log in the transaction of the batch."""
-        nonlocal logged
-        batch = list(among(matching, ids).only("queue"))
-        _require_permission(model_admin, request, action, batch)
-        if options.get("into") and model_admin.checks_each_row:
-            require_target(model_admin, request, options["into"], batch)
-        count = BulkCount().plus(operation.change(connection, ids, now))
-        logged = progress.after(count, options.get("rate"))
-        if count:
-            rows = [row for row in batch if row.pk not in count.kept]
-            entry = entry_of(request, action, options, progress.entry)
-            log_batch(model_admin, request, entry, rows, action=action, done=logged.done)
-            logged = replace(logged, entry=entry.pk)
-            queues.update(options.get("into") or row.queue for row in rows)
-        return count
-
-    # A lease that began later is not one that the user has confirmed to end.
-    unchanged = matching.filter(action.condition).exclude(
-        state=State.LOCKED, locked_at__gt=progress.due
-    )
-    ids, start = deque(sorted(progress.ids, reverse=operation.newest_first)), progress
-    selection = bulk.Selection(
-        Message.objects.database, replace(operation, change=change), ids, unchanged, progress.until
-    )
-    batches, kept = selection.batches(), BulkCount()
+    """Run the batches of this request, and report the result or offer to continue."""
+    posted = BulkProgress.from_post(request.POST)
+    batches = _Batches(model_admin, request, matching, action, options, posted)
     try:
-        while selection.ids and time.monotonic() < stop_at:
-            kept = next(batches)
-            changed = start.left - len(selection.ids) - kept - len(kept.kept)
-            progress = logged = replace(
-                logged, ids=list(selection.ids), changed=start.changed + changed
-            )
+        batches.run()
     except (OperationalError, PermissionDenied, *REFUSALS) as error:
-        warn_of_kept(model_admin, request, kept)
+        progress = batches.progress
+        warn_of_kept(model_admin, request, batches.result)
         text = gettext("Stopped by an error: %(done)s %(left)s were left. %(error)s")
         text %= {
             "done": action.done % {"count": progress.done},
@@ -290,8 +330,9 @@ def _run_on_many(
         model_admin.message_user(request, with_code(text), messages.ERROR)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
+    progress, kept = batches.progress, batches.result
     if action.name == REDRIVE.name or options.get("into"):
-        warn_of_unserved(model_admin, request, queues)
+        warn_of_unserved(model_admin, request, batches.queues)
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)
         return _progress_page(model_admin, request, action, options, progress)
