@@ -78,7 +78,7 @@ def _redrive(options: Options, output: Output) -> None:
     )
     selection = select(matching, retry, options["limit"])
     ids = selection.confirmed
-    _check_destination(into, matching.filter(HasId(ids)))
+    _check_destination(into, among(matching, selection.ids))
     advice = "" if is_forced else "\n".join(retry_advice(letters.database, ids))
     redriven = _retry_confirmed(selection, options, output)
     _answer_bulk(options, "redriven", redriven, output)

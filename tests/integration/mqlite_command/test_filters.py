@@ -5,9 +5,10 @@ from django.core.management import CommandError
 from django.utils.timezone import localtime
 
 from django_mqlite import timing
+from django_mqlite.message.mail import MAIL
 from django_mqlite.models import Message
 from tests.integration.tasks.calls import one_or_two
-from tests.support.operations import enqueue_and_claim
+from tests.support.operations import dead_letter, enqueue_and_claim, state_of
 
 from .calls import answer, failed, mqlite
 
@@ -103,3 +104,15 @@ def test_invalid_reschedule_changes_nothing(make_queue, arguments, error):
         mqlite("reschedule", *arguments.split(), "--yes")
 
     assert Message.objects.filter(state="ready", priority=0, queue="default").exists()
+
+
+def test_retry_with_a_limit_moves_no_mail_in_place_of_a_kept_call(queue, make_queue):
+    make_queue("slow")
+    dead_letter("jobs", unique_key="taken")
+    mail = dead_letter("jobs", b"{}", content_type=MAIL)
+    Message.objects.enqueue("slow", None, unique_key="taken")
+
+    with pytest.raises(CommandError, match="mail is sent only from"):
+        mqlite("retry", "jobs", "--into", "slow", "--limit", 1)
+
+    assert state_of(mail) == "dead_lettered"

@@ -73,3 +73,14 @@ def test_mail_stays_in_a_queue_that_sends_it(make_queue, monkeypatch):
     with pytest.raises(ValueError, match="mail is sent only from"):
         Message.objects.all().reschedule(queue="slow")
     assert Message.objects.all().reschedule(queue=f"{MAIL_QUEUE}-bulk") == 1
+
+
+def test_postponed_debounced_call_still_runs(clock):
+    result = calls.echo.using(unique=True, debounce=5).enqueue(7)
+
+    calls.echo.calls.reschedule(run_after="1h")
+
+    clock.advance(3_600)
+    drain("default")
+    result.refresh()
+    assert result.return_value == 7
