@@ -47,8 +47,8 @@ messages_redriven = Signal()
 """Dead letters were redriven. Sent once per batch, with only `count` and `using` set."""
 
 messages_purged = Signal()
-"""Dead letters were purged, or a queue was emptied. Sent once per batch, with only `count` and
-`using` set."""
+"""Messages were deleted by delete(), a purge, or emptying a queue. Sent once per batch, with only
+`count` and `using` set."""
 
 problem_began = Signal()
 """Work has stopped, or has been slow for too long. Sent once by one worker, with only

@@ -1,6 +1,6 @@
 """Select messages once, and change those that still match, in one short transaction per batch.
 
-Query sets, commands, the admin and HTTP all use this loop. The ids are fixed first, because other
+Query sets, commands, the admin and HTTP all use this loop. The ids are read first, because other
 messages may match by the time an operator has confirmed a change.
 """
 
@@ -132,7 +132,7 @@ def apply_to_ids(using: str, operation: Operation, ids: Iterable[int]) -> BulkCo
 
 
 def select(messages: QuerySet[Any], operation: Operation, limit: int | None = None) -> Selection:
-    """Fix the messages to which the operation applies now.
+    """Select the messages to which the operation applies now.
 
     They are changed in the order of their ids, which is that of a group. `limit` takes the oldest.
     """

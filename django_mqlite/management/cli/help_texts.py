@@ -32,7 +32,7 @@ LINES = (
     "in memory and stored in one transaction, so an invalid line means that none is stored."
 )
 RETRY = f"""
-    Each task gets a fresh set of attempts. With --id, --task or --error-class, QUEUE is
+    Each task gets a fresh set of attempts. With --id or a filter such as --task, QUEUE is
     optional. With only a QUEUE, the command asks for confirmation and retries all its failed tasks.
     A task is skipped and reported if an unfinished one has its unique key. --rate also accepts a
     rate such as 100/min.
