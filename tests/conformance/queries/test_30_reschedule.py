@@ -170,6 +170,26 @@ def test_message_stays_if_the_new_queue_has_its_unique_key(make_queue):
     assert (moved, moved.duplicates) == (1, (kept.pk, second.pk))
 
 
+def test_message_stays_while_a_discarded_call_with_its_key_is_running():
+    enqueue("jobs", None, unique_key="k")
+    only(*claim_as_worker("jobs")).discard()
+    following = enqueue("jobs", None, unique_key="k")
+
+    moved = only(following).reschedule(queue="slow")
+
+    assert (moved, moved.duplicates) == (0, (following.pk,))
+
+
+def test_postponement_does_not_delay_the_end_of_an_expired_message(clock):
+    message = enqueue("jobs", None, ttl=10)
+    clock.advance(11)
+
+    only(message).reschedule(run_after="1h")
+
+    expire("default", limit=10)
+    assert state_of(message) == "dead_lettered"
+
+
 def test_end_of_a_discarded_attempt_does_not_recall_a_postponed_message():
     head, follower = Message.objects.enqueue_many("jobs", [0, 1], group_id="a")
     (running,) = claim_as_worker("jobs")
