@@ -54,9 +54,13 @@ class NewKey(NamedTuple):
 
 @sensitive_variables()
 def create_key(
-    keys: QuerySet[Any], name: str, given: Sequence[Iterable[str]], expires_in: Duration | None
+    keys: QuerySet[Any],
+    name: str,
+    given: Sequence[Iterable[str]],
+    expires_in: Duration | None,
+    secret: str = "",
 ) -> NewKey:
-    """Create a key. `given` has the patterns of each of RIGHTS."""
+    """Create a key. `given` has the patterns of each of RIGHTS. The default secret is random."""
     name = checked_name(name, "access key")
     pairs = zip(RIGHTS, given, strict=True)
     rights = {right: checked_patterns(patterns, right) for right, patterns in pairs}
@@ -68,7 +72,7 @@ def create_key(
     lifetime = (
         expires_in if expires_in is None else milliseconds(expires_in, "expires_in", minimum=1)
     )
-    secret = f"mqk_{secrets.token_hex(32)}"
+    secret = secret or f"mqk_{secrets.token_hex(32)}"
     with write_transaction(keys.db) as (connection, now):
         added = access_keys_store(connection).add(
             name,

@@ -17,7 +17,7 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
-from ..access_keys.keys import checked_patterns
+from ..access_keys.keys import checked_patterns, create_key
 from ..exceptions import MqliteError
 from ..handlers.vocabulary import has_tokens, routes_to
 from ..models import AccessKey
@@ -28,6 +28,7 @@ from .base import BaseAdmin, log, nothing_changed, validated
 from .formatting import LazyText
 from .marks import FINE, IDLE, mark
 from .navigation import has_rows
+from .submissions import submission_of
 
 STATUSES = {"valid": _("valid"), "expired": _("expired"), "revoked": _("revoked")}
 MAX_DAYS = 36_500
@@ -167,15 +168,14 @@ class AccessKeyAdmin(BaseAdmin):
     ) -> None:
         values = form.cleaned_data
         lifetime = timedelta(days=values["days"]) if values["days"] else None
-        rights = {right: values[right] for right in RIGHTS}
-        obj.secret = AccessKey.objects.create_key(
-            obj.name, **rights, expires_in=lifetime
-        ).secret  # for response_add(), and nowhere else
+        keys, rights = AccessKey.objects, [values[right] for right in RIGHTS]
+        secret = submission_of(request).secret
+        create_key(keys.using(keys.database), obj.name, rights, lifetime, secret)
 
     def response_add(self, request: HttpRequest, obj: Any, *args: Any) -> HttpResponse:
         """Show the secret in the answer to the POST, because a message would store it."""
         title = gettext("Access key %(name)s") % {"name": obj.name}
-        return self.render(request, "access_key_secret", title=title, secret=obj.secret)
+        return self.render(request, "access_key_secret", title=title, is_result=True)
 
     def construct_change_message(
         self, request: HttpRequest, form: forms.BaseForm, formsets: Any, add: bool = False

@@ -15,16 +15,20 @@ from django.db.models import Model, QuerySet
 from django.forms import BaseForm
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
-from django.urls import reverse
+from django.urls import URLPattern, reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext
 
 from ..libsql import OutcomeUnknown
+from ..models import Queue
+from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
 from .formatting import with_code
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
+from .routes import standard_urls
+from .submissions import answer_once, claim, submission_of
 from .words import TITLES
 
 P = ParamSpec("P")
@@ -37,6 +41,9 @@ FIELD = "admin/django_mqlite/filter_field.html"
 
 SELECT_ACROSS = "select_across"
 """Django's form field for an action on all matching rows instead of the selection."""
+
+TRY_BUTTON = "_try"
+"""The name of a button that checks a form without saving it."""
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
@@ -117,6 +124,19 @@ class BaseAdmin(RestrictedAdmin):
         super().__init__(model, admin_site)
         order_entries(admin_site)
 
+    answer_once = answer_once  # routes.py calls it, but must not import it at startup
+
+    def get_urls(self) -> list[URLPattern]:
+        return standard_urls(self)
+
+    def log_addition(self, request: HttpRequest, obj: Any, message: Any) -> LogEntry:
+        claim(request)
+        return super().log_addition(request, obj, message)
+
+    def log_change(self, request: HttpRequest, obj: Any, message: Any) -> LogEntry:
+        claim(request)
+        return super().log_change(request, obj, message)
+
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return UncountedChangeList
 
@@ -139,15 +159,25 @@ class BaseAdmin(RestrictedAdmin):
             raise BadRequest("invalid selection")
         return super().response_action(request, queryset, *args, **options)
 
-    def changeform_view(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse:
+    def changeform_view(
+        self,
+        request: HttpRequest,
+        object_id: str | None = None,
+        form_url: str = "",
+        extra_context: dict[str, Any] | None = None,
+    ) -> HttpResponse:
         """Show the form again with what was typed if saving it raises one of `reported_errors`."""
-        try:
-            return super().changeform_view(request, *args, **options)
-        except self.reported_errors as error:
-            if request.method != "POST":
-                raise
-            request.mqlite_error = error  # type: ignore[attr-defined]
-            return super().changeform_view(request, *args, **options)
+        arguments = request, object_id, form_url, extra_context
+        if request.method != "POST":
+            return super().changeform_view(*arguments)
+        if TRY_BUTTON not in request.POST:
+            try:
+                with write_transaction(Queue.objects.database):
+                    return super().changeform_view(*arguments)
+            except self.reported_errors as error:
+                request.mqlite_error = error  # type: ignore[attr-defined]
+        # Nothing is saved, so leave out Django's transaction, which may need the write lock.
+        return self._changeform_view(*arguments)  # type: ignore[attr-defined, no-any-return]
 
     def get_form(self, request: HttpRequest, *args: Any, **options: Any) -> Any:
         """Return the form, which is invalid if saving it has just raised an error."""
@@ -202,9 +232,22 @@ class BaseAdmin(RestrictedAdmin):
         return self.url("change", id) if is_visible else self.url("changelist")
 
     def render(
-        self, request: HttpRequest, template: str, *, status: int = 200, **context: Any
+        self,
+        request: HttpRequest,
+        template: str,
+        *,
+        status: int = 200,
+        is_result: bool = False,
+        **context: Any,
     ) -> TemplateResponse:
-        """Return a page of the app from one of its templates."""
+        """Return a page of the app from one of its templates.
+
+        `is_result` marks the answer to a change. Its context is stored for a repeated request.
+        """
+        if is_result:
+            submission = submission_of(request)
+            submission.page = {"template": template, "is_result": True, **context}
+            context["submission"] = submission
         request.current_app = self.admin_site.name
         defaults = {**self.admin_site.each_context(request), "opts": self.opts, "media": self.media}
         path = f"admin/django_mqlite/{template}.html"
@@ -256,10 +299,12 @@ def nothing_changed(error: Exception) -> str:
 
 
 def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: str) -> None:
-    """Add an entry for each object to the admin log.
+    """Add an entry for each object to the admin log, in the transaction that changes them.
 
     `text` is not translated, because users of any language read the log.
     """
+    if objects:
+        claim(request)
     LogEntry.objects.log_actions(
         user_id=cast("int", request.user.pk),
         queryset=objects,

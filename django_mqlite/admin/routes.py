@@ -1,7 +1,10 @@
 """The URLs of the pages. The URLconf needs them before a page is imported."""
 
+from collections.abc import Callable
+from functools import partial, wraps
 from typing import Any
 
+from django.http import HttpRequest
 from django.urls import URLPattern, path, register_converter
 from django.urls.converters import IntConverter
 from django.views.decorators.gzip import gzip_page
@@ -23,8 +26,27 @@ class SequenceNumberConverter(IntConverter):
 register_converter(SequenceNumberConverter, "mqlite_id")
 
 
+def _once(admin: Any, view: Callable[..., Any]) -> Callable[..., Any]:
+    """Guard an admin view against forms that are submitted twice."""
+
+    @wraps(view)
+    def guarded(request: HttpRequest, *args: Any, **options: Any) -> Any:
+        answer = partial(view, request, *args, **options)
+        is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
+        return admin.answer_once(request, answer) if is_form else answer()
+
+    return guarded
+
+
+def _view(admin: Any, view: Callable[..., Any]) -> Callable[..., Any]:
+    return _once(admin, admin.admin_site.admin_view(view))
+
+
 def standard_urls(admin: Any) -> list[URLPattern]:
-    return RestrictedAdmin.get_urls(admin)
+    urls = RestrictedAdmin.get_urls(admin)
+    for url in urls:
+        url.callback = _once(admin, url.callback)
+    return urls
 
 
 def queue_urls(admin: Any) -> list[URLPattern]:
@@ -34,7 +56,7 @@ def queue_urls(admin: Any) -> list[URLPattern]:
 
 
 def task_urls(admin: Any) -> list[URLPattern]:
-    name, view = "django_mqlite_task", admin.admin_site.admin_view
+    name, view = "django_mqlite_task", partial(_view, admin)
     return [
         path("", view(admin.changelist_view), name=f"{name}_changelist"),
         path("<path:object_id>/change/", view(admin.change_view), name=f"{name}_change"),
@@ -43,7 +65,7 @@ def task_urls(admin: Any) -> list[URLPattern]:
 
 
 def message_urls(admin: Any) -> list[URLPattern]:
-    name, view = f"{admin.opts.app_label}_{admin.opts.model_name}", admin.admin_site.admin_view
+    name, view = f"{admin.opts.app_label}_{admin.opts.model_name}", partial(_view, admin)
     act, extend = view(admin.act), view(admin.extension_view)
     return [
         *(
@@ -58,4 +80,4 @@ def message_urls(admin: Any) -> list[URLPattern]:
 
 def enqueue_urls(admin: Any) -> list[URLPattern]:
     name = f"{admin.opts.app_label}_{admin.opts.model_name}_enqueue"
-    return [path("enqueue/", admin.admin_site.admin_view(admin.enqueue), name=name)]
+    return [path("enqueue/", _view(admin, admin.enqueue), name=name)]

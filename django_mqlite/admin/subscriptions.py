@@ -20,14 +20,11 @@ from ..models import Subscription
 from ..topics.filters import FilterVariables, check_filter, evaluate
 from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
-from .base import BaseAdmin, validated
+from .base import TRY_BUTTON, BaseAdmin, validated
 from .formatting import grouped, printable, shortened
 from .marks import WARNING, mark
 from .messages.forms import PropertiesField
 from .navigation import has_rows
-
-TRY_BUTTON = "_try"
-"""The name of the button that tries the filter without saving."""
 
 SAMPLE_TEXTS = ("subject", "group_id", "correlation_id", "reply_to", "message_id")
 SAMPLE_FIELDS = [

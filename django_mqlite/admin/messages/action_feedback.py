@@ -78,7 +78,7 @@ def confirmation(
         request,
         "confirm",
         title=action.label,
-        action=action,
+        is_deletion=action.is_deletion,
         question=question,
         button=button,
         hidden=[("confirmed", "yes"), *hidden],

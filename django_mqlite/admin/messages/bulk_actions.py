@@ -405,6 +405,7 @@ def _progress_page(
         % {"done": action.done % {"count": progress.done}, "left": grouped(progress.left)},
         button=_("Continue"),
         can_stop=True,
+        is_result=True,
         hidden=[*_same_messages(request, action), *field_values, *progress.hidden()],
         back=request.get_full_path(),
     )

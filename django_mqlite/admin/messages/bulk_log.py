@@ -12,6 +12,7 @@ from django.utils import translation
 from ...models import Message
 from ...queue.support.references import format_ids
 from ..base import BaseAdmin, selects_all
+from ..submissions import claim
 from ..words import TITLES
 from .actions import Action, Options
 from .filter_labels import looked_for
@@ -39,6 +40,7 @@ def log_batch(
     done: int,
 ) -> None:
     """Save the entry with the number of messages so far, in the transaction of the batch."""
+    claim(request)
     with translation.override(None):  # users of any language read the log
         noun = str(TITLES.get(model_admin.model, TITLES[Message])).lower()
         labels = looked_for(model_admin, request, for_log=True)

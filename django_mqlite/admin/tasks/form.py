@@ -2,17 +2,13 @@
 
 from collections.abc import Mapping
 from inspect import Parameter
-from typing import Any, cast
+from typing import Any
 
 from django import forms
-from django.contrib import messages
 from django.contrib.admin.models import ADDITION, CHANGE, LogEntry
-from django.contrib.auth import get_user_model
-from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import ValidationError
 from django.db import router, transaction
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.utils.crypto import get_random_string, salted_hmac
 from django.utils.decorators import method_decorator
 from django.utils.translation import gettext
 from django.views.decorators.debug import sensitive_post_parameters
@@ -130,54 +126,22 @@ def run_view(model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask) 
 def _run(
     model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask, call: Mapping[str, Any]
 ) -> int:
-    """Enqueue and log the call, unless it repeats one; return the id of its message.
+    """Enqueue and log the call; return the id of its message.
 
     Raises ValueError and stores nothing if the message would be hidden from the user.
     """
     enqueue = task.prepare(call["args"], call["kwargs"], {})
-    logged = f"Ran {task.path} (form {_fingerprint(request)})."
     prepare_destination(Message.objects)
     database = Message.objects.database
     with write_transaction(database), transaction.atomic(router.db_for_write(LogEntry)):
-        if (id := _logged_message(request, logged)) is not None:
-            text = gettext("This form was already submitted, so the task was enqueued only once.")
-            model_admin.message_user(request, text, messages.WARNING)
-            return id
         message = enqueue(database, {})
         if other := model_admin.admin_of(Message):
             check_visible(other, request, [message])
         if message.replaced or not message.duplicate:
-            log(request, [message], CHANGE if message.replaced else ADDITION, logged)
+            log(request, [message], CHANGE if message.replaced else ADDITION, f"Ran {task.path}.")
             log(request, [model_admin.row(task.path)], CHANGE, f"Ran as #{message.pk}.")
     report_enqueued(model_admin, request, message)
     return int(message.pk)
-
-
-def _fingerprint(request: HttpRequest) -> str:
-    """Return a text that is the same only if one form is submitted twice with the same values.
-
-    Django masks the CSRF token differently on each page. The text does not reveal the values.
-    """
-    has_token = "csrfmiddlewaretoken" in request.POST
-    submitted = request.POST.urlencode() if has_token else get_random_string(32)
-    return salted_hmac("django_mqlite.admin.run", submitted, algorithm="sha256").hexdigest()[:12]
-
-
-def _logged_message(request: HttpRequest, text: str) -> int | None:
-    """Return the message of the user's log entry with this text, or None.
-
-    The lock on the user makes a second request wait until the first has committed its entry.
-    """
-    database, user = router.db_for_write(LogEntry), cast("int", request.user.pk)
-    users = get_user_model()._base_manager.using(database)  # noqa: SLF001 - documented
-    list(users.select_for_update().filter(pk=user).values("pk"))
-    entries = LogEntry.objects.using(database).filter(
-        user=user,
-        content_type=ContentType.objects.get_for_model(Message),
-        change_message=text,
-    )
-    id = entries.values_list("object_id", flat=True).first()
-    return None if id is None else int(id)
 
 
 def _next_url(model_admin: BaseTaskAdmin, request: HttpRequest, task: KnownTask, id: int) -> str:

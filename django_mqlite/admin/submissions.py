@@ -1,0 +1,161 @@
+"""The guard against a form that is submitted twice, as by a double click.
+
+Every change is logged, and logging calls claim() in the transaction of the change, so only one
+request can commit. That request then records its answer, and the others repeat it.
+"""
+
+import json
+import secrets
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from django.contrib import messages
+from django.core.exceptions import PermissionDenied
+from django.core.serializers.json import DjangoJSONEncoder
+from django.core.signing import Signer
+from django.db import OperationalError
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.crypto import salted_hmac
+from django.utils.html import conditional_escape
+from django.utils.safestring import mark_safe
+from django.utils.translation import gettext
+
+from .. import timing
+from ..models import MetaEntry, Queue
+from ..transactions import write_transaction
+from .store import submissions_store
+
+KEPT_MS = 86_400_000
+
+SECRET_MS = 60_000
+"""The time for which a repeated form shows its secret again."""
+
+MAX_WAIT = 10.0
+"""Seconds that a repeated request waits for the answer to the first."""
+
+SALT = "django_mqlite.admin.submissions"
+
+
+class AlreadySubmitted(Exception):
+    """Rolls back the change of a repeated request."""
+
+
+class Submission:
+    """One request with a form, and the record of the first request with that form.
+
+    Django masks the CSRF token differently on each page, so two requests are equal only if they
+    come from one page. The key does not reveal the form's values.
+    """
+
+    def __init__(self, request: HttpRequest) -> None:
+        self._form = f"{request.user.pk} {request.get_full_path()} {request.POST.urlencode()}"
+        self.key = f"form:{self._digest('key')}"
+        self.is_guarded = False
+        self.nonce = secrets.token_hex(32)
+        self.record: dict[str, Any] = {"nonce": self.nonce, "at": timing.now_ms()}
+        self.page: dict[str, Any] | None = None
+        """The arguments of render(), if the answer to the change is a page."""
+
+    def _digest(self, purpose: str) -> str:
+        return salted_hmac(f"{SALT}.{purpose}", self._form, algorithm="sha256").hexdigest()
+
+    @property
+    def is_repeated(self) -> bool:
+        return bool(self.record["nonce"] != self.nonce)
+
+    @property
+    def secret(self) -> str:
+        """The secret of an access key that the form creates; '' if it is repeated too late.
+
+        It is never stored. Deriving it takes the record, the whole request and SECRET_KEY.
+        """
+        if self.is_repeated and timing.now_ms() - self.record["at"] > SECRET_MS:
+            return ""
+        return f"mqk_{self._digest(self.record['nonce'])}"
+
+    def read(self) -> bool:
+        """Read the record; return False if the form has had no effect."""
+        row = MetaEntry.objects.using(Queue.objects.database).filter(key=self.key).first()
+        if row is not None:
+            self.record = json.loads(Signer(salt=SALT).unsign(row.value))
+        return row is not None
+
+    def encoded(self, **values: Any) -> str:
+        """Return the record with these values. It is signed, because it contains HTML."""
+        return Signer(salt=SALT).sign(json.dumps(self.record | values, cls=DjangoJSONEncoder))
+
+
+def submission_of(request: Any) -> Submission:
+    if not hasattr(request, "mqlite_submission"):
+        request.mqlite_submission = Submission(request)
+    submission: Submission = request.mqlite_submission
+    return submission
+
+
+def claim(request: HttpRequest) -> None:
+    """Record in the open transaction that the form has had an effect, or raise AlreadySubmitted."""
+    submission = submission_of(request)
+    if not submission.is_guarded:
+        return
+    with write_transaction(Queue.objects.database) as (connection, now):
+        value = submission.encoded(at=timing.now_ms())
+        add = submissions_store(connection).ADD_SUBMISSION
+        if not add.run(connection, key=submission.key, value=value, now=now):
+            submission.read()
+    if submission.is_repeated:
+        raise AlreadySubmitted
+
+
+def answer_once(
+    model_admin: Any, request: HttpRequest, view: Callable[[], HttpResponse]
+) -> HttpResponse:
+    """Return the answer of the view, or of an earlier request with the same form."""
+    submission = submission_of(request)
+    submission.is_guarded = True
+    if not submission.read():
+        # The other request may commit meanwhile, and the view then refuses this one.
+        try:
+            response = view()
+        except (AlreadySubmitted, PermissionDenied, Http404):
+            if not (submission.read() and submission.is_repeated):
+                raise
+        else:
+            with suppress(OperationalError):  # an error must not hide what the view has done
+                if submission.read() and not submission.is_repeated:
+                    _record_answer(request, submission, response)
+            if not submission.is_repeated:
+                return response
+    repeat = model_admin.admin_site.admin_view(_repeat_answer)
+    return repeat(request, model_admin, submission)  # type: ignore[no-any-return]
+
+
+def _record_answer(request: HttpRequest, submission: Submission, response: HttpResponse) -> None:
+    storage: Any = messages.get_messages(request)
+    notes = [(note.level, conditional_escape(note.message)) for note in storage]
+    storage.used = False
+    value = submission.encoded(url=response.get("Location"), page=submission.page, notes=notes)
+    with write_transaction(Queue.objects.database) as (connection, now):
+        store = submissions_store(connection)
+        store.FINISH_SUBMISSION.run(connection, key=submission.key, value=value)
+        store.PRUNE_SUBMISSIONS.run(connection, before=now - KEPT_MS)
+
+
+def _repeat_answer(request: HttpRequest, model_admin: Any, submission: Submission) -> Any:
+    deadline = time.monotonic() + MAX_WAIT
+    while "notes" not in submission.record and time.monotonic() < deadline:
+        time.sleep(0.05)
+        submission.read()
+    record = submission.record
+    list(messages.get_messages(request))  # drops this request's refusal, and copies of the notes
+    for level, html in record.get("notes", ()):
+        messages.add_message(request, level, mark_safe(html))  # noqa: S308 - escaped and signed
+    if record.get("page") or record.get("url"):
+        messages.info(request, gettext("This form was already submitted. It took effect once."))
+    else:
+        text = gettext("This form was already submitted. Check its result before you repeat it.")
+        messages.warning(request, text)
+    if record.get("page"):
+        return model_admin.render(request, **record["page"])
+    return HttpResponseRedirect(record.get("url") or model_admin.url("changelist"))
