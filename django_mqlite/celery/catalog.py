@@ -50,6 +50,19 @@ def signature_named(name: str) -> Signature | None:
     return _signature_of(app.tasks[name]) if name in app.tasks else None
 
 
+def check_envelope(name: str, data: Any) -> None:
+    """Raise TypeError unless the data is a call that the task takes, if this code has the task."""
+    match data:
+        case {"args": list() | tuple() as args, "kwargs": dict(kwargs), "headers": dict()}:
+            if (signature := signature_named(name)) is not None and celery_app().tasks[name].typing:
+                try:
+                    signature.bind(*args, **kwargs)
+                except TypeError as error:
+                    raise TypeError(f"{name}() does not take these arguments: {error}") from None
+        case _:
+            raise TypeError("The data of a Celery task must be its old data with new arguments.")
+
+
 def declared_limit_ms(message: Message) -> int:
     """Return the longer of the hard and the soft limit of the call or its task, or 0."""
     import_tasks(app := celery_app())

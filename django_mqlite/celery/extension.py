@@ -11,14 +11,16 @@ from kombu.utils.json import dumps
 from ..extensions.base import Extension, FailedTask, ShutdownEvents
 from ..handlers import Handler
 from ..message import CELERY
+from ..message.opaque import is_opaque
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..queue.selection.documents import BodyContains
 from ..queue.selection.texts import has_text, spellings
 from ..recurrence import Schedule
+from ..types import NewMessage
 from ..utils.first_use import LazyModule, lazy_modules
 from .beat import beat_schedules
-from .catalog import declared_limit_ms, known_tasks, signature_named
+from .catalog import check_envelope, declared_limit_ms, known_tasks, signature_named
 from .envelope import accepted_call, request_of, sender_in
 from .models import Record
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
@@ -66,6 +68,10 @@ class CeleryExtension(Extension):
         app = app_of_task(message.subject, sender_in(body := bytes(message.body)))
         call = request_of(body, message.queue) | accepted_call(body, app)
         return {**call, "args": list(call["args"])}
+
+    def edited_call(self, letter: Message, message: NewMessage, data: Any) -> None:
+        if letter.reply_to not in CELERY_OWN and not is_opaque(data):
+            check_envelope(str(letter.subject), data)
 
     def argument_encoders(self) -> list[Callable[[Any, str], str]]:
         return [lambda value, name: dumps(value, allow_nan=False)]

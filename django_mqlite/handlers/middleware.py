@@ -14,6 +14,7 @@ Each class is instantiated once per process, and all threads share the instance.
 
 import inspect
 import json
+import re
 from collections.abc import Iterable, Mapping
 from copy import copy
 from functools import cache
@@ -123,6 +124,19 @@ def _separated_key(message: NewMessage, names: Iterable[str]) -> str:
     values = json.dumps({name: properties[name] for name in names}, sort_keys=True)
     key = f"{message.unique_key}@{sha256(values.encode()).hexdigest()[:16]}"
     return checked_text(key, "unique_key, with the suffix of its middleware,")
+
+
+def separated_like(key: str, separated: str | None) -> str | None:
+    """Return the unique key with the digests that the middleware has added to an earlier one.
+
+    Returns None if there may have been digests, but the earlier key is no longer known.
+    """
+    middleware = middleware_with("on_enqueue")
+    count = sum(bool(getattr(item, "separates_unique_keys", False)) for item in middleware)
+    if count and separated is None:
+        return None
+    digests = re.findall(rf"(?:@[0-9a-f]{{16}}){{0,{count}}}\Z", separated or "")[0]
+    return checked_text(key + digests, "unique_key, with the suffix of its middleware,")
 
 
 def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessage:

@@ -1,26 +1,20 @@
-"""Retry, edit and count dead letters."""
+"""Retry and count dead letters."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
-from ..conf import get_settings
-from ..exceptions import GroupRequired, RedriveRefused, UniqueKeyTaken
+from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions import extensions
 from ..limits import read_rate
-from ..message import CELERY, check_body_size, encode_again
-from ..message.opaque import refuse_opaque
 from ..queue.support.base import MessageT, from_rows, get_model, require_queue
-from ..queue.support.decorator import operation
-from ..queue.support.message_ids import sequence_number, sequence_numbers
-from ..queue.support.references import referenced, require_unreferenced
+from ..queue.support.message_ids import sequence_numbers
+from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
-from ..store import for_connection
 from ..timing import Duration, milliseconds
-from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import BulkCount, ErrorCount
 from ..utils.foreign_code import safe_repr
@@ -28,9 +22,6 @@ from ..utils.validation import optional_text
 from .bulk import DEAD, Operation, apply_to_ids
 from .store.dead_letters import dead_letters_store
 from .store.dead_letters.common import Redelivery
-
-if TYPE_CHECKING:
-    from ..models import Message
 
 MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
@@ -67,8 +58,8 @@ def retrying(
 
     def retry(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
         nonlocal due, done
-        moved_on = set() if force else _moved_on(connection, ids, into)
-        ids = [id for id in ids if id not in moved_on]
+        skipped = set() if force else moved_on(connection, ids, in_place=into is None)
+        ids = [id for id in ids if id not in skipped]
         first = max(due - now, 0) if due else delay_ms
         batch = [Redelivery(id, int(first + n * interval_ms)) for n, id in enumerate(ids)]
         try:
@@ -80,8 +71,8 @@ def retrying(
         except RedriveRefused as error:
             raise RedriveRefused(error.id, done) from None
         due, done = now + first + len(batch) * interval_ms, done + retried
-        _announce(connection, retried)
-        return retried.plus(BulkCount(moved_on=sorted(moved_on)))
+        announce(connection, retried)
+        return retried.plus(BulkCount(moved_on=sorted(skipped)))
 
     # No worker changes a dead letter, and the store locks unique keys before their rows.
     return Operation(
@@ -97,38 +88,7 @@ def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> B
     return apply_to_ids(using, retrying(using, force=force, **options), numbers)
 
 
-def redrive_with(using: str, id: int | str, data: Any) -> "Message | None":
-    number = sequence_number(connections[using], id, DEAD)
-    settings, letters = get_settings(), get_model("DeadLetter").objects.using(using)
-    kind = letters.filter(pk__in=[number]).values_list("content_type", flat=True).first()
-    limit = settings.max_celery_bytes if kind == CELERY else settings.max_body_bytes
-    body, content_type = encode_again(data, kind, settings.encoder, limit=limit)
-    check_body_size(body, limit)
-    refuse_opaque(body, content_type)
-    return None if number is None else _redrive_with(using, number, body, content_type)
-
-
-@operation(retries=True)
-def _redrive_with(using: str, id: int, body: bytes, content_type: str | None) -> "Message | None":
-    """Store the encoded body: a retry must not encode an iterator that is used up."""
-    letters = get_model("DeadLetter").objects.using(using)
-    with write_transaction(using) as (connection, now):
-        letter = letters.only("queue", "unique_key").filter(pk=id).first()
-        if letter is None:
-            return None
-        require_unreferenced(connection, id, "redrive_with")
-        _check_new_ids(connection, [id])
-        new_id = dead_letters_store(connection).copy_edited(id, body, content_type, now=now)
-        if new_id is None:
-            if not letters.filter(pk=id).exists():
-                return None
-            raise _key_taken(connection, letter)
-        for_connection(connection).retention.purge([id])
-        _announce(connection, BulkCount(1))
-        return get_model("Message").objects.db_manager(using).get(pk=new_id)
-
-
-def _announce(connection: BaseDatabaseWrapper, retried: BulkCount) -> None:
+def announce(connection: BaseDatabaseWrapper, retried: BulkCount) -> None:
     sender = get_model("DeadLetter")
     send_count_after_commit(connection.alias, signals.messages_redriven, sender, retried)
     notify_after_commit(connection)
@@ -138,7 +98,7 @@ def _redrive_into(
     connection: BaseDatabaseWrapper, redeliveries: Sequence[Redelivery], into: str, *, now: int
 ) -> BulkCount:
     ids = [redelivery.id for redelivery in redeliveries]
-    _check_new_ids(connection, ids)
+    check_new_ids(connection, ids)
     referenced_ids = _referenced_letters(connection, ids)
     ids = [id for id in ids if id not in referenced_ids]
     store = dead_letters_store(connection)
@@ -170,23 +130,17 @@ def _redrive_in_place(
     return BulkCount(redriven, duplicates=store.skipped_duplicates(ids))
 
 
-def _moved_on(connection: BaseDatabaseWrapper, ids: Sequence[int], into: str | None) -> set[int]:
+def moved_on(connection: BaseDatabaseWrapper, ids: Sequence[int], *, in_place: bool) -> set[int]:
     return {
         id
         for app in extensions.values()
-        for id in app.before_redrive(connection.alias, ids, in_place=into is None)
+        for id in app.before_redrive(connection.alias, ids, in_place=in_place)
     }
 
 
-def _check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
+def check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
     for app in extensions.values():
         app.check_new_ids(connection.alias, ids)
-
-
-def _key_taken(connection: BaseDatabaseWrapper, letter: "Message") -> UniqueKeyTaken:
-    key = letter.unique_key or ""
-    (holder,) = for_connection(connection).duplicates.holders(letter.queue, [key])
-    return UniqueKeyTaken(letter.pk, key, holder.id)
 
 
 def per_second(rate: str) -> float:

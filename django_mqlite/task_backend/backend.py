@@ -484,7 +484,7 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
         )
 
 
-class InvalidPlacement(InvalidTask, ValueError):
+class InvalidCall(InvalidTask, ValueError):
     """An InvalidTask that the admin and the commands can catch without a tasks framework."""
 
 
@@ -505,7 +505,7 @@ def check_placement(using: str, message: "Message") -> None:
         if properties.get(ORIGIN) == FROM_OUTSIDE:
             named_task(message)
     except (InvalidTask, UnknownTask, ImproperlyConfigured) as error:
-        raise InvalidPlacement(f"#{message.pk} cannot be rescheduled: {error}") from error
+        raise InvalidCall(f"#{message.pk} cannot be rescheduled: {error}") from error
 
 
 def _checked_drafts(drafts: Iterable[Draft]) -> list[Draft]:

@@ -15,6 +15,7 @@ class WorkflowsExtension(StepsExtension):
     wrap_handler = staticmethod(runs.extended)
     discard_stopped = staticmethod(claimed_children.discard_stopped)
     serving = staticmethod(serving)
+    on_edit = staticmethod(runs.replace_child)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
     progress_of = staticmethod(runs.progress_of)

@@ -340,6 +340,7 @@ def test_editing_changes_the_arguments_and_never_the_task(task, add, admin_clien
         return admin_client.post(url, {"format": "json", "body": json.dumps(call | changes)})
 
     assert "Enter an object" in post(headers={"task": "add", "id": "other"}).text
+    assert "does not take these arguments" in post(kwargs={"c": 1}).text
     post(args=[6, 2])
 
     assert b"(6, 0)" not in bytes(newest().body)

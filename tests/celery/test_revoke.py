@@ -186,6 +186,19 @@ def test_redrive_runs_a_task_that_was_revoked_twice(add, note, runs, is_link):
     assert (len(runs), result.state) == (2, "SUCCESS")
 
 
+def test_edit_runs_a_task_that_was_revoked(add):
+    result = add.delay(1, 1)
+    for _ in range(2):
+        result.revoke()
+        drain()
+    letter = DeadLetter.objects.get()
+
+    DeadLetter.objects.redrive_with(letter.pk, letter.data | {"args": [2, 2]})
+    drain()
+
+    assert add.AsyncResult(result.id).get() == 4
+
+
 def test_redrive_runs_a_task_that_failed_after_its_revocation(app, task, runs):
     @task(bind=True)
     def running(self):

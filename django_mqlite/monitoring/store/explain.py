@@ -10,7 +10,7 @@ from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_AHEAD_TO
+from ...store.base.rules import COUNT_AHEAD_TO, EDITED
 from ...store.base.sqlite import ERRORS, SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
@@ -73,6 +73,16 @@ class Explain(Subject, Protocol):
         """Return the receipt of the message's last delivery, or None if it has been pruned."""
         row = self.LAST_SETTLEMENT.one(self.connection, id=id)
         return LastSettlement._make(row) if row else None
+
+    # Served by the primary key (queue, key), once for each queue.
+    EDITED_AS: Statement = Statement("""
+        SELECT max((SELECT message FROM mqlite_dedup WHERE queue = q.name AND key = %(key)s))
+          FROM mqlite_queues AS q
+    """)
+
+    def edited_as(self, id: int) -> int | None:
+        """Return the id of the copy of an edited dead letter, or None."""
+        return self.EDITED_AS.integer(self.connection, key=f"{EDITED}{id}")
 
     NEIGHBOURS: Statement = Statement("""
         SELECT (SELECT enqueued_at FROM mqlite_messages

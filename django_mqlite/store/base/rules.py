@@ -67,6 +67,11 @@ IS_SUPERSEDED = """(SELECT true FROM mqlite_dedup AS mark
                     WHERE mark.queue = m.queue AND mark.key = 'superseded:' || m.id) IS NOT NULL"""
 """The condition that a newer debounced message has followed `m`, so that it is not redriven."""
 
+EDITED = "edited:"
+"""The key prefix of the row in mqlite_dedup that has the new id of an edited dead letter."""
+
+EDIT_LIFE_MS = 30 * 24 * 3_600_000
+
 TEXTS = ", ".join(TEXT_OPTIONS)
 M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)
 TEXT_VALUES = ", ".join(f"%({name})s" for name in TEXT_OPTIONS)

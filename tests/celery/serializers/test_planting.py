@@ -82,6 +82,10 @@ def test_argument_may_be_named_opaque(queue):
 
 def test_disguised_call_is_never_decoded(letter, decoded, clock, admin_client):
     body, enqueue = bytes(letter.body), Message.objects.enqueue
+    with pytest.raises(TypeError, match="its old data with new arguments"):
+        DeadLetter.objects.redrive_with(letter.pk, body)
+    drain()  # the report of the real call's failure decodes that
+    decoded.clear()
     for kind in (None, JSON, CELERY.upper(), f"{CELERY} ", f"{CELERY}; v=1"):
         enqueue("celery", {}, content_type=CELERY, unique_key=repr(kind), debounce=1)
         assert enqueue(
@@ -90,7 +94,6 @@ def test_disguised_call_is_never_decoded(letter, decoded, clock, admin_client):
     mislabeled = {**letter.data, "content_type": CONTENT_TYPE}
     mislabeled["args"] = mislabeled.pop("opaque")["data"]
     enqueue("celery", mislabeled, content_type=CELERY)
-    DeadLetter.objects.redrive_with(letter.pk, body)
     mqlite("enqueue", "celery", body.decode())
     form = {"target": "queue:celery", "format": "json", "body": body.decode()}
     admin_client.post("/admin/django_mqlite/message/enqueue/", form | {"content_type": CELERY})
@@ -98,7 +101,7 @@ def test_disguised_call_is_never_decoded(letter, decoded, clock, admin_client):
 
     delivered = drain(retries=False)
 
-    assert len([message for message in delivered if not message.reply_to]) == 9
+    assert len([message for message in delivered if not message.reply_to]) == 8
     assert len(decoded) == 0
 
 

@@ -56,6 +56,22 @@ def test_redriven_copy_replaces_the_dead_letter_in_one_transaction(queue):
     assert Message.objects.count() == 1
 
 
+def test_old_id_is_explained_as_edited(queue):
+    letter = dead_letter("jobs", 1)
+
+    copy = DeadLetter.objects.redrive_with(letter.pk, 2)
+
+    explanation = Message.objects.explain(letter.pk)
+    assert (explanation.code, explanation.facts["copy"]) == ("edited", copy.pk)
+    assert explanation.text == f"was edited and enqueued again as #{copy.pk}"
+
+
+def test_copy_does_not_get_the_time_to_live_of_its_queue(make_queue):
+    make_queue("jobs", default_ttl=60)
+
+    assert DeadLetter.objects.redrive_with(dead_letter("jobs", 1).pk, 2).expires_at is None
+
+
 def test_redrive_with_a_body_happens_once(queue):
     letter, active = dead_letter("jobs", 1), Message.objects.enqueue("jobs", 5)
 

@@ -97,7 +97,7 @@ def test_redrive_with_an_iterator_keeps_its_items_after_a_conflict(queue, settin
         if conflicts:
             raise conflicts.pop()
 
-    monkeypatch.setattr("django_mqlite.operations.dead_letters.require_unreferenced", conflict_once)
+    monkeypatch.setattr("django_mqlite.operations.edits.require_unreferenced", conflict_once)
 
     assert DeadLetter.objects.redrive_with(letter.pk, {"ids": iter([1, 2])}).data == {"ids": [1, 2]}
     assert conflicts == []

@@ -37,7 +37,10 @@ OPERATIONS = {
     "release": ("locked", release),
     "activate": ("deferred", messages.activate),
     "redrive": ("dead_lettered", lambda id: letters.redrive([id, id])),
-    "redrive_with": ("dead_lettered", lambda id: letters.redrive_with(id, b"{}")),
+    "redrive_with": (
+        "dead_lettered",
+        lambda id: letters.redrive_with(id, {"args": [], "kwargs": {}}),
+    ),
     "purge": ("dead_lettered", lambda id: letters.purge(iter([id]))),
 }
 

@@ -8,11 +8,12 @@ import json
 from dataclasses import dataclass
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError, connection, connections, transaction
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.operations.changes import DELETE
+from django_mqlite.operations.edits import redrive_with
 from django_mqlite.operations.store.changes import changes_store
 from django_mqlite.operations.store.dead_letters import dead_letters_store
 from django_mqlite.operations.store.dead_letters.common import Redelivery
@@ -698,16 +699,18 @@ def test_dead_letter_is_moved_once_by_two_operators(groups, first, second, into)
     assert len(ids_of()) == 1
 
 
-def test_edited_copy_is_stored_once_by_two_operators(first, second):
-    Queue.objects.create_queue("jobs")
-    dead = dead_letter("jobs")
-    first.begin()
-    dead_letters_store(first.connection).copy_edited(dead.pk, b"1", None, now=now_ms())
-    for_connection(first.connection).retention.purge([dead.pk])
+@pytest.mark.parametrize("options", [{}, {"unique_key": "u"}, {"group_id": "g"}])
+def test_edited_copy_is_stored_once_by_two_operators(second, options):
+    def edit(own):
+        connections["default"] = own  # only in the session's thread
+        return redrive_with("default", dead.pk, 2)
 
-    second.start(lambda c: dead_letters_store(c).copy_edited(dead.pk, b"2", None, now=now_ms()))
-    second.wait_for_lock()
-    first.commit()
+    Queue.objects.create_queue("jobs")
+    dead = dead_letter("jobs", **options)
+    with transaction.atomic():
+        redrive_with("default", dead.pk, 1)
+        second.start(edit)
+        second.wait_for_lock()
 
     assert second.end() is None
     assert len(ids_of()) == 1

@@ -25,6 +25,10 @@ def explain_deleted(connection: BaseDatabaseWrapper, id: int, *, now: int) -> Ex
             text = _("there has never been a #%(number)s; none has been enqueued yet")
         facts |= {"newest_id": newest_id}
         words = {"number": _printable(id)}
+    elif copy := store.edited_as(id):
+        code = "edited"
+        text = _("was edited and enqueued again as #%(copy)d")
+        facts |= {"copy": copy}
     elif (settlement := store.last_settlement(id)) and settlement.verb == "complete":
         code = "completed_and_gone"
         text = _("was completed at %(at)s, and queue %(queue)s does not keep completed work")

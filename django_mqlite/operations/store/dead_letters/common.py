@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from ....store.base.rows import MessageRow
-from ....store.base.rules import TEXT_VALUES, TEXTS
+from ....store.base.rules import EDIT_LIFE_MS, EDITED, TEXT_VALUES, TEXTS
 from ....store.base.statement import Statement, Template
 from ....store.base.subject import Subject
 from ....types import ErrorCount
@@ -18,6 +18,15 @@ COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_r
 KEYS = "{0}.unique_key, {0}.subject || ': ' || {0}.unique_key"
 """A dead letter's unique key, and what key_of_task() makes of one that version 0.8.0 has stored."""
 
+# Like any redriven message, the copy does not expire. Celery's trigger has changed its `reply_to`
+# if the task was revoked.
+COPY_HISTORY = """
+        UPDATE mqlite_messages
+           SET (errors, reply_to) = (SELECT {errors}, reply_to FROM mqlite_messages
+                                      WHERE id = %(letter)s),
+               expires_at = 0
+         WHERE id = %(copy)s"""
+
 
 class Redelivery(NamedTuple):
     """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
@@ -29,6 +38,7 @@ class Redelivery(NamedTuple):
 class DeadLetters(Subject, Protocol):
     SKIPPED_DUPLICATES: Statement
     DUPLICATES_IN_QUEUE: Statement
+    COPY_HISTORY: Statement
     UNGROUPED_DEAD_LETTER: Statement
     COUNT_BY_ERROR: Statement
 
@@ -45,14 +55,19 @@ class DeadLetters(Subject, Protocol):
         rows = self.DUPLICATES_IN_QUEUE.all(self.connection, ids=self.array(ids), queue=queue)
         return [id for (id,) in rows]
 
-    @abstractmethod
-    def copy_edited(
-        self, id: int, body: bytes, content_type: str | None, *, now: int
-    ) -> int | None:
-        """Store a copy of the dead letter with this body; return its id.
+    # The dead letter is deleted, so only this row can lead from its id to the copy.
+    MARK_EDITED: Statement = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT queue, %(key)s, '', id, %(expires_at)s FROM mqlite_messages WHERE id = %(copy)s
+        ON CONFLICT (queue, key) DO UPDATE
+           SET message = excluded.message, expires_at = excluded.expires_at
+    """)
 
-        Returns None if there is no such dead letter or an unfinished message has its unique key.
-        """
+    def link_edited(self, letter: int, copy: int, *, now: int) -> None:
+        """Give the copy that this transaction has stored the errors of the dead letter."""
+        self.COPY_HISTORY.run(self.connection, letter=letter, copy=copy)
+        mark = {"key": f"{EDITED}{letter}", "expires_at": now + EDIT_LIFE_MS}
+        self.MARK_EDITED.run(self.connection, copy=copy, **mark)
 
     def ungrouped_dead_letter(self, ids: Sequence[int], queue: str) -> int | None:
         """Return a dead letter that has no group although `queue` requires one, or None."""

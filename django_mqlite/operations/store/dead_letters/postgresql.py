@@ -8,7 +8,7 @@ from ....store.base.postgresql_locks import GROUPS, UNIQUE_KEYS, lock_rows
 from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ....store.base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS, KEYS, Redelivery
+from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -99,12 +99,12 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
         SELECT mqlite_lock_all(%(kind)s, array_agg(q.name), array_agg(
                    CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END))
           FROM mqlite_messages AS m
-          JOIN mqlite_queues AS q ON q.name = coalesce(%(queue)s::text, m.queue)
+          JOIN mqlite_queues AS q ON q.name = %(queue)s
          WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' = 'dead_lettered'
     """)
 
-    def _lock_copies(self, ids: Sequence[int], queue: str | None, now: int) -> int:
-        """Lock dead letters to copy to `queue` or to their own; return the time after the wait."""
+    def _lock_copies(self, ids: Sequence[int], queue: str, now: int) -> int:
+        """Lock dead letters to copy to `queue`; return the time after the wait."""
         self.LOCK_UNIQUE_KEYS_OF.all(self.connection, kind=UNIQUE_KEYS, ids=list(ids), queue=queue)
         self.LOCK_GROUPS_OF_COPIES.all(self.connection, kind=GROUPS, ids=list(ids), queue=queue)
         return lock_rows(self.connection, ids, now=now)
@@ -142,43 +142,7 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
            AND m.state || '' = 'dead_lettered'
     """)
 
-    # The functions of PostgreSQL for JSON objects reject NUL characters, so the object is changed
-    # in Python.
-    PROPERTIES = Statement("SELECT properties::text FROM mqlite_messages WHERE id = %(id)s")
-
-    # The copy with another body is a new message at the end of its ordering group. It is not stored
-    # if an unfinished message has its unique key.
-    COPY_EDITED = Statement(f"""
-        INSERT INTO mqlite_messages ({COPIED_COLUMNS}) OVERRIDING SYSTEM VALUE
-        SELECT {NEXT_ID}, q.name, 'active',
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
-               q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
-               %(now)s, %(now)s, m.max_delivery_count,
-               {M_TEXTS}, %(content_type)s::text, %(properties)s::json, %(body)s::bytea, {ERRORS},
-               {NEW_TURN}
-          FROM mqlite_messages AS m
-          JOIN mqlite_queues AS q ON q.name = m.queue
-         WHERE m.id = %(id)s AND m.state || '' = 'dead_lettered'
-        {UNLESS_DUPLICATE}
-        RETURNING id
-    """)
-
-    def copy_edited(
-        self, id: int, body: bytes, content_type: str | None, *, now: int
-    ) -> int | None:
-        now = self._lock_copies([id], None, now)
-        properties = json.loads(self.PROPERTIES.value(self.connection, id=id) or "{}")
-        if not isinstance(properties, dict):
-            properties = {}
-        return self.COPY_EDITED.integer(
-            self.connection,
-            id=id,
-            body=body,
-            content_type=content_type,
-            properties=json.dumps(properties | {"redriven_from": str(id)}),
-            now=now,
-        )
+    COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""

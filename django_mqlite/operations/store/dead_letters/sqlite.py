@@ -8,7 +8,7 @@ from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINI
 from ....store.base.sqlite import ERRORS, SQLite
 from ....store.base.statement import Statement
 from . import common
-from .common import CLASSES, COUNTS, KEYS, Redelivery
+from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
 
 
 class SQLiteDeadLetters(SQLite, common.DeadLetters):
@@ -94,36 +94,7 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          ORDER BY m.id
     """)
 
-    # The copy with another body is a new message at the end of its ordering group. It is not stored
-    # if an unfinished message has its unique key.
-    COPY_EDITED = Statement(f"""
-        INSERT INTO mqlite_messages (
-            queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            {TEXTS}, content_type, properties, body, errors, turn)
-        SELECT q.name, 'active',
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN 0 ELSE m.priority END,
-               CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
-               q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
-               %(now)s, %(now)s, max(m.max_delivery_count, 0), {M_TEXTS}, %(content_type)s,
-               CASE WHEN json_valid(m.properties) AND json_type(m.properties) = 'object'
-                    THEN json_set(m.properties, '$.redriven_from', CAST(m.id AS TEXT))
-                    ELSE json_object('redriven_from', CAST(m.id AS TEXT)) END,
-               %(body)s, {ERRORS}, {NEW_TURN}
-          FROM mqlite_messages AS m NOT INDEXED
-         CROSS JOIN mqlite_queues AS q ON q.name = m.queue
-         WHERE m.id = %(id)s AND m.state = 'dead_lettered'
-           AND NOT EXISTS (SELECT 1 FROM mqlite_messages AS holder
-                            WHERE holder.queue = m.queue AND holder.unique_key = m.unique_key
-                              AND holder.{UNFINISHED})
-        RETURNING id
-    """)
-
-    def copy_edited(
-        self, id: int, body: bytes, content_type: str | None, *, now: int
-    ) -> int | None:
-        return self.COPY_EDITED.integer(
-            self.connection, id=id, body=body, content_type=content_type, now=now
-        )
+    COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""

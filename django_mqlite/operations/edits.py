@@ -1,0 +1,91 @@
+"""Replace a dead letter with an edited message, which is checked and stored as by an enqueue."""
+
+import json
+from typing import TYPE_CHECKING, Any
+
+from django.db import connections
+
+from ..conf import get_settings
+from ..exceptions import UniqueKeyTaken
+from ..extensions import retry_advice, workflow_extensions
+from ..extensions.tasks import extension_for
+from ..message import CELERY, check_body_size, encode_again
+from ..message.opaque import refuse_opaque
+from ..queue.sending.enqueue_rows import store_unless_key_is_taken
+from ..queue.support.base import get_model
+from ..queue.support.decorator import operation
+from ..queue.support.message_ids import sequence_number
+from ..queue.support.references import require_unreferenced
+from ..store import for_connection
+from ..store.base.rows import Stored
+from ..transactions import write_transaction
+from ..types import TEXT_OPTIONS, BulkCount, NewMessage
+from .bulk import DEAD
+from .dead_letters import announce, check_new_ids, moved_on
+from .store.dead_letters import dead_letters_store
+
+if TYPE_CHECKING:
+    from ..models import Message
+
+
+def redrive_with(using: str, id: int | str, data: Any) -> "Message | None":
+    number = sequence_number(connections[using], id, DEAD)
+    letter = get_model("DeadLetter").objects.using(using).filter(pk__in=[number]).first()
+    return letter and replace_letter(using, letter, edited_message(letter, data))
+
+
+def edited_message(letter: "Message", data: Any) -> NewMessage:
+    """Return the dead letter with this data. It can run the project's code, as enqueue() does."""
+    check_new_ids(connections[str(letter._state.db)], [letter.pk])
+    properties = letter.properties if isinstance(letter.properties, dict) else {}
+    message = NewMessage(
+        letter.queue,
+        b"",
+        letter.content_type,
+        priority=letter.priority,
+        max_delivery_count=max(letter.max_delivery_count, 0),
+        properties=json.dumps(properties | {"redriven_from": str(letter.pk)}),
+        **{name: getattr(letter, name) for name in TEXT_OPTIONS},
+    )
+    extension = extension_for(letter.content_type)
+    if extension and (call := extension.edited_call(letter, message, data)):
+        return call
+    settings = get_settings()
+    limit = settings.max_celery_bytes if letter.content_type == CELERY else settings.max_body_bytes
+    body, content_type = encode_again(data, letter.content_type, settings.encoder, limit=limit)
+    if extension and content_type != letter.content_type:
+        raise TypeError(f"The data does not fit #{letter.pk}, which is {letter.content_type}.")
+    check_body_size(body, limit)
+    refuse_opaque(body, content_type)
+    return message._replace(body=body, content_type=content_type)
+
+
+@operation(retries=True)
+def replace_letter(using: str, letter: "Message", edited: NewMessage) -> "Message | None":
+    """Store the result of edited_message(); return None if the dead letter is gone."""
+    try:
+        return _replace(using, letter, edited)
+    except get_model("DeadLetter").DoesNotExist:
+        return None
+
+
+def _replace(using: str, letter: "Message", edited: NewMessage) -> "Message":
+    id = letter.pk
+    with write_transaction(using) as (connection, now):
+        has_moved_on = id in moved_on(connection, [id], in_place=True)
+        stored = store_unless_key_is_taken(connection, edited, now=now)
+        # A row is locked after keys and groups. If it is gone, the error rolls the copy back.
+        get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)
+        if has_moved_on:
+            problem = f"#{id} was not edited: its run has moved on, and would ignore the outcome."
+            raise ValueError(" ".join([problem, *retry_advice(using, [id])]))
+        if not isinstance(stored, Stored):
+            raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
+        require_unreferenced(connection, id, "redrive_with")
+        dead_letters_store(connection).link_edited(id, stored.id, now=now)
+        copy: Message = get_model("Message").objects.using(using).get(pk=stored.id)
+        for extension in workflow_extensions(copy):
+            extension.on_edit(using, id, copy)
+        for_connection(connection).retention.purge([id])
+        announce(connection, BulkCount(1))
+        return copy
