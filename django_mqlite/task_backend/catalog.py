@@ -44,6 +44,7 @@ def _described(task: MqliteTask) -> KnownTask:
         typed_arguments=backend.conversion.typed,
         schedulable=bool(options_of(task).schedulable),
         prepare=partial(_prepare, task),
+        has_group=options_of(task).group_id is not None,
     )
 
 

@@ -16,12 +16,16 @@ from django.utils.translation import gettext_lazy as _
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
 from ...message import CELERY, TASK, is_json, is_text
+from ...message.former_names import current_path
 from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
-from ...models import DeadLetter, Message, Subscription
+from ...models import Message, Subscription
+from ...monitoring.statistics.task_stats import defined_tasks
+from ...operations import edits
 from ...transactions import write_transaction
 from ...types import State
 from ..base import BaseAdmin, log
+from ..call_checks import check_hints
 from ..formatting import with_code
 from ..words import has_task_words
 from .action_feedback import warn_of_gone, warn_of_unserved
@@ -154,13 +158,7 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
     form = form_class(request.POST or None, initial=initial_body(letter))
     if request.method == "POST" and form.is_valid():
         try:
-            data = _edited(letter, form.cleaned_data["data"])
-            with write_transaction(Message.objects.database):
-                copy = DeadLetter.objects.redrive_with(id, data)
-                if copy is not None:
-                    verb = "Retried" if has_task_words(letter) else "Redriven"
-                    text = f"{verb} with an edited body as #{copy.pk}."
-                    log(request, [Message(pk=id, queue=letter.queue)], CHANGE, text)
+            copy = _replace(model_admin, request, letter, form.cleaned_data["data"])
         except REFUSALS as error:
             form.add_error(None, with_code(str(error)))
         else:
@@ -174,6 +172,30 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
         button=REDRIVE.worded(letter).confirm,
         back=model_admin.url("change", id),
     )
+
+
+def _replace(
+    model_admin: BaseAdmin, request: HttpRequest, letter: Message, data: Any
+) -> Message | None:
+    """Store the edited copy and log the edit for both ids; return None if the letter is gone."""
+    edited = edits.edited_message(letter, _edited(letter, data))
+    if letter.content_type in (TASK, CELERY):
+        _check_hints(letter, plain_value(data))
+    with write_transaction(using := Message.objects.database):
+        if (copy := edits.replace_letter(using, letter, edited)) is not None:
+            if other := model_admin.admin_of(Message):
+                check_visible(other, request, [copy])
+            done = "Retried" if has_task_words(letter) else "Redriven"
+            original = Message(pk=letter.pk, queue=letter.queue)
+            log(request, [original], CHANGE, f"{done} with an edited body as #{copy.pk}.")
+            log(request, [copy], ADDITION, f"Enqueued as an edited copy of #{letter.pk}.")
+    return copy
+
+
+def _check_hints(letter: Message, call: Mapping[str, Any]) -> None:
+    tasks, stored = defined_tasks(), plain_value(letter.data)
+    if task := tasks.get(current_path(letter.subject or "", tasks)):
+        check_hints(task, call, stored if isinstance(stored, dict) else {})
 
 
 def _after_redrive(

@@ -6,7 +6,9 @@ from contextlib import closing
 from itertools import islice
 from typing import Any
 
+from django.contrib.admin.models import LogEntry
 from django.contrib.admin.utils import flatten_fieldsets
+from django.contrib.contenttypes.models import ContentType
 from django.core.exceptions import PermissionDenied
 from django.db.models import QuerySet
 from django.http import Http404, HttpRequest, HttpResponse
@@ -23,7 +25,7 @@ from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
 from ...operations.causes import DISCARDED
 from ...timing import moment
-from ...types import UNFINISHED, State
+from ...types import UNFINISHED, Explanation, State
 from ...utils.formatting import TASK_TYPES, is_retrying
 from ...utils.json_walk import walk
 from ...utils.task_terms import name_for_task
@@ -130,25 +132,57 @@ class MessagePage(MessageRows):
         context = self.frame() | {"title": f"#{number}", "subtitle": None} | (extra_context or {})
         return super().change_view(request, object_id, form_url, context)
 
+    def history_view(
+        self, request: HttpRequest, object_id: str, extra_context: dict[str, Any] | None = None
+    ) -> HttpResponse:
+        """Show the history. That of a message that is gone is on the page that explains this."""
+        number = sequence_number(object_id)
+        may_ask = number is not None and self.has_view_permission(request)
+        if may_ask and self.get_object(request, object_id) is None:
+            return self.render_gone(request, int(object_id))
+        return super().history_view(request, object_id, extra_context)
+
     def render_gone(self, request: HttpRequest, number: int) -> HttpResponse:
         """Return the page that explains why the list does not have a message of this number."""
+        is_known = self._explained(request, number) is not None
         return self.render(
             request,
             "gone",
             title=f"#{number}",
             text=self.absence_of(request, number),
+            entries=self._log_of(number) if is_known else (),
             status=404,
         )
 
     def absence_of(self, request: HttpRequest, number: int) -> str:
-        """Return what became of a message that is not in the list, as a clause.
-
-        A user who may not view every row gets one answer for every number, which does not reveal
-        whether a message has it.
-        """
-        if not self.may_view_every_row(request):
+        """Return what became of a message that is not in the list, as a clause."""
+        if (explanation := self._explained(request, number)) is None:
             return gettext("is not among the rows that you may view")
-        return with_code(Message.objects.explain(number, quote_errors=False).text)
+        copies = [explanation.facts["copy"]] if explanation.code == "edited" else []
+        return with_links(with_code(explanation.text), copies, self._page_url)
+
+    def _explained(self, request: HttpRequest, number: int) -> Explanation | None:
+        """Explain a missing message, unless that would reveal whether a hidden one has its id."""
+        explanation = Message.objects.explain(number, quote_errors=False)
+        if self.may_view_every_row(request):
+            return explanation
+        other = explanation.code == "edited" and self.admin_of(Message)
+        is_visible = other and other.get_object(request, str(explanation.facts["copy"]))
+        return explanation if is_visible else None
+
+    def _page_url(self, id: int) -> str:
+        """Return the URL of a message in any state."""
+        other = self.admin_of(Message)
+        return (other if isinstance(other, MessagePage) else self).url("change", id)
+
+    def _log_of(self, id: int) -> list[tuple[str, str, str]]:
+        """Return the time, the user and the text of the last entries in a message's history."""
+        kind = ContentType.objects.get_for_model(Message)
+        entries = LogEntry.objects.filter(content_type=kind, object_id=str(id))
+        return [
+            (clock_time(entry.action_time), entry.user.get_username(), entry.get_change_message())
+            for entry in entries.select_related("user").order_by("-action_time")[:20]
+        ]
 
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **options: Any
@@ -174,6 +208,10 @@ class MessagePage(MessageRows):
         links = {"queue": self.linked(message.queue, queue=message.queue)}
         if is_call(message):
             links["task"] = self.linked(message.subject, task=message.subject or "")
+        properties = message.properties if isinstance(message.properties, dict) else {}
+        if (old := sequence_number(str(properties.get("redriven_from")))) is not None:
+            text = gettext("Edited copy of #%(id)d") % {"id": old}
+            links["edited_from"] = with_links(text, [old], self._page_url)
         letters = self.admin_of(DeadLetter)
         error = message.state == State.DEAD_LETTERED and message.error_class
         if error and isinstance(letters, MessageRows) and letters.has_view_permission(request):

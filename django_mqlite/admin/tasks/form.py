@@ -19,6 +19,7 @@ from ...queue.sending.enqueue import prepare_destination
 from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
 from ..base import log
+from ..call_checks import lacking_groups
 from ..formatting import with_code
 from ..messages.forms import REFUSALS, check_visible, report_enqueued
 from .base import BaseTaskAdmin
@@ -27,9 +28,12 @@ from .form_fields import argument_field, shown_default
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 
+GROUP = "group-id"
+"""The name of the field for the group, which no parameter can have."""
+
 
 class RunForm(forms.Form):
-    """The arguments of one call. The cleaned data are `args` and `kwargs`."""
+    """The arguments of one call. The cleaned data are `args`, `kwargs` and `options`."""
 
     prefix = "argument"  # a parameter may have any name
 
@@ -38,6 +42,10 @@ class RunForm(forms.Form):
         self.parameters = task.parameters
         for name, parameter in self.parameters.items():
             self.fields[name] = argument_field(task, parameter)
+        if lacking_groups([task]):
+            text = gettext("Queue %(queue)s runs the calls of a group in order, and requires one.")
+            text %= {"queue": task.queue}
+            self.fields[GROUP] = forms.CharField(label=gettext("Group id"), help_text=text)
 
     def clean(self) -> dict[str, Any]:
         """Pass arguments by name where the signature allows it, and leave out the defaults."""
@@ -51,7 +59,8 @@ class RunForm(forms.Form):
         more_args = self._variadic(values, Parameter.VAR_POSITIONAL, list)
         more_kwargs = self._variadic(values, Parameter.VAR_KEYWORD, dict)
         args = [self._positional(values, p) for p in self._by_position(values, bool(more_args))]
-        return {"args": [*args, *more_args], "kwargs": {**values, **more_kwargs}}
+        options = {"group_id": self.cleaned_data[GROUP]} if GROUP in self.fields else {}
+        return {"args": args + more_args, "kwargs": values | more_kwargs, "options": options}
 
     def _is_filled(self, name: str) -> bool:
         text = self[name].data or ""
@@ -130,7 +139,7 @@ def _run(
 
     Raises ValueError and stores nothing if the message would be hidden from the user.
     """
-    enqueue = task.prepare(call["args"], call["kwargs"], {})
+    enqueue = task.prepare(call["args"], call["kwargs"], call["options"])
     prepare_destination(Message.objects)
     database = Message.objects.database
     with write_transaction(database), transaction.atomic(router.db_for_write(LogEntry)):

@@ -1,16 +1,14 @@
 """The form field for a parameter of a task, chosen by its type hint."""
 
-import inspect
 import json
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
 from inspect import Parameter
-from types import NoneType, SimpleNamespace, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin
 from uuid import UUID
 
 from django import forms
@@ -22,40 +20,43 @@ from django.utils.translation import gettext_lazy as _
 from ...conf import get_settings
 from ...handlers.known_tasks import KnownTask
 from ...utils.foreign_code import call_guarded, safe_repr
+from ..call_checks import ARRAYS, SCALARS, fitted, hint_of, misfit
 from ..formatting import LazyText
 from ..messages.forms import StrictDecoder
 from ..messages.masking import KeyMask
 
 
 class JSONArgument(forms.CharField):
-    """Any JSON value. Django's JSONField would take `null`, `[]` and `{}` for an empty field."""
+    """A JSON value. Django's JSONField would take `null`, `[]` and `{}` for an empty field."""
 
     widget = forms.Textarea(attrs={"rows": 2, "spellcheck": "false"})
 
-    def clean(self, value: Any) -> Any:
-        text = super().clean(value)
-        try:
-            return json.loads(text, cls=StrictDecoder) if text else None
-        except ValueError as error:
-            text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
-            text %= {"error": error}
-            raise ValidationError(text) from error
-
-
-class CollectionArgument(JSONArgument):
-    """A JSON array that becomes a set or a tuple."""
-
-    def __init__(self, collection: Callable[[Any], Any]) -> None:
-        super().__init__(help_text=_("A JSON array, such as [42]."))
-        self.collection = collection
+    def __init__(self, hint: Any, *, typed: bool, **options: Any) -> None:
+        super().__init__(**options)
+        self.hint, self.typed = hint, typed
 
     def clean(self, value: Any) -> Any:
-        if (items := super().clean(value)) is None:
+        if not (text := super().clean(value)):
             return None
-        if isinstance(items, list):
-            with suppress(TypeError):  # an item of a set is a list or a dict
-                return self.collection(items)
-        raise ValidationError(self.help_text)
+        try:
+            return fitted(json.loads(text, cls=StrictDecoder), self.hint, self._converted)
+        except json.JSONDecodeError as error:
+            text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
+            raise ValidationError(text % {"error": error}) from error
+        except (ValueError, RecursionError) as error:
+            raise ValidationError(misfit(str(self.label), self.hint)) from error
+
+    def _converted(self, value: Any, hint: Any) -> Any:
+        """Give a part the type that its own field would give it. A key of an object is text."""
+        kind = get_origin(hint) or hint
+        try:
+            if self.typed and kind in (set, frozenset, tuple):
+                return kind(value)
+            is_plain = kind is Literal or (kind in SCALARS and type(value) in SCALARS[kind])
+            field = None if is_plain else _field_of_type(hint, typed=self.typed)
+            return field.clean(str(value)) if field else value
+        except (TypeError, ValidationError) as error:  # TypeError: an item of a set is a list
+            raise ValueError from error
 
 
 class ChoiceArgument(forms.ChoiceField):
@@ -92,7 +93,6 @@ TYPED_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
 }
 """The fields of the types that need TYPED_ARGUMENTS."""
 
-JSON_HELP = _('JSON, such as 17, "text" or [1, 2].')
 VARIADIC_HELP: Mapping[Any, tuple[str, LazyText]] = {
     Parameter.VAR_POSITIONAL: ("*", _("Further positional arguments, as a JSON array.")),
     Parameter.VAR_KEYWORD: ("**", _("Further keyword arguments, as a JSON object.")),
@@ -101,11 +101,15 @@ VARIADIC_HELP: Mapping[Any, tuple[str, LazyText]] = {
 
 def argument_field(task: KnownTask, parameter: Parameter) -> forms.Field:
     """Return the field of a parameter. Without a default, only `X | None` may be left empty."""
+    whole, typed = hint_of(task, parameter), task.typed_arguments
     if parameter.kind in VARIADIC_HELP:
         stars, text = VARIADIC_HELP[parameter.kind]
-        return JSONArgument(label=stars + parameter.name, required=False, help_text=text)
-    hint, is_optional = _without_none(_hint(task, parameter))
-    field = _field_of_type(hint, typed=task.typed_arguments) or JSONArgument(help_text=JSON_HELP)
+        label = stars + parameter.name
+        return JSONArgument(whole, typed=typed, label=label, required=False, help_text=text)
+    hint, is_optional = _without_none(whole)
+    field = _field_of_type(hint, typed=typed) or JSONArgument(
+        whole, typed=typed, help_text=_json_help(hint)
+    )
     field.label = parameter.name
     field.required = parameter.default is parameter.empty and not is_optional
     field.widget.attrs["autocomplete"] = "off"
@@ -127,11 +131,13 @@ def shown_default(name: str, default: object) -> str:
     )
 
 
-def _hint(task: KnownTask, parameter: Parameter) -> Any:
-    """Return the evaluated hint, or Any if it needs a name that only type checkers import."""
-    alone = SimpleNamespace(__annotations__={"hint": parameter.annotation})
-    names = getattr(inspect.unwrap(task.function), "__globals__", {})
-    return call_guarded(lambda: get_type_hints(alone, names)["hint"], lambda error: Any)
+def _json_help(hint: Any) -> LazyText:
+    kind = get_origin(hint) or hint
+    if kind in (dict, Mapping):
+        return _('A JSON object, such as {"days": 7}.')
+    if kind in ARRAYS:
+        return _("A JSON array, such as [42].")
+    return _('JSON, such as 17, "text" or [1, 2].')
 
 
 def _without_none(hint: Any) -> tuple[Any, bool]:
@@ -146,8 +152,6 @@ def _field_of_type(hint: Any, *, typed: bool) -> forms.Field | None:
     if get_origin(hint) is Literal:
         return ChoiceArgument({repr(value): value for value in get_args(hint)})
     hint = getattr(hint, "__supertype__", hint)  # of a NewType
-    if typed and (collection := get_origin(hint) or hint) in (set, frozenset, tuple):
-        return CollectionArgument(collection)
     if not isinstance(hint, type):
         return None
     if make := PLAIN_FIELDS.get(hint) or (TYPED_FIELDS.get(hint) if typed else None):

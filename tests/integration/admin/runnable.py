@@ -87,3 +87,21 @@ def once():
 @task()
 def collections(tags: set[int], pair: tuple[int, int] | None = None):
     seen.append((tags, pair))
+
+
+@task()
+def nested(
+    ids: list[int] | None = None,
+    stock: dict[str, int] | None = None,
+    names: dict[int, str] | None = None,
+    days: list[date] | None = None,
+    either: int | list[str] = 0,
+    *rest: int,
+):
+    seen.append((ids, stock, names, days, either, rest))
+
+
+@task()
+@task_options(group_id="account-{account}")
+def grouped(account: int, items: list[int] | None = None):
+    seen.append(account)

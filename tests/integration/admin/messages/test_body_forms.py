@@ -51,11 +51,10 @@ def test_dead_letter_is_redriven_with_the_edited_body(editor, queue):
         {"to": "ada@example.com"},
         str(letter.pk),
     )
-    (entry,) = LogEntry.objects.all()
-    assert (entry.object_id, entry.get_change_message()) == (
-        str(letter.pk),
-        f"Redriven with an edited body as #{copy.pk}.",
-    )
+    assert dict(LogEntry.objects.values_list("object_id", "change_message")) == {
+        str(letter.pk): f"Redriven with an edited body as #{copy.pk}.",
+        str(copy.pk): f"Enqueued as an edited copy of #{letter.pk}.",
+    }
     assert f"#{letter.pk} was edited and enqueued again as {copy}." in text_after(editor)
 
 

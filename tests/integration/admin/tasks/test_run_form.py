@@ -125,9 +125,41 @@ def test_typed_arguments_have_fields_of_their_types(runner, settings):
 @pytest.mark.usefixtures("_typed_arguments")
 def test_typed_collections_are_entered_as_arrays(runner):
     for text in ('"ab"', "[[1]]"):
-        assert "JSON array" in errors_of(runner, "collections", tags=text)["tags"]
+        assert "type set[int]" in errors_of(runner, "collections", tags=text)["tags"]
 
     assert call_of(runner, "collections", tags="[1, 1]", pair="[1, 2]") == ({1}, (1, 2))
+
+
+def test_json_is_checked_against_the_whole_hint(runner):
+    cases = [
+        ("ids", '"123"'), ("ids", '["1"]'), ("ids", "[true]"), ("ids", "[1.5]"), ("ids", "{}"),
+        ("stock", "[1]"), ("stock", '{"a": "1"}'), ("names", '{"a": "b"}'), ("either", '"ab"'),
+        ("rest", '["1"]'),
+    ]  # fmt: skip
+
+    for name, text in cases:
+        assert "must be of the type" in errors_of(runner, "nested", **{name: text})[name]
+
+    values = {"ids": "[1]", "stock": '{"a": 1}', "names": '{"1": "a"}', "either": '["a"]'}
+    assert call_of(runner, "nested", **values) == ([1], {"a": 1}, {1: "a"}, None, ["a"], ())
+
+
+@pytest.mark.usefixtures("_typed_arguments")
+def test_items_of_a_list_get_their_types(runner):
+    assert "datetime.date" in errors_of(runner, "nested", days='["soon"]')["days"]
+
+    assert call_of(runner, "nested", days='["2026-01-31"]')[3] == [date(2026, 1, 31)]
+
+
+def test_form_asks_for_the_group_that_the_queue_requires(runner):
+    assert "Group id" not in text_of(runner.get(url_of("once")))
+    Queue.objects.configure("default", ordering_mode="group_fifo")
+
+    assert "Group id" not in text_of(runner.get(url_of("grouped")))
+    assert "required" in errors_of(runner, "once")["group-id"]
+    runner.post(url_of("once"), fields(**{"group-id": "account-{1}"}))
+
+    assert Message.objects.get().group_id == "account-{1}"
 
 
 def test_other_types_are_json_without_typed_arguments(runner):

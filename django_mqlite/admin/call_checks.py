@@ -1,0 +1,117 @@
+"""Check a call that a user makes in a form: its group, and its JSON against the type hints.
+
+A hint that JSON cannot express, such as a dataclass, accepts any value.
+"""
+
+import inspect
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from inspect import Parameter, Signature
+from types import GenericAlias, NoneType, SimpleNamespace, UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+
+from django.utils.translation import gettext
+
+from ..handlers.known_tasks import KnownTask
+from ..message import TASK
+from ..models import Queue
+from ..types import OrderingMode
+from ..utils.foreign_code import call_guarded
+
+SCALARS: Mapping[Any, tuple[type, ...]] = {
+    NoneType: (NoneType,), bool: (bool,), int: (int,), float: (int, float), str: (str,)
+}  # fmt: skip
+"""The types of the JSON values that fit each hint."""
+
+ARRAYS = (list, tuple, set, frozenset, Sequence, AbstractSet, Collection, Iterable)
+
+Converter = Callable[[Any, Any], Any]
+"""A function from a checked JSON value and its hint to the argument. Raises ValueError."""
+
+
+def lacking_groups(tasks: Iterable[KnownTask]) -> set[str]:
+    """Return the paths of the tasks that declare no group, although their queue requires one."""
+    ordered = Queue.objects.filter(ordering_mode=OrderingMode.GROUP_FIFO)
+    queues = set(ordered.values_list("name", flat=True))
+    ungrouped = (task for task in tasks if task.content_type == TASK and not task.has_group)
+    return {task.path for task in ungrouped if task.queue in queues}
+
+
+def hint_of(task: KnownTask, parameter: Parameter) -> Any:
+    """Return the evaluated hint, or Any if it needs a name that only type checkers import."""
+    alone = SimpleNamespace(__annotations__={"hint": parameter.annotation})
+    names = getattr(inspect.unwrap(task.function), "__globals__", {})
+    hint = call_guarded(lambda: get_type_hints(alone, names)["hint"], lambda error: Any)
+    if hint in (Any, Parameter.empty):
+        return Any
+    if parameter.kind == Parameter.VAR_POSITIONAL:
+        return GenericAlias(list, hint)
+    return GenericAlias(dict, (str, hint)) if parameter.kind == Parameter.VAR_KEYWORD else hint
+
+
+def fitted(value: Any, hint: Any, convert: Converter = lambda value, hint: value) -> Any:
+    """Return the value with each part converted; raise ValueError unless it fits the hint."""
+    hint = getattr(hint, "__supertype__", hint)  # of a NewType
+    kind, members = get_origin(hint) or hint, get_args(hint)
+    if kind in (Union, UnionType):
+        return _first_fit(value, members, convert)
+    if kind is Literal:
+        _require(value in members)
+    elif not isinstance(kind, type):
+        return value
+    elif kind in SCALARS:
+        _require(type(value) in SCALARS[kind])
+    elif issubclass(kind, Mapping):
+        _require(isinstance(value, dict))
+        keys, items = members if len(members) == 2 else (Any, Any)
+        value = {convert(key, keys): fitted(item, items, convert) for key, item in value.items()}
+    elif kind in ARRAYS:
+        _require(isinstance(value, list))
+        if kind is not tuple or not members or members[-1] is ...:
+            members = (members[:1] or (Any,)) * len(value)
+        value = [fitted(*pair, convert) for pair in zip(value, members, strict=True)]
+    return convert(value, hint)
+
+
+def _require(fits: bool) -> None:
+    if not fits:
+        raise ValueError
+
+
+def _first_fit(value: Any, hints: Sequence[Any], convert: Converter) -> Any:
+    for hint in hints:
+        with suppress(ValueError):
+            return fitted(value, hint, convert)
+    raise ValueError
+
+
+def misfit(name: str, hint: Any) -> str:
+    """Return the error for an argument that does not fit."""
+    words = {"name": name, "type": inspect.formatannotation(hint)}
+    return gettext("%(name)s must be of the type %(type)s.") % words
+
+
+def _by_parameter(task: KnownTask, call: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the arguments by parameter; none for a call that an enqueue refuses anyway."""
+    try:
+        signature = Signature(list(task.parameters.values()))
+        bound = signature.bind(*(call.get("args") or ()), **(call.get("kwargs") or {}))
+    except (TypeError, ValueError):
+        return {}
+    return {name: list(v) if type(v) is tuple else v for name, v in bound.arguments.items()}
+
+
+def check_hints(task: KnownTask, call: Mapping[str, Any], stored: Mapping[str, Any]) -> None:
+    """Raise ValueError for an argument that does not fit. Both calls have `args` and `kwargs`.
+
+    An argument that is as in the stored call is accepted, because code may ignore its own hints.
+    """
+    new, old = _by_parameter(task, call), _by_parameter(task, stored)
+    for name, value in new.items():
+        if name not in old or repr(old[name]) != repr(value):
+            hint = hint_of(task, task.parameters[name])
+            try:
+                fitted(value, hint)
+            except ValueError:
+                raise ValueError(misfit(name, hint)) from None

@@ -1,0 +1,84 @@
+"""Edit and retry a task: the checks of the form, and the pages of the old and the new call."""
+
+import json
+
+import pytest
+
+from django_mqlite.admin.messages.model_admin import MessageAdmin
+from django_mqlite.models import Message
+from tests.integration.admin import runnable
+from tests.integration.admin.pages import action_of, page_of, text_of
+from tests.support.operations import state_of
+
+
+@pytest.fixture
+def letter(settings, make_queue):
+    settings.MQLITE = {"TASK_MODULES": [runnable.__name__]}
+    make_queue("default")
+    runnable.grouped.enqueue("17")  # code may ignore its own hint
+    Message.objects.all().discard()
+    return Message.objects.get()
+
+
+@pytest.fixture
+def _one_account(monkeypatch):
+    def get_queryset(self, request):
+        return Message.objects.filter(group_id="account-17")
+
+    monkeypatch.setattr(MessageAdmin, "get_queryset", get_queryset)
+
+
+def edit(client, letter, *args, **kwargs):
+    body = json.dumps({"args": args, "kwargs": kwargs})
+    return client.post(action_of(letter, "edit"), {"body": body})
+
+
+def html_of(client, url):
+    return client.get(url).text
+
+
+@pytest.mark.parametrize(
+    ("kwargs", "error"),
+    [({"itmes": [1]}, "does not take these arguments"), ({"items": "123"}, "list[int]")],
+)
+def test_mistake_in_the_arguments_is_shown_in_the_form(admin_client, letter, kwargs, error):
+    assert error in text_of(edit(admin_client, letter, "17", **kwargs))
+
+    assert state_of(letter) == "dead_lettered"
+
+
+def test_old_and_new_call_lead_to_each_other_and_name_the_user(admin_client, letter):
+    edit(admin_client, letter, 18)
+
+    copy = Message.objects.get(group_id="account-18")
+    old_pages = (
+        page_of(letter),
+        action_of(letter, "history"),
+        action_of(letter, "change", "deadletter"),
+    )
+    for url in old_pages:
+        page = admin_client.get(url, follow=True).text
+        assert f'edited and enqueued again as <a href="{page_of(copy)}">#{copy.pk}</a>' in page
+        assert "<strong>admin</strong>" in page.partition('id="mqlite-history"')[2]
+    assert f'Edited copy of <a href="{page_of(letter)}">' in html_of(admin_client, page_of(copy))
+    assert f"edited copy of #{letter.pk}" in html_of(admin_client, action_of(copy, "history"))
+
+
+@pytest.mark.usefixtures("_one_account")
+def test_edit_cannot_make_a_call_that_is_hidden_from_the_user(admin_client, letter):
+    assert "You may not enqueue this work" in text_of(edit(admin_client, letter, 18))
+    assert state_of(letter) == "dead_lettered"
+
+    edit(admin_client, letter, "17", items=[1])
+
+    assert page_of(Message.objects.get()) in html_of(admin_client, page_of(letter))
+
+
+def test_old_page_does_not_name_a_hidden_copy(admin_client, letter, request):
+    admin_client.get(edit(admin_client, letter, 18).url)
+    request.getfixturevalue("_one_account")
+
+    page = html_of(admin_client, page_of(letter))
+
+    assert "is not among the rows that you may view" in page
+    assert "edited" not in page
