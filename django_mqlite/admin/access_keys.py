@@ -7,6 +7,7 @@ from typing import Any
 
 from django import forms
 from django.contrib import admin, messages
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import CHANGE
 from django.core.exceptions import ValidationError
 from django.db import OperationalError
@@ -27,6 +28,7 @@ from ..utils.validation import checked_name
 from .base import BaseAdmin, log, nothing_changed, validated
 from .formatting import LazyText
 from .marks import FINE, IDLE, mark
+from .messages.action_feedback import is_confirmed
 from .navigation import has_rows
 from .submissions import submission_of
 
@@ -128,6 +130,7 @@ class AccessKeyAdmin(BaseAdmin):
     ordering = ("name",)
     search_fields = ("name",)
     actions = ("revoke",)
+    change_form_template = "admin/django_mqlite/change_form.html"
     reported_errors = (MqliteError, OperationalError)
 
     sends = _patterns("send", _("send"))
@@ -185,16 +188,39 @@ class AccessKeyAdmin(BaseAdmin):
         return "; ".join(f"{right}: {', '.join(values[right])}" for right in RIGHTS)
 
     @admin.action(description=_("Revoke selected access keys"), permissions=["revoke"])
-    def revoke(self, request: HttpRequest, queryset: QuerySet[AccessKey]) -> None:
+    def revoke(self, request: HttpRequest, queryset: QuerySet[AccessKey]) -> HttpResponse | None:
+        keys = [k for k in queryset if not k.revoked_at and self.has_revoke_permission(request, k)]
+        if keys and not is_confirmed(request):
+            return self._confirmation(request, [key.name for key in keys])
         try:
             with write_transaction(AccessKey.objects.database):
-                permitted = [key for key in queryset if self.has_revoke_permission(request, key)]
-                revoked = [key for key in permitted if key.revoke()]
+                revoked = [key for key in keys if key.revoke()]
                 log(request, revoked, CHANGE, "Revoked.")
         except (MqliteError, OperationalError) as error:
             self.message_user(request, nothing_changed(error), messages.ERROR)
-            return
+            return None
         text = ngettext(
             "%(count)d access key revoked.", "%(count)d access keys revoked.", len(revoked)
         )
-        self.message_user(request, text % {"count": len(revoked)}, messages.SUCCESS)
+        level = messages.SUCCESS if revoked else messages.WARNING
+        self.message_user(request, text % {"count": len(revoked)}, level)
+        return None
+
+    def _confirmation(self, request: HttpRequest, names: list[str]) -> HttpResponse:
+        question = ngettext(
+            "Revoke %(count)d access key? Programs that use it lose access. This is permanent.",
+            "Revoke %(count)d access keys? Programs that use them lose access. This is permanent.",
+            len(names),
+        )
+        selected = [(ACTION_CHECKBOX_NAME, name) for name in names]
+        return self.render(
+            request,
+            "confirm",
+            title=_("Revoke"),
+            question=question % {"count": len(names)},
+            subject=", ".join(names),
+            button=_("Revoke"),
+            is_deletion=True,
+            hidden=[("confirmed", "yes"), ("action", "revoke"), *selected],
+            back=request.get_full_path(),
+        )

@@ -284,6 +284,19 @@ class BaseAdmin(RestrictedAdmin):
         return super().history_view(request, object_id, context)
 
 
+class EditForm(BaseForm):
+    """A form whose `changed_data` are the fields that differ from what its page has shown.
+
+    Saving only those keeps what others have changed since the page was loaded.
+    """
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        for name, field in self.fields.items():
+            was_shown = self.add_initial_prefix(name) in self.data
+            field.show_hidden_initial = was_shown or not self.is_bound
+
+
 def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
     """Return the result of a check for a form; raise its ValueError as a ValidationError."""
     try:

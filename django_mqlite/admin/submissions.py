@@ -24,10 +24,7 @@ from django.utils.translation import gettext
 
 from .. import timing
 from ..models import MetaEntry, Queue
-from ..transactions import write_transaction
-from .store import submissions_store
-
-KEPT_MS = 86_400_000
+from ..operations.submissions import add_submission, finish_submission
 
 SECRET_MS = 60_000
 """The time for which a repeated form shows its secret again."""
@@ -99,11 +96,9 @@ def claim(request: HttpRequest) -> None:
     submission = submission_of(request)
     if not submission.is_guarded:
         return
-    with write_transaction(Queue.objects.database) as (connection, now):
-        value = submission.encoded(at=timing.now_ms())
-        add = submissions_store(connection).ADD_SUBMISSION
-        if not add.run(connection, key=submission.key, value=value, now=now):
-            submission.read()
+    value = submission.encoded(at=timing.now_ms())
+    if not add_submission(Queue.objects.database, submission.key, value):
+        submission.read()  # a bulk action claims its form in each batch
     if submission.is_repeated:
         raise AlreadySubmitted
 
@@ -136,10 +131,7 @@ def _record_answer(request: HttpRequest, submission: Submission, response: HttpR
     notes = [(note.level, conditional_escape(note.message)) for note in storage]
     storage.used = False
     value = submission.encoded(url=response.get("Location"), page=submission.page, notes=notes)
-    with write_transaction(Queue.objects.database) as (connection, now):
-        store = submissions_store(connection)
-        store.FINISH_SUBMISSION.run(connection, key=submission.key, value=value)
-        store.PRUNE_SUBMISSIONS.run(connection, before=now - KEPT_MS)
+    finish_submission(Queue.objects.database, submission.key, value)
 
 
 def _repeat_answer(request: HttpRequest, model_admin: Any, submission: Submission) -> Any:

@@ -20,7 +20,7 @@ from ..models import Subscription
 from ..topics.filters import FilterVariables, check_filter, evaluate
 from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
-from .base import TRY_BUTTON, BaseAdmin, validated
+from .base import TRY_BUTTON, BaseAdmin, EditForm, validated
 from .formatting import grouped, printable, shortened
 from .marks import WARNING, mark
 from .messages.forms import PropertiesField
@@ -33,7 +33,7 @@ SAMPLE_FIELDS = [
 ]  # fmt: skip
 
 
-class SubscriptionForm(forms.ModelForm):  # type: ignore[type-arg]
+class SubscriptionForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
     """Topic, name and filter, and a sample message to try the filter on."""
 
     sample_subject = forms.CharField(label=_("subject"), required=False)
@@ -167,7 +167,8 @@ class SubscriptionAdmin(BaseAdmin):
     def save_model(
         self, request: HttpRequest, obj: Subscription, form: forms.BaseForm, change: bool
     ) -> None:
-        Subscription.objects.subscribe(obj.topic, obj.subscription, filter=obj.filter)
+        if not change or "filter" in form.changed_data:
+            Subscription.objects.subscribe(obj.topic, obj.subscription, filter=obj.filter)
 
     def field_of(self, error: Exception, form: forms.BaseForm) -> str | None:
         if not isinstance(error, NameConflict):
@@ -178,6 +179,8 @@ class SubscriptionAdmin(BaseAdmin):
         self, request: HttpRequest, form: forms.BaseForm, formsets: Any, add: bool = False
     ) -> Any:
         """Log the new filter, untranslated."""
+        if not add and "filter" not in form.changed_data:
+            return []
         return f"Filter: {form.cleaned_data['filter'] or 'all messages'}"
 
     @admin.display(description=_("filter"))

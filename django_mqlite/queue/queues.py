@@ -35,7 +35,11 @@ KINDS = ("queue", "subscription")
 
 
 def configure(using: str, name: str, options: Mapping[str, Any]) -> None:
-    columns = queue_columns(options, f"queue {name!r}")
+    change_columns(using, name, queue_columns(options, f"queue {name!r}"))
+
+
+def change_columns(using: str, name: str, columns: Mapping[str, Any]) -> None:
+    """Change these fields of the queue's QueueConfig, and keep the others."""
     with write_transaction(using) as (connection, now):
         store = for_connection(connection)
         _lock_for_change(connection, name, columns)

@@ -44,6 +44,9 @@ def groups():
     ("method", "parameters"),
     [
         (admin.ModelAdmin.changeform_view, ["request", "object_id"]),
+        (admin.ModelAdmin._changeform_view, ["request", "object_id", "form_url", "extra_context"]),
+        (admin.ModelAdmin.log_addition, ["request", "obj", "message"]),
+        (admin.ModelAdmin.log_change, ["request", "obj", "message"]),
         (admin.ModelAdmin.construct_change_message, ["request", "form", "formsets", "add"]),
         (admin.ModelAdmin.get_model_perms, ["request"]),
         (admin.ModelAdmin.get_object, ["request", "object_id", "from_field"]),

@@ -12,7 +12,7 @@ from ...limits import read_rate
 from ...models import Queue
 from ...timing import milliseconds
 from ...utils.validation import MAX_INTEGER
-from ..base import validated
+from ..base import EditForm, validated
 from ..formatting import duration_input
 
 DURATIONS = (
@@ -117,7 +117,7 @@ class RateField(forms.CharField):
         return validated(read_rate, text, "rate") if text else None
 
 
-class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
+class QueueForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
     rate = RateField(label=_("Rate"))
     rate_per_key = RateField(label=_("Rate per key"))
 
@@ -126,12 +126,15 @@ class QueueForm(forms.ModelForm):  # type: ignore[type-arg]
         self.initial["rate"] = str(self.instance.rate or "")
         self.initial["rate_per_key"] = str(self.instance.rate_per_key or "")
 
-    def clean(self) -> Any:
+    def changed_columns(self) -> dict[str, Any]:
+        """Return the columns of the fields that the user has changed."""
+        columns = {name: self.cleaned_data[name] for name in self.changed_data}
         for name, prefix in (("rate", "rate"), ("rate_per_key", "key_rate")):
-            rate = self.cleaned_data.get(name)
-            setattr(self.instance, f"{prefix}_count", rate.count if rate else 0)
-            setattr(self.instance, f"{prefix}_period_ms", rate.period_ms if rate else 0)
-        return super().clean()
+            if name in columns:
+                rate = columns.pop(name)
+                columns[f"{prefix}_count"] = rate.count if rate else 0
+                columns[f"{prefix}_period_ms"] = rate.period_ms if rate else 0
+        return columns
 
     class Meta:
         labels = LABELS

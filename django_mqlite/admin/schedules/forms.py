@@ -15,7 +15,7 @@ from django.utils import translation
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...exceptions import MqliteError
+from ...exceptions import MqliteError, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import broken_modules
 from ...message import TASK
@@ -27,7 +27,7 @@ from ...timing import milliseconds
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
 from ...utils.formatting import format_ticks
-from ..base import BaseAdmin, log, nothing_changed
+from ..base import BaseAdmin, EditForm, log, nothing_changed
 from ..formatting import duration_input, printable, with_code
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
@@ -45,7 +45,7 @@ def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
     return [(value, value) for value in values]
 
 
-class ScheduleForm(forms.Form):
+class ScheduleForm(EditForm, forms.Form):
     """The task of a schedule, its arguments and its timing. The operations validate the values."""
 
     name = forms.CharField(label=_("Name"))
@@ -234,7 +234,10 @@ class ScheduleFormsAdmin(BaseAdmin):
         return self._form_page(request, form, title, note, gettext("Save"))
 
     def _change(self, request: HttpRequest, row: Schedule, form: ScheduleForm) -> None:
-        status = Schedule.objects.change_schedule(str(row), **form.options())
+        changes = {name: new for name, new in form.options().items() if name in form.changed_data}
+        if "task" in form.fields:  # replaces a former name of the task
+            changes.setdefault("task", form.initial["task"])
+        status = Schedule.objects.change_schedule(str(row), **changes)
         fields = ", ".join(form.changed_data) or "nothing"
         log(request, [row], CHANGE, f"Changed {fields}: {_logged(status)}.")
 
@@ -265,7 +268,12 @@ class ScheduleFormsAdmin(BaseAdmin):
         with suppress(MqliteError, ImproperlyConfigured, ValueError):
             is_created = row.pk == f"{RUNTIME_KEY}{row}"
             if is_created and is_permitted(request, row) and self.is_visible(request, row.pk):
-                status = Schedule.objects.status(str(row))
+                try:
+                    status = Schedule.objects.status(str(row))
+                except ScheduleNotFound:
+                    text = gettext("The schedule no longer exists.")
+                    self.message_user(request, text, messages.WARNING)
+                    return None
                 tasks = self.schedulable_tasks(request)
                 if is_for_one_of(status, tasks) or (to_delete and has_lost_its_task(status)):
                     return status

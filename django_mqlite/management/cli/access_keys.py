@@ -10,8 +10,8 @@ from django_mqlite.managers import AccessKeyManager
 from django_mqlite.models import AccessKey
 from django_mqlite.types import RIGHTS, patterns_of
 
-from ..terminal.arguments import Options, Subcommand, duration, names
-from ..terminal.output import WARNING, Marked, Output, age, ago, as_command_error
+from ..terminal.arguments import Options, Subcommand, add_yes, duration, names
+from ..terminal.output import WARNING, Marked, Output, age, ago, as_command_error, has_terminal
 from ..terminal.table import Column, text_column
 
 NO_KEYS = "There are no access keys. Create one with `manage.py mqlite keys create NAME`."
@@ -44,6 +44,7 @@ def _add_arguments(parser: ArgumentParser) -> None:
         metavar="DURATION",
         help="expire the key after this duration, such as 90d",
     )
+    add_yes(parser)
 
 
 def _keys(options: Options, output: Output) -> None:
@@ -59,7 +60,7 @@ def _keys(options: Options, output: Output) -> None:
             case "create":
                 _create(keys, options, output)
             case "revoke":
-                _revoke(keys, options["name"], output)
+                _revoke(keys, options, output)
             case _:
                 _list(keys, output)
 
@@ -73,7 +74,11 @@ def _create(keys: AccessKeyManager[AccessKey], options: Options, output: Output)
     output.answer({**document(key), "secret": secret}, secret)
 
 
-def _revoke(keys: AccessKeyManager[AccessKey], name: str, output: Output) -> None:
+def _revoke(keys: AccessKeyManager[AccessKey], options: Options, output: Output) -> None:
+    name = options["name"]
+    # A script is not refused, because it may be revoking a leaked key.
+    if has_terminal() and any(key.name == name and not key.revoked_at for key in keys.all()):
+        output.confirm(f"Revoke access key {name}? This is permanent.", options)
     changed = keys.revoke(name)
     text = "revoked; requests with it are refused within 5 s" if changed else "was already revoked"
     output.answer({"key": name, "revoked": True, "changed": changed}, f"Access key {name} {text}.")

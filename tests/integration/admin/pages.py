@@ -168,6 +168,19 @@ def _refuse_writes(execute, sql, *arguments):
 
 
 @contextmanager
+def locked() -> Iterator[None]:
+    """Make every transaction fail at its start, as while another writer has SQLite's lock."""
+
+    def refuse(execute, sql, *arguments):
+        if kind_of(sql) != "SELECT":
+            raise OperationalError("database is locked")
+        return execute(sql, *arguments)
+
+    with connection.execute_wrapper(refuse):
+        yield
+
+
+@contextmanager
 def read_only() -> Iterator[None]:
     """Make the database refuse writes inside the block."""
     if engine_of(connection).uses_http:  # the server has no such setting for a connection

@@ -8,9 +8,9 @@ from django.contrib.messages import get_messages
 from django.contrib.sessions.models import Session
 from django.urls import reverse
 
-from django_mqlite.models import AccessKey
+from django_mqlite.models import AccessKey, MetaEntry
 
-from .pages import read_only, selection, text_of, without_csrf_token
+from .pages import hidden_in, read_only, selection, text_of, without_csrf_token
 
 LIST = reverse("admin:django_mqlite_accesskey_changelist")
 ADD = reverse("admin:django_mqlite_accesskey_add")
@@ -70,6 +70,22 @@ def test_secret_is_nowhere_after_the_answer(editor):
         assert AccessKey.objects.get().digest not in page
 
 
+@pytest.mark.rule("20.5")
+def test_repeated_form_shows_the_secret_for_a_minute_without_storing_it(editor, clock):
+    form = hidden_in(text_of(editor.get(ADD))) | FORM
+
+    first, second = editor.post(ADD, form), editor.post(ADD, form)
+    clock.advance(61)
+    late = text_of(editor.post(ADD, form))
+
+    (secret,) = SECRET.findall(text_of(first))
+    assert SECRET.findall(text_of(second)) == [secret]
+    assert "no-store" in second["Cache-Control"]
+    assert AccessKey.objects.authenticate(secret) == AccessKey.objects.get()
+    assert secret[4:] not in f"{list(MetaEntry.objects.values())} {second.cookies} {late}"
+    assert "revoke the key and add another" in late
+
+
 @pytest.mark.parametrize(
     ("fields", "text"),
     [
@@ -95,11 +111,17 @@ def test_taken_name_is_refused_by_the_form(editor, key):
 
 
 @pytest.mark.sample
-def test_selected_keys_are_revoked(editor, key):
-    response = editor.post(LIST, selection("revoke", key), follow=True)
+def test_selected_keys_are_revoked_after_a_confirmation(editor, key):
+    page = text_of(editor.post(LIST, selection("revoke", key) | {"select_across": "1"}))
+    assert "Revoke 1 access key?" in page
+    assert "<b>shop</b>" in page
+    assert AccessKey.objects.get().status == "valid"
+    AccessKey.objects.create_key("later", send=["*"])
+
+    response = editor.post(LIST, hidden_in(page), follow=True)
 
     assert "1 access key revoked." in text_of(response)
-    assert AccessKey.objects.get().status == "revoked"
+    assert [key.status for key in AccessKey.objects.order_by("name")] == ["valid", "revoked"]
     (entry,) = LogEntry.objects.all()
     assert (entry.object_id, entry.change_message) == ("shop", "Revoked.")
     again = editor.post(LIST, selection("revoke", key), follow=True)
@@ -133,7 +155,7 @@ def test_each_action_needs_its_permission(
     make_staff, key, permissions, url, fields, status, caplog
 ):
     client = make_staff(*permissions)
-    fields = selection("revoke", key) if fields == "revoke" else fields
+    fields = selection("revoke", key) | {"confirmed": "yes"} if fields == "revoke" else fields
 
     response = client.post(url, fields) if fields else client.get(url)
 
@@ -150,7 +172,7 @@ def test_request_without_csrf_token_is_refused(editor, caplog):
 def test_read_only_database_is_reported(editor, key):
     with read_only():
         created = editor.post(ADD, FORM | {"name": "other"})
-        revoked = editor.post(LIST, selection("revoke", key))
+        revoked = editor.post(LIST, selection("revoke", key) | {"confirmed": "yes"})
 
     assert "Nothing was changed" in text_of(created)
     assert revoked.status_code == 302

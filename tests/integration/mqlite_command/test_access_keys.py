@@ -71,6 +71,20 @@ def test_list_without_keys_says_how_to_create_one():
     assert "mqlite keys create NAME" in mqlite("keys")
 
 
+@pytest.mark.parametrize(("text", "flags"), [("y\n", []), ("n\n", ["--yes"])])
+def test_revoke_asks_at_a_terminal(reply, text, flags):
+    AccessKey.objects.create_key("shop", send=["*"])
+    reply("n\n")
+    with pytest.raises(CommandError, match="Nothing was done"):
+        mqlite("keys", "revoke", "shop")
+    assert AccessKey.objects.get().status == "valid"
+
+    reply(text)
+    mqlite("keys", "revoke", "shop", *flags)
+
+    assert AccessKey.objects.get().status == "revoked"
+
+
 def test_revoke_ends_a_key_once():
     AccessKey.objects.create_key("shop", send=["*"])
 

@@ -1,6 +1,7 @@
 """The forms of queues and subscriptions."""
 
 import re
+from dataclasses import asdict
 
 import pytest
 from django.contrib.admin.models import CHANGE, LogEntry
@@ -9,8 +10,10 @@ from django.urls import reverse
 
 from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.models import Message, Queue, Subscription
+from django_mqlite.types import QueueConfig
 from tests.integration.admin.conftest import VIEW
-from tests.integration.admin.pages import read_only, text_of
+from tests.integration.admin.forms import form_with
+from tests.integration.admin.pages import locked, read_only, text_of, texts
 
 OPTIONS = {
     "ordering_mode": "standard",
@@ -170,6 +173,41 @@ def test_empty_rate_in_the_form_removes_the_limit(editor, make_queue):
     assert queue.rate is None
 
 
+@pytest.mark.parametrize("is_checked", [False, True])
+def test_stale_form_keeps_what_others_have_changed(editor, make_queue, is_checked):
+    make_queue("jobs", fair=is_checked, rate_per_key="1/s", failed_max_age="1d")
+    form = form_with("rate", editor.get(JOBS))
+    others = {"rate": "5/s", "fair": not is_checked, "rate_per_key": None, "failed_max_count": 3}
+    Queue.objects.configure("jobs", **others, failed_max_age=None, lock_duration=7)
+    options = Queue.objects.values(*asdict(QueueConfig()))
+    expected = options.get() | {"max_delivery_count": 5}
+
+    refused = editor.post(JOBS, form | {"max_delivery_count": "0"})
+    editor.post(JOBS, form_with("rate", refused) | {"max_delivery_count": "5"})
+
+    assert options.get() == expected
+    assert LogEntry.objects.get().get_change_message() == "Changed Maximum attempts."
+
+
+def test_form_saves_a_cleared_field_and_a_toggled_checkbox(editor, make_queue):
+    make_queue("jobs", fair=True, fail_on_expire=False, rate="5/s", failed_max_count=3)
+    form = form_with("rate", editor.get(JOBS))
+    del form["fair"]
+
+    editor.post(JOBS, form | {"rate": "", "dlq_max_count": "", "dead_letter_on_expire": "on"})
+
+    queue = Queue.objects.get()
+    assert (queue.fair, queue.dead_letter_on_expire) == (False, True)
+    assert (queue.rate, queue.dlq_max_count) == (None, 0)
+
+
+def test_refused_form_starts_with_its_error(editor, queue):
+    page = text_of(editor.post(JOBS, OPTIONS | {"dlq_max_count": "0"}))
+
+    top = texts(page[page.index('<h1 class="mqlite-title"') : page.index("<fieldset")])
+    assert top.startswith("jobs Please correct the error below. Failed work: maximum count: Enter")
+
+
 def test_queue_with_messages_cannot_become_strict_fifo(editor, queue):
     Message.objects.enqueue("jobs", 1)
 
@@ -296,6 +334,24 @@ def test_filter_is_tried_on_a_sample_without_saving(editor, subscription, filter
 
     assert result in page
     assert Subscription.objects.get().filter == PLACED
+
+
+def test_filter_is_tried_while_the_database_is_locked(editor, subscription):
+    with locked():
+        page = text_of(editor.post(STOCK, {"filter": "", "_try": "1"}))
+
+    assert page.index("The filter matches") < page.index("<fieldset")
+
+
+def test_stale_subscription_form_keeps_the_newer_filter(editor, subscription):
+    form = form_with("filter", editor.get(STOCK))
+    Subscription.objects.subscribe("orders", "stock", filter="subject == 'paid'")
+
+    editor.post(STOCK, form)
+    assert Subscription.objects.get().filter == "subject == 'paid'"
+    assert LogEntry.objects.get().get_change_message() == "No fields changed."
+    editor.post(STOCK, form | {"filter": ""})
+    assert Subscription.objects.get().filter == ""
 
 
 def test_subscription_cannot_be_deleted(editor, subscription, caplog):

@@ -240,7 +240,9 @@ def test_access_key_of_another_tenant_is_refused(make_request, mixin, across):
 
     assert "blue-shop" not in text_of(admin.changelist_view(make_request()))
     assert is_refused(admin.change_view, make_request(), other.pk)
-    admin.changelist_view(make_request("post", **selection("revoke", own, other), **across))
+    fields = selection("revoke", own, other) | across
+    assert "blue-shop" not in text_of(admin.changelist_view(make_request("post", **fields)))
+    admin.changelist_view(make_request("post", **fields, confirmed="yes"))
 
     statuses = {key.name: key.status for key in AccessKey.objects.all()}
     assert statuses == {"red-shop": "revoked", "blue-shop": "valid"}

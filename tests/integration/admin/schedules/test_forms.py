@@ -13,6 +13,7 @@ from django.urls import reverse
 
 from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
 from django_mqlite.models import Schedule
+from tests.integration.admin.forms import form_with
 from tests.integration.admin.pages import read_only, text_of
 from tests.support.schedulable import INTERNAL, REPORT, SETTINGS, fill, overwrite
 
@@ -108,7 +109,6 @@ def test_form_requires_its_own_permission(make_staff, view):
         "runtime-schedule:internal",
         "runtime-schedule:message",
         "runtime-schedule:damaged",
-        "runtime-schedule:missing",
         "runtime-schedule:\0",
     ],
 )
@@ -121,6 +121,36 @@ def test_only_schedules_of_schedulable_tasks_are_editable(editor, key):
         assert page not in text_of(editor.get(LIST))
         assert editor.get(page).url == LIST
         assert editor.post(page, FORM).status_code == 403
+
+
+@pytest.mark.parametrize("view", ["change", "delete"])
+def test_form_of_a_deleted_schedule_says_so(editor, view):
+    Schedule.objects.delete_schedule("s")
+
+    assert editor.get(url(view)).url == LIST
+    editor.get(LIST)
+    assert "no longer exists" in text_of(editor.post(url(view), FORM, follow=True))
+
+
+def test_stale_form_saves_only_the_changed_fields(editor):
+    form = form_with("every", editor.get(url("change")))
+    Schedule.objects.change_schedule("s", cron="@daily", args=[1], overlap="skip")
+    expected = options() | {"catch_up": "none"}
+    del expected["kwargs"]
+
+    editor.post(url("change"), form | {"kwargs": "", "catch_up": "none"})
+
+    assert options() == expected
+    assert LogEntry.objects.get().change_message.startswith("Changed kwargs, catch_up:")
+
+
+def test_save_replaces_a_former_name_of_the_task(editor, monkeypatch):
+    monkeypatch.setattr("django_mqlite.message.former_names._current", {"shop.report": REPORT})
+    Schedule.objects.change_schedule("s", task="shop.report")
+
+    editor.post(url("change"), form_with("every", editor.get(url("change"))))
+
+    assert options()["task"] == REPORT
 
 
 def test_schedule_of_a_removed_task_can_only_be_deleted(editor, monkeypatch):
@@ -161,7 +191,7 @@ def test_change_keeps_the_arguments_that_the_user_cannot_see(make_staff):
 
     make_staff(*EDIT).post(url("change"), {**FORM, "cron": "", "every": "30.0"})
 
-    assert options() == {**before, "every": "30.0", "catch_up": "latest", "overlap": "allow"}
+    assert options() == {**before, "every": "30.0"}
 
 
 def test_add_page_without_schedulable_tasks_names_the_option(editor, settings):

@@ -1,7 +1,7 @@
-"""The rows of mqlite_meta that record which forms have had an effect."""
+"""The rows of mqlite_meta that record which forms of the admin have had an effect."""
 
-from ..store import FeatureStore
-from ..store.base.statement import Connection, Statement
+from ...store import FeatureStore
+from ...store.base.statement import Connection, Statement
 
 
 class Submissions:
