@@ -128,8 +128,13 @@ class Schedule:
         return due, len(due) < len(ticks)
 
 
-def read_schedule(name: object, options: Any, where: str, *, timezone: str) -> Schedule:
-    """Return the schedule; raise TypeError or ValueError, naming `where`, for an invalid option."""
+def read_schedule(
+    name: object, options: Any, where: str, *, timezone: str, stored_cron: object = None
+) -> Schedule:
+    """Return the schedule; raise TypeError or ValueError, naming `where`, for an invalid option.
+
+    The steps of `stored_cron` are not checked, so that an earlier release's schedule still ticks.
+    """
     name = checked_name(name, "schedule")
     check_options(options, ScheduleOptions.__annotations__, where)
     options = {
@@ -143,6 +148,8 @@ def read_schedule(name: object, options: Any, where: str, *, timezone: str) -> S
         "catch_up": checked_choice(catch_up, f"{where}['catch_up']", CATCH_UP),
         "overlap": checked_choice(overlap, f"{where}['overlap']", OVERLAP),
     }
+    if options.get("cron", stored_cron) != stored_cron:
+        cron.check_steps(options["cron"], where)
     if "task" in options:
         return Schedule(**common, **_task(options, where))
     if "queue" in options:

@@ -10,7 +10,7 @@ from cronsim import CronSim
 
 from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
 from ..utils.foreign_code import safe_repr
-from .cron_spellings import advice, standard_form
+from .cron_spellings import advice, excessive_steps, standard_form
 
 SHORTEST_PERIOD_MS = 1_000
 
@@ -132,6 +132,15 @@ class Every:
 
 
 Ticks = Cron | Every
+
+
+def check_steps(expression: str, where: str) -> None:
+    """Raise ValueError if a step of the valid expression exceeds its field."""
+    for step in excessive_steps(expression):
+        raise ValueError(
+            f"{where}['cron'] has {step}: {safe_repr(expression)}. For a longer period, use "
+            "'every' instead of 'cron'."
+        )
 
 
 def _checked_timezone(zone: object, where: str) -> str:

@@ -3,6 +3,7 @@
 import inspect
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from enum import Enum
@@ -19,7 +20,8 @@ from ..message import LAST_VISIBLE_AT, encode_json, new_message
 from ..message.former_names import current_path
 from ..recurrence import Schedule, ScheduleOptions, read_schedule
 from ..recurrence.cron import Cron
-from ..types import ScheduleRecord
+from ..recurrence.cron_spellings import surprises
+from ..types import ScheduleRecord, ScheduleStatus
 from ..utils.foreign_code import safe_repr
 from ..utils.formatting import printable
 from ..utils.json_walk import is_deeper_than, path_text, walk
@@ -68,11 +70,14 @@ class Entry:
 
     def schedule(self) -> Schedule:
         """Return the schedule; raise TypeError or ValueError if the options are not valid."""
-        return replace(_read(self.name, self.options), context=self.context)
+        return replace(
+            _read(self.name, self.options, self.options.get("cron")), context=self.context
+        )
 
 
-def _read(name: str, options: Mapping[str, Any]) -> Schedule:
-    return read_schedule(name, options, _where(name), timezone=settings.TIME_ZONE)
+def _read(name: str, options: Mapping[str, Any], stored_cron: object) -> Schedule:
+    zone = settings.TIME_ZONE
+    return read_schedule(name, options, _where(name), timezone=zone, stored_cron=stored_cron)
 
 
 def _where(name: str) -> str:
@@ -135,10 +140,12 @@ def merged(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, A
     return {name: value for name, value in options.items() if value is not None}
 
 
-def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, dict[str, Any], str]:
+def checked_schedule(
+    name: str, options: Mapping[str, Any], stored_cron: object = None
+) -> tuple[Schedule, dict[str, Any], str]:
     """Check the options and the call; return the schedule, its options as JSON, and its queue."""
     stored = {option: _as_json(name, option, value) for option, value in options.items()}
-    schedule = _read(name, stored)
+    schedule = _read(name, stored, stored_cron)
     if isinstance(schedule.ticks, Cron):  # processes with another TIME_ZONE must agree on the ticks
         stored["timezone"] = schedule.ticks.timezone
     if (size := len(encode_json(stored, "options").encode())) > MAX_OPTIONS_BYTES:
@@ -157,6 +164,14 @@ def checked_schedule(name: str, options: Mapping[str, Any]) -> tuple[Schedule, d
     if task.typed_arguments:
         _refuse_enums(name, options)
     return checked, stored, schedule.queue or task.queue
+
+
+def cron_warnings(status: ScheduleStatus) -> list[str]:
+    """Return the texts of mqlite.W027 for a schedule created at run time, which `check` omits."""
+    with suppress(KeyError, TypeError, ValueError):  # it has no expression, or is damaged
+        expression = Cron.parse((status.options or {})["cron"], "UTC", "").expression
+        return [f"{_where(status.name)}: {expression!r} {text}." for text in surprises(expression)]
+    return []
 
 
 def context_for(schedule: Schedule, queue: str) -> SavedContext | None:

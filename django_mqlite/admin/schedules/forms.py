@@ -1,6 +1,7 @@
 """The admin's forms that add, change and delete schedules of tasks marked as schedulable."""
 
 import json
+import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
@@ -15,7 +16,7 @@ from django.utils import translation
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...exceptions import MqliteError, ScheduleNotFound
+from ...exceptions import MqliteError, QueueNotFound, ScheduleExists, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import broken_modules
 from ...message import TASK
@@ -23,16 +24,21 @@ from ...message.former_names import current_path
 from ...models import Message, Schedule
 from ...recurrence import CATCH_UP, OVERLAP
 from ...schedules.control import RUNTIME_KEY
+from ...schedules.runtime import cron_warnings
 from ...timing import milliseconds
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
 from ...utils.formatting import format_ticks
-from ..base import BaseAdmin, EditForm, log, nothing_changed
+from ...utils.validation import checked_name
+from ..base import BaseAdmin, EditForm, log, nothing_changed, validated
 from ..formatting import duration_input, printable, with_code
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
 
 JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
+
+OPTION_ERROR = re.compile(r"Schedule '[^']*'\['(\w+)'\]")
+"""The beginning of an operation's error about one option."""
 
 INTERVALS = {
     "every 60 s": _("every minute"),
@@ -95,13 +101,47 @@ class ScheduleForm(EditForm, forms.Form):
         task_field: Any = self.fields["task"]
         task_field.choices = _choices(sorted(tasks))
 
+    def clean_name(self) -> str:
+        return validated(checked_name, self.cleaned_data["name"], "schedule")
+
     def clean(self) -> dict[str, Any]:
         values = super().clean() or self.cleaned_data
         if bool(values.get("cron")) == bool(values.get("every")):
             self.add_error("cron", gettext("Enter either a cron expression or a period."))
+        elif values.get("every") and values.get("timezone") and "timezone" in self.changed_data:
+            text = gettext(
+                "A period has no time zone. Leave this empty, or use a cron expression for a "
+                "local time."
+            )
+            self.add_error("timezone", text)
         elif values.get("every"):
-            values["timezone"] = ""
+            values["timezone"] = ""  # it belongs to the replaced cron expression
         return values
+
+    def add_refusal(self, error: Exception) -> None:
+        """Show an error of the operation at the field that has caused it, if there is one."""
+        text, field = str(error), None
+        if (match := OPTION_ERROR.match(text)) and match[1] in self.fields:
+            field = match[1]
+            error = ValueError(f"{self.fields[field].label}{self._labelled(text[match.end() :])}")
+        elif isinstance(error, ScheduleExists):
+            field = "name"
+        elif isinstance(error, QueueNotFound):
+            field = "task"
+        elif isinstance(error, TypeError):  # the arguments do not fit the task
+            names = self.cleaned_data.get("kwargs") or ()
+            field = "kwargs" if any(repr(name) in text for name in names) else "args"
+        self.add_error(field if field in self.fields else None, nothing_changed(error))
+
+    def warnings(self, status: ScheduleStatus) -> list[str]:
+        """Return the ways in which the saved schedule may differ from what was meant."""
+        zone = self.cleaned_data["every"] and self["timezone"].data
+        text = gettext("The time zone %(zone)s was removed, because a period has none.")
+        return [text % {"zone": zone}] if zone else list(map(self._labelled, cron_warnings(status)))
+
+    def _labelled(self, text: str) -> str:
+        """Return the advice of an operation with the labels of the fields instead of options."""
+        return re.sub("'(cron|every)'", lambda name: f"“{self.fields[name[1]].label}”", text)
 
     def options(self) -> dict[str, Any]:
         """Return the options for the operations, with None for empty fields."""
@@ -204,6 +244,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         if not self.is_visible(request, row.pk):
             raise ValueError(gettext("A schedule with this name would be hidden from you."))
         log(request, [row], ADDITION, f"Added: {_logged(status)}.")
+        self._warn(request, form.warnings(status))
 
     def change_view(
         self, request: HttpRequest, object_id: str, *args: Any, **options: Any
@@ -240,6 +281,11 @@ class ScheduleFormsAdmin(BaseAdmin):
         status = Schedule.objects.change_schedule(str(row), **changes)
         fields = ", ".join(form.changed_data) or "nothing"
         log(request, [row], CHANGE, f"Changed {fields}: {_logged(status)}.")
+        self._warn(request, form.warnings(status))
+
+    def _warn(self, request: HttpRequest, warnings: Iterable[str]) -> None:
+        for warning in warnings:
+            self.message_user(request, warning, messages.WARNING)
 
     def delete_view(
         self, request: HttpRequest, object_id: str, *args: Any, **options: Any
@@ -287,7 +333,10 @@ class ScheduleFormsAdmin(BaseAdmin):
             with write_transaction(Schedule.objects.database):
                 save()
         except (ImproperlyConfigured, *REFUSALS) as error:
-            form.add_error(None, nothing_changed(error))
+            if isinstance(form, ScheduleForm):
+                form.add_refusal(error)
+            else:
+                form.add_error(None, nothing_changed(error))
         return not form.errors
 
     def _form_page(

@@ -10,6 +10,7 @@ from django_mqlite import timing
 from django_mqlite.handlers.periodic import all_schedules, import_errors
 from django_mqlite.managers import ScheduleManager
 from django_mqlite.models import Schedule
+from django_mqlite.schedules.runtime import cron_warnings
 from django_mqlite.types import ScheduleStatus
 from django_mqlite.utils.formatting import format_ticks, printable
 
@@ -75,6 +76,9 @@ def _list(schedules: ScheduleManager[Schedule], options: Options, output: Output
     )
     for error in () if output.as_json else import_errors():
         output.note(f"Schedules may be missing. {printable(error)}")
+    for status in () if output.as_json else page:
+        for warning in cron_warnings(status):
+            output.note(warning)
     if last is not None and not output.as_json:
         output.note(f"For the next page, add --after {last}")
 
@@ -126,6 +130,8 @@ def _show(status: ScheduleStatus, output: Output) -> None:
     if status.last_outcome:
         text.append(f"  #{status.last_message}: {printable(status.last_outcome.text)}")
     output.answer(document(status), "\n".join(text))
+    for warning in cron_warnings(status):
+        output.note(warning)
 
 
 def explained(status: ScheduleStatus) -> str:

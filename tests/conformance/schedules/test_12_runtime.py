@@ -8,9 +8,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, connection, transaction
 
-from django_mqlite import MessageTooLarge, QueueNotFound, ScheduleExists, ScheduleNotFound
+from django_mqlite import MessageTooLarge, QueueNotFound, ScheduleExists, ScheduleNotFound, periodic
+from django_mqlite.conf import configured_schedule
 from django_mqlite.models import Message, MetaEntry, Queue, Schedule
 from django_mqlite.monitoring.health import health
 from django_mqlite.schedules import runtime_ticks
@@ -417,3 +419,33 @@ def test_missed_ticks_are_logged_for_their_own_schedule(
         dispatch()
 
     assert caplog.messages == [schedule_ticks.MISSED % "skips"]
+
+
+@pytest.mark.parametrize(
+    "expression", ["*/90 * * * *", "0 1,0-23/25 * * *", "0 22-2/30 * * *", "*/61 * * * * *"]
+)
+def test_step_beyond_its_field_is_refused(expression):
+    Schedule.objects.create_schedule("s", cron="*/60 */24 * * *", queue="jobs")
+
+    for save, name in (
+        (Schedule.objects.create_schedule, "new"),
+        (Schedule.objects.change_schedule, "s"),
+    ):
+        with pytest.raises(ValueError, match="has a step of"):
+            save(name, cron=expression, queue="jobs")
+    with pytest.raises(ImproperlyConfigured, match="has a step of"):
+        periodic(cron=expression)(print)
+    with pytest.raises(ImproperlyConfigured, match="has a step of"):
+        configured_schedule("declared", {"cron": expression, "queue": "jobs"}, "SCHEDULES")
+
+
+def test_stored_step_beyond_its_field_keeps_ticking(clock, monkeypatch):
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("django_mqlite.recurrence.cron.check_steps", lambda *_: None)
+        Schedule.objects.create_schedule("s", cron="*/90 * * * *", queue="jobs")
+
+    Schedule.objects.change_schedule("s", cron="*/90 * * * *", data=2)
+    clock.advance(3_600)
+    dispatch()
+
+    assert Message.objects.get().data == 2

@@ -189,7 +189,7 @@ def test_catching_up_on_all_ticks_stops_at_a_hundred():
         ({"cron": 5}, "S['cron'] must be a str, not 5"),
         ({"cron": "60 * * * *"}, "S['cron'] is not a valid cron expression: '60 * * * *'"),
         ({"cron": "0 0 30 2 *"}, "S['cron'] is not a valid cron expression: '0 0 30 2 *'"),
-        ({"cron": "0 0 29 2 */8", "timezone": "Europe/Berlin"}, None),
+        ({"cron": "0 0 29 2 */7", "timezone": "Europe/Berlin"}, None),
         ({"cron": "* * * * *", "timezone": "Berlin"}, "S['timezone'] is not a known time zone"),
         ({"cron": "* * * * *", "timezone": "../x"}, "S['timezone'] is not a known time zone"),
         ({"cron": "* * * * *", "timezone": "Europe"}, "S['timezone'] is not a known time zone"),

@@ -1,5 +1,6 @@
 """Schedules created at run time in the admin: the forms, their permissions, masks and pages."""
 
+import io
 import sys
 
 import pytest
@@ -15,6 +16,7 @@ from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
 from django_mqlite.models import Schedule
 from tests.integration.admin.forms import form_with
 from tests.integration.admin.pages import read_only, text_of
+from tests.integration.mqlite_command.calls import mqlite
 from tests.support.schedulable import INTERNAL, REPORT, SETTINGS, fill, overwrite
 
 LIST = reverse("admin:django_mqlite_schedule_changelist")
@@ -243,3 +245,47 @@ def test_schedule_of_another_tenant_is_hidden_and_refused(make_request, restrict
     assert [row["status"].name for row in rows] == ["red-1"]
     assert "would be hidden from you" in str(refused.context_data["form"].errors)
     assert [status.name for status in Schedule.objects.statuses()] == ["declared", "red-1", "s"]
+
+
+@pytest.mark.parametrize(
+    ("values", "field", "text"),
+    [
+        ({"cron": "*/90 * * * *"}, "cron", "Cron expression has a step of 90 in the minute"),
+        ({"cron": "0 */25 * * *"}, "cron", "use “Period” instead of “Cron expression”"),
+        ({"cron": "daily"}, "cron", "Cron expression is not a valid"),
+        ({"cron": "", "every": "soon"}, "every", "Period"),
+        ({"cron": "", "every": "1d", "timezone": "UTC"}, "timezone", "A period has no time zone"),
+        ({"timezone": "Berlin"}, "timezone", "Time zone is not a known"),
+        ({"name": "s"}, "name", "already"),
+        ({"name": "a b"}, "name", "Invalid schedule name"),
+        ({"args": ""}, "args", "customer"),
+        ({"args": '{"a": 1}'}, "args", "Positional arguments must be a list"),
+        ({"kwargs": '{"tokn": 1}'}, "kwargs", "tokn"),
+    ],
+)
+def test_error_is_shown_at_its_field(editor, values, field, text):
+    errors = editor.post(ADD, FORM | values).context["form"].errors
+
+    assert list(errors) == [field]
+    assert text in errors[field][0]
+
+
+def test_surprising_expression_is_saved_with_a_warning(editor):
+    notes, text = io.StringIO(), "ticks when the minute is 0, 45, not in steps of 45"
+
+    for page in (ADD, url("change")):
+        assert text in text_of(editor.post(page, FORM | {"cron": "*/45 * * * *"}, follow=True))
+
+    mqlite("schedules", stderr=notes)
+    mqlite("schedules", "new", stderr=notes)
+    assert notes.getvalue().count(text) == 3
+
+
+def test_period_that_replaces_an_expression_reports_the_removed_time_zone(editor):
+    Schedule.objects.change_schedule("s", cron="@daily", timezone="Europe/Berlin")
+    values = FORM | {"cron": "", "every": "1d", "timezone": "Europe/Berlin"}
+
+    page = text_of(editor.post(url("change"), values, follow=True))
+
+    assert "The time zone Europe/Berlin was removed" in page
+    assert "timezone" not in options()
