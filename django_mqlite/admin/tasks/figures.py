@@ -55,6 +55,29 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     }
 
 
+def column_heads(order: str) -> list[dict[str, str]]:
+    """Return the columns of the list. A click on the one that is sorted by reverses the order."""
+    columns = {
+        "task": (gettext("Task"), ""),
+        "runs": (gettext("Attempts"), "n"),
+        "failed": (gettext("Failed attempts"), "n"),
+        "trend": (gettext("Trend"), "mqlite-wide"),
+        "run": (gettext("Median run time"), "n"),
+        "last-error": (gettext("Last error"), "mqlite-wide"),
+    }
+    is_ascending = order.startswith("-") != order.endswith("task")
+    direction = "ascending" if is_ascending else "descending"
+    return [
+        {
+            "label": label,
+            "style": style,
+            "order": f"-{key}" if key == order else key,
+            "direction": direction * (key == order.removeprefix("-")),
+        }
+        for key, (label, style) in columns.items()
+    ]
+
+
 def _marked(text: str, level: str) -> str:
     return mark(level, text) if level else text
 

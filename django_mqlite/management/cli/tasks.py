@@ -10,7 +10,13 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.find import LastErrorText
 from django_mqlite.monitoring.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
 from django_mqlite.monitoring.statistics.task_jumps import Jump
-from django_mqlite.monitoring.statistics.task_stats import TaskStats, defined_tasks, task_stats
+from django_mqlite.monitoring.statistics.task_stats import (
+    SORT_KEYS,
+    TaskStats,
+    defined_tasks,
+    sorted_by,
+    task_stats,
+)
 from django_mqlite.monitoring.statistics.unfinished_calls import CallCounts, call_counts
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
@@ -33,6 +39,8 @@ def _add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("name", nargs="?", default="", metavar="TEXT", help=text)
     text = "count the runs of the last hour or of the last day (default: day)"
     parser.add_argument("--last", choices=list(WINDOWS), default="day", help=text)
+    text = "sort by this column, the largest or latest first (default: jumps, then runs)"
+    parser.add_argument("--sort", choices=SORT_KEYS, help=text)
 
 
 def _tasks(options: Options, output: Output) -> None:
@@ -45,6 +53,8 @@ def _tasks(options: Options, output: Output) -> None:
         unfinished=calls.tasks,
         includes=lambda task, queue: word.casefold() in task.casefold(),
     )
+    if options["sort"]:
+        tasks = sorted_by(tasks, options["sort"], window)
     errors = _last_errors(using, tasks)
     output.answer_table(
         {

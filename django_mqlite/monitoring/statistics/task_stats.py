@@ -3,6 +3,8 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from operator import itemgetter
+from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -12,7 +14,7 @@ from ...exceptions import MqliteError
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import KnownTask
 from ..store.statistics import statistics_store
-from .task_counts import TaskCounts, from_json, merged
+from .task_counts import TaskCounts, Window, from_json, merged
 from .task_jumps import Jump, jumps
 
 LISTED_FOR_MS = 30 * 86_400_000
@@ -73,6 +75,37 @@ def task_stats(
             task.name,
         ),
     )
+
+
+SORT_KEYS = ("task", "runs", "failed", "trend", "run", "wait", "last-run", "last-error")
+"""The figures by which tasks can be sorted."""
+
+
+def sorted_by(
+    tasks: Iterable[TaskStats], key: str, window: Window, *, reverse: bool = False
+) -> list[TaskStats]:
+    """Sort by name, or with the largest or latest figure first. Tasks without it come last."""
+    now = timing.now_ms()
+    pairs = [(_figure(task, key, window, now=now), task) for task in tasks]
+    known = [pair for pair in pairs if pair[0] is not None]
+    known.sort(key=itemgetter(0), reverse=reverse == (key == "task"))
+    return [task for _, task in known] + [task for figure, task in pairs if figure is None]
+
+
+def _figure(task: TaskStats, key: str, window: Window, *, now: int) -> Any:
+    total, failure = task.counts.total(window, now=now), task.counts.last_failure
+    if key == "trend":  # the increase from the first half of the window to the second
+        runs = [period.runs for period in task.counts.trend(window, now=now)]
+        return sum(runs) - 2 * sum(runs[: len(runs) // 2]) if total.runs else None
+    return {
+        "task": task.name.casefold(),
+        "runs": total.runs,
+        "failed": total.failure_rate,
+        "run": total.run and total.run.median_ms,
+        "wait": total.wait and total.wait.median_ms,
+        "last-run": task.last_run_ms or None,
+        "last-error": failure and failure.ended_at,
+    }[key]
 
 
 def stats_by_task(counted: Mapping[tuple[str, str], TaskCounts]) -> list[TaskStats]:

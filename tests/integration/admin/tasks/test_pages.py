@@ -20,6 +20,7 @@ from django_mqlite.models import Message, Queue, Task
 from django_mqlite.task_backend import catalog
 from tests.integration.admin.conftest import VIEW
 from tests.integration.admin.pages import MESSAGES, QUEUES, text_of
+from tests.integration.mqlite_command.calls import answer
 from tests.integration.tasks import calls
 from tests.support.extensions import without_tasks
 from tests.support.task_runs import (
@@ -372,3 +373,35 @@ def test_jump_is_translated(reader, language, expected):
 
     with translation.override(language):
         assert expected in problems(reader)
+
+
+@pytest.mark.parametrize(
+    ("key", "order", "reverse"),
+    [
+        ("task", "abc", "cba"),
+        ("runs", "bca", "acb"),
+        ("failed", "cba", "abc"),
+        ("trend", "cab", "bac"),
+        ("run", "acb", "bca"),
+        ("last-error", "cba", "bca"),
+    ],
+)
+def test_tasks_are_sorted_by_any_column(reader, clock, monkeypatch, key, order, reverse):
+    record("a", [(1, 9_000, False)])
+    record("b", [(1_000, 10, number == 0) for number in range(5)])
+    record("c", [(2, 500, number == 0) for number in range(2)])
+
+    def follow_head(page):
+        (query,) = re.findall(rf'href="(\?sort=-?{key})">', text_of(page).partition("<thead>")[2])
+        return reader.get(TASKS + query)
+
+    page = follow_head(reader.get(TASKS))
+
+    assert "".join(row[0] for row in rows(page)) == order
+    assert "".join(row[0] for row in rows(follow_head(page))) == reverse
+    assert re.findall(r'aria-sort="(\w+)"', text_of(page)) == [
+        "ascending" if key == "task" else "descending"
+    ]
+    assert "".join(task["task"] for task in answer("tasks", "--sort", key)["tasks"]) == order
+    monkeypatch.setattr(TaskAdmin, "list_per_page", 1)
+    assert [row[0] for row in rows(reader.get(TASKS, {"sort": key}))] == [order[0]]
