@@ -153,12 +153,27 @@ def test_hidden_page_requests_nothing(page, site, refreshed):
     depth(page, "1").wait_for()
 
 
-def test_logged_out_user_sees_that_the_page_is_stale(page, site, refreshed):
+def test_logged_out_user_is_asked_to_log_in(page, site, refreshed):
     page.context.clear_cookies()
 
     pass_time(page, 3)
 
-    page.get_by_role("status").get_by_text("Not up to date").wait_for()
+    page.get_by_role("status").get_by_text("Not up to date: your session has ended").wait_for()
+    page.get_by_role("link", name="Log in again").click()
+    page.wait_for_url(f"**/login/?next={OVERVIEW}")
+
+
+def test_failed_refresh_tells_an_error_from_silence(page, site, refreshed):
+    for answer, text in (
+        (lambda route: route.fulfill(status=500), "responds with error 500"),
+        (lambda route: route.abort(), "does not respond"),
+    ):
+        page.route("**/overview/", answer, times=1)
+
+        pass_time(page, 3)
+
+        page.get_by_role("status").get_by_text(text).wait_for()
+        assert page.get_by_role("link", name="Log in again").is_hidden()
 
 
 def test_pages_work_under_a_strict_content_security_policy(page, site, boss, stopped_clock):

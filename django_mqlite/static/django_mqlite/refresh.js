@@ -5,12 +5,14 @@
     const INTERVAL = 3000;
     const part = document.querySelector("[data-mqlite-refresh]");
     const status = document.querySelector("[data-mqlite-status]");
+    const logIn = document.querySelector("[data-mqlite-log-in]");
     const toggle = document.querySelector("[data-mqlite-toggle]");
     const asOf = document.querySelector("#mqlite-as-of");
     let enabled = true;
     let timer = null;
 
     const showStatus = (text) => {
+        logIn.hidden = text !== status.dataset.loggedOut;
         // Only changes: a screen reader would read the same text again and again.
         if (status.textContent !== text) {
             status.textContent = text;
@@ -44,11 +46,12 @@
                 credentials: "same-origin",
                 redirect: "manual",
             });
-            if (!response.ok) {
-                throw new Error(response.status);
-            }
             const html = await response.text();
-            if (enabled) {
+            if (response.type === "opaqueredirect" || response.status === 401) {
+                showStatus(status.dataset.loggedOut);
+            } else if (!response.ok) {
+                showStatus(status.dataset.refused.replace("STATUS", response.status));
+            } else if (enabled) {
                 replace(html);
                 showStatus("");
             }
