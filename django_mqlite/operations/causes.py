@@ -6,9 +6,16 @@ from django.db import connections
 
 from .bulk import DISCARDED
 from .dead_letters import MAX_COUNTED
-from .store.causes import Cause, CauseCount, Group, causes_store
+from .store.causes import REPEATING_ERRORS, Cause, CauseCount, Group, causes_store
 
-__all__ = ["DISCARDED", "Cause", "Group", "count_dead_letters", "count_messages"]
+__all__ = [
+    "DISCARDED",
+    "REPEATING_ERRORS",
+    "Cause",
+    "Group",
+    "count_dead_letters",
+    "count_messages",
+]
 
 IDS_PER_QUERY = 10_000
 

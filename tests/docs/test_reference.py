@@ -22,7 +22,7 @@ NAMES = write_api.public_names()
 NEEDS_TASKS = {"task"}
 """The public names that `import *` leaves out, because they need the tasks framework."""
 WITHOUT_PROMISE = {
-    "Message": "claimed_at claimed_token delete delivery run_wait save",
+    "Message": "claimed_at claimed_token delete delivery run_wait save stopping_call",
     "Queue": "save",
     **dict.fromkeys(managers.__all__, "connection database get_queryset"),
 }

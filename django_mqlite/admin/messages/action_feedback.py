@@ -14,15 +14,16 @@ from django.utils.translation import gettext, ngettext
 from ...exceptions import MqliteError
 from ...extensions import retry_advice
 from ...models import Message
+from ...monitoring.inspection.delays import delay_warnings
 from ...monitoring.inspection.unserved import unserved_warnings
 from ...operations.bulk import DISCARDED, check
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State
-from ..base import BaseAdmin
+from ..base import BaseAdmin, nothing_changed
 from ..formatting import LazyText, with_code
 from ..unserved import by_cause
 from .action_forms import ActionForm, target_queues
-from .actions import REDRIVE, RESCHEDULE, Action
+from .actions import REDRIVE, RESCHEDULE, RUN_NOW, Action
 
 REFUSALS = (MqliteError, ValueError)
 """The errors with which an operation refuses a message."""
@@ -47,7 +48,7 @@ def is_accepted(form: ActionForm, action: Action, ids: Sequence[int]) -> bool:
         try:
             check(Message.objects.database, action.operation(form.cleaned_data), ids)
         except REFUSALS as error:
-            form.add_error(None, str(error))
+            form.add_error(None, nothing_changed(error))
     return form.is_valid()
 
 
@@ -106,14 +107,26 @@ def is_confirmed(request: HttpRequest) -> bool:
 
 
 def report(
-    model_admin: BaseAdmin, request: HttpRequest, action: Action, count: BulkCount, done: str
+    model_admin: BaseAdmin,
+    request: HttpRequest,
+    action: Action,
+    count: BulkCount,
+    done: str,
+    *,
+    ids: Sequence[int],
 ) -> None:
-    """Show the user the text `done` if the action has changed something, or why it has not."""
-    warn_of_kept(model_admin, request, count)
-    if count:
+    """Show the text `done` and what the messages `ids` still wait for, or why nothing changed."""
+    delays = []
+    if count and not action.is_deletion:
+        delays = delay_warnings(Message.objects.database, {*ids} - {*count.kept})
+    if not count:
+        text = gettext("Nothing was changed.") if count.kept else action.refused
+        model_admin.message_user(request, text, messages.ERROR)
+    elif action is not RUN_NOW or len(delays) < count:  # otherwise, "due now" would mislead
         model_admin.message_user(request, done, messages.SUCCESS)
-    elif not count.kept:
-        model_admin.message_user(request, action.refused, messages.ERROR)
+    for text in delays:
+        model_admin.message_user(request, with_code(text), messages.WARNING)
+    warn_of_kept(model_admin, request, count)
 
 
 def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount) -> None:

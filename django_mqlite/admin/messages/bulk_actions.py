@@ -63,7 +63,7 @@ MAX_SELECTED, MAX_FIELD_BYTES = 1_000_000, 500_000
 
 SALT = "django_mqlite.admin.bulk_actions"
 
-NUMBERS = ("until", "due", "done", "entry", "unfit", "changed", "discarded")
+NUMBERS = ("until", "due", "done", "entry", "unfit", "running", "changed", "discarded")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,6 +85,8 @@ class BulkProgress:
     """The id of the action's entry in the admin log; 0 before the first batch."""
     unfit: int = 0
     """The number of messages that were skipped because the action is not for their state."""
+    running: int = 0
+    """The number of running messages that were skipped, if the action is for all that wait."""
     changed: int = 0
     """The number of messages that were skipped because they changed after they were shown."""
     discarded: int = 0
@@ -169,10 +171,8 @@ def _ask(
     )
     ids = sorted(selection.ids)
     counted = matching if _may_count_unfit(model_admin, request) else matching.none()
-    progress = replace(
-        _start(request, counted, action, ids), discarded=len(selection.done.discarded)
-    )
-    seen = len(ids) + progress.unfit + progress.discarded
+    progress = _start(request, counted, action, ids, selection.done)
+    seen = len(ids) + progress.unfit + progress.running + progress.discarded
     if progress.left < len(ids) or (model_admin.checks_each_row and seen >= MAX_VIEWABLE):
         text = gettext(
             "More rows match than fit into one confirmation. Repeat the action afterwards."
@@ -239,13 +239,23 @@ def _may_count_unfit(model_admin: BaseAdmin, request: HttpRequest) -> bool:
 
 
 def _start(
-    request: HttpRequest, matching: QuerySet[Message], action: Action, ids: Sequence[int]
+    request: HttpRequest,
+    matching: QuerySet[Message],
+    action: Action,
+    ids: Sequence[int],
+    skipped: BulkCount,
 ) -> BulkProgress:
     """Begin with `ids`, and count the other messages that the user has chosen."""
     unfit = matching.exclude(action.condition, state__in=action.states).count()
     selected = 0 if selects_all(request) else len({*request.POST.getlist(ACTION_CHECKBOX_NAME)})
     changed = max(0, selected - len(ids) - unfit)
-    return replace(BulkProgress.start(ids), unfit=unfit, changed=changed)
+    return replace(
+        BulkProgress.start(ids),
+        unfit=max(0, unfit - len(skipped.running)),
+        running=len(skipped.running),
+        changed=changed,
+        discarded=len(skipped.discarded),
+    )
 
 
 @dataclass(slots=True)
@@ -337,7 +347,7 @@ def _run_on_many(
         warn_of_kept(model_admin, request, kept)
         return _progress_page(model_admin, request, action, options, progress)
     count = BulkCount(progress.done, **kept.skipped)
-    report(model_admin, request, action, count, action.done % {"count": count})
+    report(model_admin, request, action, count, action.done % {"count": count}, ids=posted.ids)
     _warn_of_skipped(model_admin, request, action, progress)
     return None
 
@@ -348,6 +358,10 @@ def _skipped(action: Action, progress: BulkProgress) -> list[str]:
         "%(count)d %(noun)s skipped: it is not %(expected)s.",
         "%(count)d %(noun)s skipped: they are not %(expected)s.",
     )
+    running = ngettext_lazy(
+        "%(count)d %(noun)s skipped: it is running.",
+        "%(count)d %(noun)s skipped: they are running.",
+    )
     changed = ngettext_lazy(
         "%(count)d %(noun)s skipped: it has changed or was deleted in the meantime.",
         "%(count)d %(noun)s skipped: they have changed or were deleted in the meantime.",
@@ -356,7 +370,8 @@ def _skipped(action: Action, progress: BulkProgress) -> list[str]:
         "%(count)d discarded %(noun)s left alone. To run it again, select it in the list.",
         "%(count)d discarded %(noun)s left alone. To run them again, select them in the list.",
     )
-    counts = {unfit: progress.unfit, changed: progress.changed, discarded: progress.discarded}
+    counts = {running: progress.running, unfit: progress.unfit}
+    counts |= {changed: progress.changed, discarded: progress.discarded}
     return [
         text % {"count": count, "expected": action.expected}
         for text, count in counts.items()

@@ -15,7 +15,7 @@ from ...handlers.vocabulary import worded
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...models import Message
-from ...operations.causes import Cause, Group, count_dead_letters
+from ...operations.causes import DISCARDED, REPEATING_ERRORS, Cause, Group, count_dead_letters
 from ...operations.dead_letters import MAX_COUNTED
 from ...queue.support.conditions import NO_INDEX
 from ...utils.formatting import TASK_TYPES
@@ -99,7 +99,10 @@ def chosen_cause(request: HttpRequest) -> Cause | None:
 
 def with_cause(cause: Cause) -> Q:
     """Return the condition for exactly the dead letters that are counted under this cause."""
-    failure = Q(error_class=cause.error_class, dead_letter_reason=cause.reason)
+    failure = Q(error_class=cause.error_class)
+    if cause.error_class is None and cause.reason == DISCARDED:
+        failure |= Q(error_class__in=REPEATING_ERRORS)
+    failure &= Q(dead_letter_reason=cause.reason)
     if cause.kind is None:
         return failure & Q(queue=cause.name) & ~Q(content_type__in=TASK_TYPES)
     if (cause.kind, cause.reason) == (CELERY, "Rejected"):

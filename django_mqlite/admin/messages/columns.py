@@ -16,7 +16,7 @@ from ...message import CELERY
 from ...message.mail import MAIL
 from ...models import Message, Queue
 from ...monitoring.inspection.find import LastErrorText, heads_of
-from ...monitoring.inspection.plain_states import attach_waits
+from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
 from ...monitoring.inspection.shown_calls import load_small_calls
 from ...monitoring.inspection.shown_mail import load_envelopes
 from ...queue.support.states import stored_states
@@ -83,6 +83,7 @@ class MessageColumns(MessagePage):
         load_small_calls(using, readable)
         load_envelopes(using, readable)
         attach_waits(using, rows)
+        attach_stopping(using, rows)
         return rows
 
     @admin.display(description=worded_lazy(_("call"), _("message")))
@@ -102,6 +103,7 @@ class MessageColumns(MessagePage):
     @admin.display(description=_("error"))
     def error(self, letter: "ListedMessage") -> str:
         name, text = error_of(letter)
+        text = gettext("its code is still running") if letter.stopping_call else text
         if _has_own_error(letter) and letter.dead_letter_reason not in (*BY_ERROR, name):
             name = joined(shortened(letter.dead_letter_reason), name)
         html = '{}: <span class="mqlite-quiet">{}</span>'

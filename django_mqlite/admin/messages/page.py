@@ -20,7 +20,7 @@ from ...extensions import Extension, workflow_extensions
 from ...message.mail import MAIL
 from ...models import DeadLetter, Message
 from ...monitoring.inspection.find import heads_of
-from ...monitoring.inspection.plain_states import attach_waits
+from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
 from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
 from ...operations.causes import DISCARDED
@@ -192,9 +192,10 @@ class MessagePage(MessageRows):
             message.content_view = ContentView(message, permitted=False)  # a subclass hides it
         if workflow_extensions(message):
             attach_waits(Message.objects.database, [message])
+        attach_stopping(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)
         may_run = message.state in UNFINISHED or message.error_class == "TimeoutError"
-        if may_run or workflow_extensions(message):
+        if may_run or message.stopping_call or workflow_extensions(message):
             context |= self._explanation(request, message)
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
@@ -224,7 +225,7 @@ class MessagePage(MessageRows):
         quote_errors = self._may_quote_errors(request, message)
         explanation = Message.objects.explain(message.pk, quote_errors=quote_errors)
         has_ended = explanation.code in (State.COMPLETED, State.DEAD_LETTERED)
-        if has_ended and not explanation.facts.get("warnings"):
+        if has_ended and not explanation.facts.keys() & {"warnings", "worker"}:
             return {}  # the head of the page says the same
         named = [explanation.facts.get(fact) for fact in ("head", "longest")]
         for fact in ("holders", "expired", "next"):

@@ -106,6 +106,7 @@ def _run_on_message(
     except (OperationalError, *REFUSALS) as error:
         model_admin.message_user(request, nothing_changed(error), messages.ERROR)
     else:
-        report(model_admin, request, action, count, action.done_single % {"message": message})
+        done = action.done_single % {"message": message}
+        report(model_admin, request, action, count, done, ids=[message.pk])
         if count and (into or action.name == REDRIVE.name):
             warn_of_unserved(model_admin, request, [into or message.queue])

@@ -38,7 +38,12 @@ def call_of(message: Message) -> str:
 def phrase_of(message: Message, max_attempts: int) -> str:
     """Return the words after the state, such as "in 4 s" after "Retrying"."""
     if message.state in (State.COMPLETED, State.DEAD_LETTERED):
-        return age(message.finished_at)
+        is_running = message.stopping_call and gettext("its code is still running")
+        return joined(age(message.finished_at), is_running)
+    if message.stopping_call == message.pk:
+        return gettext("when its previous attempt has stopped")
+    if message.stopping_call:
+        return gettext("when the code of #%(id)d has stopped") % {"id": message.stopping_call}
     if is_retrying(message):
         text = gettext("%(error)s in attempt %(count)s of %(limit)s")
         words = {"count": message.delivery_count, "limit": max_attempts}

@@ -9,6 +9,7 @@ from django.db.models import Count, QuerySet
 from django_mqlite.extensions import retry_advice
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.monitoring.inspection.delays import delay_warnings
 from django_mqlite.monitoring.inspection.unserved import unserved_warnings
 from django_mqlite.operations.bulk import DEAD, DISCARDED, Selection, select
 from django_mqlite.operations.changes import PURGE
@@ -89,6 +90,7 @@ def _redrive(options: Options, output: Output) -> None:
             [into or queue] if into or queue else waiting.values_list("queue", flat=True).distinct()
         )
         notes += unserved_warnings(letters.database, queues)
+        notes += delay_warnings(letters.database, {*ids} - {*redriven.kept})
     for note in filter(None, notes):
         output.note(note)
 

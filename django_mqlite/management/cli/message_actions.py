@@ -8,6 +8,7 @@ from django.core.management.base import CommandError
 
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.delays import delay_warnings
 from django_mqlite.monitoring.inspection.unserved import unserved_warnings
 from django_mqlite.operations.bulk import Operation, select
 from django_mqlite.operations.changes import ACTIVATE, DISCARD
@@ -102,6 +103,7 @@ class Action:
             else f"#{id} {self.done}{WAITS_AGAIN if id in waiting else ''}."
             for id in ids
         ]
+        text += delay_warnings(messages.database, results.keys() - refused.keys())
         output.answer(document, "\n".join(text), failed=bool(refused))
 
 
@@ -139,6 +141,8 @@ def _change_selected(
     text = f"{plural(changed, output.noun)}{scope(options, 'queue')} {done}.{kept_lines(changed)}"
     if ended := sorted({*ids} - {*chosen, *changed.running}):
         text += f"\nFinished or deleted: {format_ids(ended)}"
+    warnings = delay_warnings(messages.db, {*chosen} - {*changed.kept, *changed.changed})
+    text = "\n".join([text, *warnings])
     document = {"queue": options["queue"], done: changed}
     document |= {"skipped": changed.skipped} if changed.skipped else {}
     output.answer(document, text, failed=changed < len(ids))

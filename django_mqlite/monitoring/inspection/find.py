@@ -17,6 +17,7 @@ from ...extensions.tasks import extension_for
 from ...message import CELERY
 from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
+from ...queue.selection.documents import any_of
 from ...queue.selection.texts import Containing
 from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
 from ...queue.support.conditions import without_index
@@ -40,6 +41,7 @@ from ..store.find.lists import LAST_CHARACTER, MAIL_SECTION, Criteria, FrequentS
 from ..store.queue_counts import queue_counts_store
 from .explain.message import explain
 from .plain_states import page_of, waiting_parts
+from .shown_calls import calls_showing
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -279,7 +281,9 @@ def _matching(
     store, kept = find_store(connection), set(ids)
     if text:
         messages = get_model("Message").objects.using(connection.alias) if among is None else among
-        among = messages.filter(Containing(text))
+        stored = dict.fromkeys([text, text.replace('": ', '":')])  # a page indents JSON
+        shown = Q(pk__in=calls_showing(connection.alias, ids, text))
+        among = messages.filter(any_of(map(Containing, stored)) | shown)
     if among is not None:
         kept &= set(without_index(among).filter(pk__in=ids).values_list("pk", flat=True))
     if address and kept:

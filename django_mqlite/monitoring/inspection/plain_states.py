@@ -9,6 +9,7 @@ from django.db.models import QuerySet
 
 from ...extensions import extensions, runs_condition
 from ...message import TASK
+from ...queue.delivery.cancellation_leases import awaited_cancellations
 from ...types import Page, QueueStats, State
 from ...utils.validation import MAX_INTEGER
 
@@ -81,3 +82,16 @@ def attach_waits(using: str, messages: "Iterable[Message]") -> None:
     for extension in extensions.values() if suspended else ():
         for id, wait in extension.waits_of(using, list(suspended)).items():
             suspended[id].run_wait = wait
+
+
+def attach_stopping(using: str, messages: "Iterable[Message]") -> None:
+    """Set `stopping_call` to the call whose code has to stop before a message starts or ends."""
+    suspects = {message.pk: message for message in messages if _may_await_code(message)}
+    for id, lease in awaited_cancellations(using, suspects).items():
+        suspects[id].stopping_call = lease.id
+
+
+def _may_await_code(message: "Message") -> bool:
+    if message.state in (State.ACTIVE, State.SCHEDULED):
+        return (message.error_class, message.line, message.unique_key) != (None, None, None)
+    return message.dead_letter_reason == "Discarded" or message.error_class == "TimeoutError"

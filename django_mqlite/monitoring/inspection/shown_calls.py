@@ -1,7 +1,8 @@
 """Write the call of a task on one line, such as `approve(expense_id=7)`."""
 
 import json
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,7 @@ from ...message import CELERY, TASK
 from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
+from ...queue.support.conditions import HasId
 from ...queue.support.task_names import parameters_of
 
 if TYPE_CHECKING:
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
 
 MAX_LISTED_BYTES = 4_096
 """Lists omit the arguments of a larger call, because reading and masking them takes time."""
+
+PYTHON_SYNTAX = re.compile(r"[=(),'\\]|True|False|None")
+"""The parts of a shown call that its stored JSON may lack."""
 
 
 def is_call(message: "Message") -> bool:
@@ -35,6 +40,16 @@ def load_small_calls(using: str, messages: "Iterable[Message]") -> None:
     rows = get_model("Message").objects.using(using).filter(is_small, pk__in=calls).order_by()
     for id, body in rows.values_list("pk", "body"):
         calls[id].body = body
+
+
+def calls_showing(using: str, ids: Sequence[int], text: str) -> list[int]:
+    """Return those of the calls that a list shows with a text such as `order_id=17` or `'Ann'`."""
+    if not PYTHON_SYNTAX.search(text):
+        return []
+    rows = get_model("Message").objects.using(using).filter(HasId(ids)).order_by()
+    calls = list(filter(is_call, rows.only("content_type", "subject")))
+    load_small_calls(using, calls)
+    return [c.pk for c in calls if has_small_body(c) and text in format_call(c, bytes(c.body))]
 
 
 def has_small_body(message: "Message") -> bool:

@@ -112,7 +112,7 @@ class SQLiteExplain(SQLite, Explain):
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                instr(m.properties, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
-               m.content_type, m.reply_to, m.subject
+               m.content_type, m.reply_to, m.subject, m.unique_key
           FROM mqlite_messages AS m
          CROSS JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s
@@ -143,7 +143,7 @@ class PostgreSQLExplain(PostgreSQL, Explain):
                q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                strpos(m.properties::text, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
-               m.content_type, m.reply_to, m.subject
+               m.content_type, m.reply_to, m.subject, m.unique_key
           FROM mqlite_messages AS m
           JOIN mqlite_queues AS q ON q.name = m.queue
          WHERE m.id = %(id)s

@@ -13,10 +13,15 @@ from ...store.base.subject import Subject
 
 IS_TASK = f"content_type IN ('{TASK}', '{CELERY}', '{MAIL}')"
 
+REPEATING_ERRORS = ("Discarded", "Reject")
+"""The error classes that add nothing to a discard, and would split its group into two alike."""
+
 CAUSE = f"""
     CASE WHEN {IS_TASK} THEN content_type END AS kind,
     CASE WHEN {IS_TASK} THEN subject ELSE queue END AS name,
-    CASE WHEN state = 'dead_lettered' THEN error_class END AS error_class,
+    CASE WHEN state = 'dead_lettered'
+          AND (dead_letter_reason = 'Discarded' AND error_class IN {REPEATING_ERRORS}) IS NOT TRUE
+         THEN error_class END AS error_class,
     CASE WHEN state = 'dead_lettered' THEN dead_letter_reason END AS reason,
     CASE WHEN state = 'dead_lettered' AND content_type = '{CELERY}'
           AND dead_letter_reason = 'Rejected' THEN dead_letter_description END AS description"""

@@ -5,15 +5,20 @@ store/cancellation_leases.py has the design. Concurrency limits count these leas
 
 import json
 from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...store import for_connection
 from ...store.base.rows import CancellationLease, MessageRow
+from ...timing import epoch_ms
 from ...transactions import write_transaction
 from ...transactions.notifier import notify_after_commit
+from ...types import State
 from ...utils.error_text import stored_failures
+from ..support.base import get_model
+from ..support.conditions import HasId
 
 RECHECK_MS = 100
 """The delay of a follower that cannot be recalled, because its cancellation lease is in use."""
@@ -40,7 +45,36 @@ def without_followers(connection: BaseDatabaseWrapper, rows: list[MessageRow]) -
     return startable
 
 
-def _follows(row: MessageRow, cancellation: CancellationLease) -> bool:
+class _Candidate(NamedTuple):
+    """The columns that decide whether a message follows a cancellation lease."""
+
+    id: int
+    queue: str
+    line: str | None
+    unique_key: str | None
+    errors: str
+    enqueued_at: int
+
+
+def awaited_cancellations(using: str, ids: Collection[int]) -> dict[int, CancellationLease]:
+    """Return the cancellation lease that keeps each message from starting, or from ending."""
+    if not (cancellations := ids and for_connection(connections[using]).cancellations.stored()):
+        return {}
+    awaited = {}
+    messages = get_model("Message").objects.using(using).filter(HasId(list(ids))).order_by()
+    for state, id, *keys, errors, at in messages.values_list("state", *_Candidate._fields):
+        row = _Candidate._make([id, *keys, json.dumps(errors), epoch_ms(at) if at else 0])
+        for lease in cancellations:
+            if (
+                (state == State.ACTIVE and _follows(row, lease))
+                or (state == State.SCHEDULED and id in lease.followers)
+                or (state == State.DEAD_LETTERED and id == lease.id)
+            ):
+                awaited[id] = lease
+    return awaited
+
+
+def _follows(row: MessageRow | _Candidate, cancellation: CancellationLease) -> bool:
     if row.id == cancellation.id or _is_copy(row, cancellation):
         return True
     return row.queue == cancellation.queue and (
@@ -49,7 +83,7 @@ def _follows(row: MessageRow, cancellation: CancellationLease) -> bool:
     )
 
 
-def _is_copy(row: MessageRow, lease: CancellationLease) -> bool:
+def _is_copy(row: MessageRow | _Candidate, lease: CancellationLease) -> bool:
     """Return whether the dead letter was redriven under a new id, which keeps its errors."""
     if row.errors is None or row.enqueued_at < lease.discarded_at:
         return False

@@ -211,6 +211,7 @@ class MessageStatus(NamedTuple):
     content_type: str | None = None
     reply_to: str | None = None
     subject: str | None = None
+    unique_key: str | None = None
 
 
 class Bounds(NamedTuple):

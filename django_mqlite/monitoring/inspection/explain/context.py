@@ -32,7 +32,7 @@ class ExplainContext:
     key: Reason | None = None
     """The reason why the message waits for its limit key, if it does."""
     cancellation: CancellationLease | None = None
-    """The cancellation lease of a discarded call for which the message waits, if it does."""
+    """The cancellation lease of a discarded call for which the message waits, or its own."""
     held: tuple[HeldLease, ...] = ()
     """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED

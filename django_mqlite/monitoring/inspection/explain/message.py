@@ -13,6 +13,7 @@ from ....extensions import extensions
 from ....extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
 from ....handlers import get_handlers
 from ....limits import UNLIMITED, QueueLimits
+from ....queue.delivery.cancellation_leases import awaited_cancellations
 from ....queue.support.base import get_model
 from ....queue.workers import registered_workers
 from ....store import for_connection
@@ -68,11 +69,12 @@ def _read_context(
         return replace(context, head=head)
     waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
     store = for_connection(connection)
-    if message.state == State.SCHEDULED and not waits_for_token:
-        cancellations = (c for c in store.cancellations.stored() if message.id in c.followers)
-        return replace(context, cancellation=next(cancellations, None))
-    if message.state != State.ACTIVE and not waits_for_token:
-        return context
+    may_follow = message.has_failed or (message.line, message.unique_key) != (None, None)
+    may_wait = may_follow and message.state in (State.ACTIVE, State.SCHEDULED)
+    ids = [message.id] if may_wait or message.dead_letter_reason == "Discarded" else []
+    awaited = awaited_cancellations(connection.alias, ids).get(message.id)
+    if awaited or not (message.state == State.ACTIVE or waits_for_token):
+        return replace(context, cancellation=awaited)
     limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
     ahead = None if limits.keys else explain_store(connection).count_ahead(message)
     cancellation = _cancellation_in_slot(connection, message, limits)

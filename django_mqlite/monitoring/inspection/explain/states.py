@@ -21,7 +21,7 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
         case State.COMPLETED:
             return _completed(message, context.now)
         case State.DEAD_LETTERED:
-            return _dead_lettered(message, context.now)
+            return _dead_lettered(message, context)
         case State.ACTIVE:
             return explain_active(message, context)
     if is_expired(message, context):
@@ -70,8 +70,8 @@ def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
     return explanation_of(message, "leased", text, words, **facts, worker_lives=holder_is_live)
 
 
-def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
-    words: dict[str, Any] = {"at": format_time(message.finished_at, now=now)}
+def _dead_lettered(message: MessageStatus, context: ExplainContext) -> Explanation:
+    words: dict[str, Any] = {"at": format_time(message.finished_at, now=context.now)}
     reason = message.dead_letter_reason or "?"
     description = message.dead_letter_description or _("without a description")
     text = _("became a dead letter at %(at)s: %(reason)s, %(description)s")
@@ -83,6 +83,9 @@ def _dead_lettered(message: MessageStatus, now: int) -> Explanation:
         words["description"] = last_error(message)
         text = _("failed at %(at)s in its last attempt: %(description)s") if is_task else text
     facts = {"reason": reason, "finished_at": iso(message.finished_at), "description": description}
+    if context.cancellation:
+        text += _("; its code is still running on %(worker)s")
+        facts["worker"] = context.cancellation.worker
     return explanation_of(message, "dead_lettered", text, words, **facts)
 
 
