@@ -9,6 +9,7 @@ from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import LogEntry
 from django.contrib.admin.options import IncorrectLookupParameters
+from django.contrib.admin.utils import quote
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
@@ -24,12 +25,12 @@ from ..models import Queue
 from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
-from .formatting import with_code
+from .formatting import shortened, with_code
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
 from .routes import standard_urls
 from .submissions import answer_once, claim, submission_of
-from .words import TITLES
+from .words import TITLES, shown_name
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -83,8 +84,13 @@ class UncountedChangeList(ChangeList):
         return [spec for spec in self.filter_specs if not getattr(spec, "is_prominent", False)]
 
     @property
-    def has_other_filter(self) -> bool:
-        return any(spec.used_parameters for spec in self.other_filters)
+    def used_other_filters(self) -> list[tuple[str, str | None]]:
+        """The title and the value of each. Open, their fields would hide the rows."""
+        return [
+            (spec.title, shortened(shown_name(self.params.get(name))))
+            for spec in self.other_filters
+            for name in spec.used_parameters
+        ]
 
     @property
     def kept_params(self) -> list[tuple[str, Any]]:
@@ -221,10 +227,14 @@ class BaseAdmin(RestrictedAdmin):
         """Return the queryset that reads the columns of the list."""
         return self.get_queryset(request)
 
-    def url(self, name: str, *arguments: object) -> str:
-        """Return the URL of a page of this model on the admin site that it is registered with."""
+    def url(self, name: str, *arguments: Any) -> str:
+        """Return the URL of a page of this model on the admin site that it is registered with.
+
+        The first argument is a primary key. Unquoted, the view would read "_24" in it as "$".
+        """
         view = f"admin:{self.opts.app_label}_{self.opts.model_name}_{name}"
-        return reverse(view, args=arguments, current_app=self.admin_site.name)
+        args = [*map(quote, arguments[:1]), *arguments[1:]]
+        return reverse(view, args=args, current_app=self.admin_site.name)
 
     def page_or_list_url(self, request: HttpRequest, id: int) -> str:
         """Return the URL of a row's page if the user may view it, or else of the list."""

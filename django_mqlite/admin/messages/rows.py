@@ -100,7 +100,7 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("correlation id"))
     def shown_correlation_id(self, message: Message) -> str:
-        return self.linked(message.correlation_id, q=message.correlation_id or "")
+        return self.linked(message.correlation_id, correlation_id=message.correlation_id or "")
 
     @admin.display(description=_("body"))
     def shown_body(self, message: Message) -> str:

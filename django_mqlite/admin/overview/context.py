@@ -8,6 +8,7 @@ from django.utils.translation import gettext
 
 from ...models import Queue
 from ...monitoring.statistics.backlog import trends
+from ...queue.workers import split_by_life
 from ...timing import EPOCH, moment
 from ..charts import attempts_chart, combined
 from .queue_table import queue_row
@@ -20,7 +21,8 @@ MAX_UNFILTERED = 10
 def overview_context(situation: Situation, urls: Urls, query: Mapping[str, str]) -> dict[str, Any]:
     """Return the queues that match the query, the troubled ones first, and their attempts."""
     word, problems_only = query.get("q", "").strip(), bool(query.get("problems"))
-    known = trends(Queue.objects.database, list(situation.counts))
+    live, _silent = split_by_life(situation.workers)
+    known = trends(Queue.objects.database, list(situation.counts), live)
     rows = [queue_row(o, situation, urls, known.get(o.stats.queue)) for o in situation.overviews]
     shown = {
         row.name: row

@@ -59,8 +59,9 @@ def notices(
     shows_causes = may_view and not messages.hides_rows(request)  # they may name any task
     rows: list[Notice] = []
     for code, findings in groupby(situation.findings, lambda finding: finding.rule.code):
-        if code == "unserved":
-            rows += _unserved({f.details.queue: str(f.details) * shows_causes for f in findings})
+        if code in ("unserved", "no_worker"):
+            reports = {f.details.queue: str(f.details) * shows_causes for f in findings}
+            rows += _unserved(reports, ALARM if code == "unserved" else WARNING)
         elif code in ("not_loaded", "overdue") and not situation.has_live_worker:
             notice = _undispatched(list(findings), urls, shows_causes=shows_causes)
             rows.append(notice._replace(advice="") if advises_a_worker(rows) else notice)
@@ -86,12 +87,12 @@ def _without_problems(failed: int, urls: Urls) -> Notice:
     return Notice(text % {"count": failed}, links=[(TITLES[DeadLetter], urls.dead_letters)])
 
 
-def _unserved(reports: Mapping[str, str]) -> Iterator[Notice]:
+def _unserved(reports: Mapping[str, str], level: str) -> Iterator[Notice]:
     for queues, advice in by_cause(reports):
         text = ngettext(
             "no worker serves queue %(names)s", "no worker serves queues %(names)s", len(queues)
         )
-        yield _named(text, queues)._replace(level=ALARM, advice=with_code(advice))
+        yield _named(text, queues)._replace(level=level, advice=with_code(advice))
 
 
 def advises_a_worker(rows: Sequence[Notice]) -> bool:

@@ -37,7 +37,7 @@ def queue_row(
     label, shape = _condition(overview, situation.problems_of(name))
     details = [trend.forecast if trend else "", *_behind(overview, situation.now, urls)]
     if is_silent := name in situation.health.silent_subscriptions:
-        url = urls.subscription.replace("QUEUE", name)
+        url = urls.of_subscription(name)
         details.append(linked(gettext("receives nothing: check its filter"), url))
     if shape != ALARM and (is_silent or situation.has_finding(name)):
         shape = WARNING
@@ -52,7 +52,7 @@ def queue_row(
     return QueueRow(
         name=name,
         paused=stats.paused,
-        url=urls.queue.replace("QUEUE", name),
+        url=urls.of_queue(name),
         status=joined(mark(shape, label), *details),
         counts=counts,
         oldest="" if stats.due_since_ms is None else rough(situation.now - stats.due_since_ms),

@@ -1,6 +1,6 @@
 """The data of the overview: the queues that a user may view, their health and their workers."""
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -23,9 +23,9 @@ class Urls(NamedTuple):
 
     messages: str
     dead_letters: str
-    subscription: str
     schedules: str
-    queue: str
+    of_subscription: Callable[[str], str]
+    of_queue: Callable[[str], str]
 
     def of_messages(self, **filters: str) -> str:
         """Return the list of messages with these filters, or ""."""

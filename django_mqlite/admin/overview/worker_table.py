@@ -22,9 +22,12 @@ SHOWN_CHILDREN = 5
 
 
 def worker_summary(situation: Situation) -> dict[str, Any]:
-    """Return the line of the folded table, which is open if a worker is gone or none runs."""
+    """Return the line of the folded table, which is open if a worker is gone or none runs.
+
+    A process that only runs the reaper, such as `runbroker`, is not counted: it runs no work.
+    """
     lost = situation.health.lost_workers
-    live = [worker for worker in situation.workers if worker.worker not in lost]
+    live = [worker for worker in situation.workers if worker.queues and worker.worker not in lost]
     title = ngettext("%(count)s worker", "%(count)s workers", len(live))
     slots = {"busy": sum(w.in_flight for w in live), "slots": sum(w.slots for w in live)}
     return {
@@ -85,8 +88,8 @@ def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[s
         "is_lost": is_lost,
         "is_stopping": worker.is_stopping,
         "host": printable(worker.host),
-        "queues": ", ".join(names),
-        "slots": grouped(worker.slots),
+        "queues": ", ".join(names) or gettext("none, runs only the reaper"),
+        "slots": grouped(worker.slots) if worker.queues else "–",
         "busy": "–" if is_lost or worker in situation.dead else grouped(worker.in_flight),
         "memory": format_memory(worker.memory),
         "age": rough(situation.now - worker.seen_at),

@@ -1,7 +1,5 @@
 """The part of the admin of tasks that its form needs too."""
 
-from django.contrib.admin.utils import quote
-
 from ...models import Task
 from ..base import BaseAdmin
 
@@ -15,4 +13,4 @@ class BaseTaskAdmin(BaseAdmin):
 
     def task_url(self, path: str, name: str = "change") -> str:
         """Return the URL of a task's page, or of another view of the task."""
-        return self.url(name, quote(path))
+        return self.url(name, path)

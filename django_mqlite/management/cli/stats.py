@@ -10,7 +10,8 @@ from typing import Any
 from django_mqlite import timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.models import Queue
-from django_mqlite.monitoring.health import find_problems
+from django_mqlite.monitoring.health.rules import EARLY, examine
+from django_mqlite.monitoring.health.survey import Survey
 from django_mqlite.monitoring.inspection.plain_states import PlainCounts, plain_counts
 from django_mqlite.monitoring.statistics.backlog import Trend, format_per_minute, trends
 from django_mqlite.timing import iso
@@ -158,7 +159,7 @@ def _seconds(times: DeliveryTimes | None) -> dict[str, float] | None:
 
 
 def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]:
-    problems = find_problems(using)
+    problems = [f.details for f in examine(Survey(using)) if f.is_problem or f.rule.kind == EARLY]
     plain = plain_counts(using, [queue.stats for queue in queues])
     for queue in queues:
         name = queue.stats.queue
@@ -170,6 +171,7 @@ def _rows(queues: Sequence[QueueOverview], using: str) -> Iterator[list[object]]
 def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -> list[object]:
     stats, counts = queue.stats, queue.stats.counts
     is_late = not problems.isdisjoint(("late", "unserved"))
+    is_unserved = not problems.isdisjoint(("no_worker", "unserved"))
     busy = f"{queue.busy}/{queue.slots}" if queue.slots else None
     return [
         stats.queue,
@@ -182,7 +184,7 @@ def _row(queue: QueueOverview, plain: PlainCounts, problems: AbstractSet[str]) -
         counts[State.COMPLETED],
         _marked(counts[State.DEAD_LETTERED], ERROR, counts[State.DEAD_LETTERED] > 0),
         _marked(age(stats.due_since_ms), ERROR, is_late),
-        _marked(queue.workers, ERROR, "unserved" in problems),
+        _marked(queue.workers, ERROR if is_late else WARNING, is_unserved),
         _marked(busy, WARNING, queue.is_busy),
         queue.completed,
         _marked(queue.failed, WARNING, queue.failed > 0),

@@ -154,7 +154,9 @@ def rejected(survey: Survey) -> Iterator[Symptom]:
     text = _("%(subject)s has failed at least %(count)d times in a row because of its input.")
     advice = _("`manage.py mqlite show %(id)d` has the reason. Check whether it is justified.")
     for failed in _by_task(survey):
-        calls = [call for call in failed if _blames_input(survey, call)]
+        calls = [
+            c for c in failed if _blames_input(survey, c) and c.id not in survey.orphaned_ticks
+        ]
         if len(calls) >= MIN_FAILED and survey.is_counted(calls[0].queue, calls[0].task):
             succeeded_at = survey.last_success(calls[0].queue, calls[0].task)
             calls = [call for call in calls if failing_since(call) > succeeded_at]
@@ -170,8 +172,8 @@ def _blames_input(survey: Survey, call: FailedMessage) -> bool:
 
 
 def is_failing(survey: Survey, call: FailedMessage) -> bool:
-    """Return False for bad input, and for a brief fault whose retry is ready or running."""
-    if _blames_input(survey, call):
+    """Return False for bad input, a deleted schedule, and a brief fault whose retry is due."""
+    if _blames_input(survey, call) or call.id in survey.orphaned_ticks:
         return False
     if call.state in (State.ACTIVE, State.LOCKED) and call.has_failed:
         first, last = failing_since(call), _time(call.last_failure) or survey.now
@@ -246,7 +248,10 @@ def crashing(survey: Survey) -> Iterator[Symptom]:
         calls = [c for c in failed if _keeps_crashing(c) and survey.is_old(failing_since(c), queue)]
         succeeded_at = survey.last_success(queue, task) if calls else 0
         calls = [
-            call for call in calls if not call.finished_at or failing_since(call) > succeeded_at
+            call
+            for call in calls
+            if not call.finished_at
+            or (failing_since(call) > succeeded_at and call.id not in survey.orphaned_ticks)
         ]
         if calls and survey.is_counted(queue, task):
             call = max(calls, key=lambda call: call.delivery_count)

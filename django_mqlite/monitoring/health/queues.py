@@ -8,7 +8,7 @@ from django.utils.translation import gettext as _
 
 from ...store.base.rows import CancellationLease
 from ..inspection.explain.message import has_handler
-from ..inspection.unserved import unserved_advice
+from ..inspection.unserved import unserved_advice, worker_advice
 from ..statistics.backlog import majority_of, trend_of
 from ..statistics.deaths import recent_deaths
 from ..statistics.slots import leases_in_slots, slots_for
@@ -36,7 +36,7 @@ def unserved(survey: Survey) -> Iterator[Symptom]:
         gone = [worker for worker in survey.gone if name in worker.queues]
         last = max(gone, key=lambda worker: worker.seen_at, default=None)
         # The deployment that renamed the queue may have killed its worker.
-        if last and (has_handler(survey.using, name) or not survey.live):
+        if last and (has_handler(survey.using, name) or not any(w.queues for w in survey.live)):
             words |= {"worker": last.worker, "time": survey.age(last.seen_at)}
             text += _(" Worker %(worker)s was last seen %(time)s ago.")
             advice = _(
@@ -44,6 +44,18 @@ def unserved(survey: Survey) -> Iterator[Symptom]:
                 "write to the database. Then restart it."
             )
         yield survey.symptom(text, advice, None, queue=name, **words)
+
+
+def without_worker(survey: Survey) -> Iterator[Symptom]:
+    """Yield the queues whose due work has no consumer, however briefly it has waited.
+
+    This is only a warning, because a worker may be starting, or may run only at night.
+    """
+    text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
+    for name, queue in survey.queues.items():
+        is_due = queue.ready or queue.unswept_since < survey.now
+        if is_due and not survey.has_consumer(name):
+            yield survey.symptom(text, worker_advice(name, survey.live), None, queue=name)
 
 
 def _late(cause: str) -> str:

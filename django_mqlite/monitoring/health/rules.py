@@ -19,6 +19,8 @@ STOPPED = "stopped"
 """A fact: a problem after the maximum age, or at once if the symptom has no duration."""
 SLOW = "slow"
 """A judgment: a warning after the maximum age, and a problem after the queue's `health_max_age`."""
+EARLY = "early"
+"""A warning at once, until another rule reports its subject. It is never a problem."""
 HINT, SETUP = "hint", "setup"
 """Never problems: a warning about a call, and one that only `doctor` shows."""
 DEPLOYMENT = "deployment"
@@ -69,6 +71,7 @@ RULES = (
          _("work expires in queue %(queue)s")),
     Rule("late", SLOW, QUEUE, partial(schedules.expiring, is_slow=True),
          _("work expires in queue %(queue)s")),
+    Rule("no_worker", EARLY, QUEUE, queues.without_worker),
 
     Rule("unknown_task", STOPPED, TASK, failures.unknown_task,
          _("workers lack a task of queue %(queue)s")),
@@ -152,7 +155,7 @@ def examine(survey: Survey, rules: Iterable[Rule] = ALARMS) -> list[Finding]:
     """Apply the rules; return the problems, followed by the warnings. Changes nothing."""
     findings: list[Finding] = []
     for rule in rules:
-        problems = [finding.details for finding in findings if finding.is_problem]
+        problems = [f.details for f in findings if f.is_problem or rule.kind == EARLY]
         subjects = {(problem.key, problem.task) for problem in problems}
         named = {problem.message for problem in problems} if rule.kind == HINT else set()
         for symptom in rule.check(survey):

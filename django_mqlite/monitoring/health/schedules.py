@@ -213,7 +213,7 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
             "Schedule %(schedule)s has not run for %(time)s: its ticks expire in queue %(queue)s."
         )
     advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
-    known, store = survey.schedules, schedules_store(survey.connection)
+    known = survey.schedules
     for name, drops in known.drops.items():
         queue, schedule = drops.queue, "" if name == key_of_queue(drops.queue) else name
         if bool(schedule) != of_ticks or queue not in survey.queues:
@@ -222,9 +222,9 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
         is_streak = since and survey.has_counts_after(queue, since)
         if not is_streak or is_busy(survey, queue, drops.last[-1]) != is_slow:
             continue
-        is_current: object = survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS
+        is_current = survey.now - drops.last[-1] < DEAD_LETTERS_COUNT_MS
         if schedule:
-            is_current = name in known.declared or store.runtime_entry(name)
+            is_current = not known.deleted([name])
         if is_current and name not in known.paused and survey.is_counted(queue, drops.task):
             symptom = survey.symptom(text, advice, since, queue=queue, schedule=schedule)
             # Once the slots are free again, the wait for the next tick must not count.

@@ -1,7 +1,7 @@
 """The facts that several rules need. Each is read once, and most only if a rule asks for them."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import nullcontext, suppress
 from functools import cache, cached_property
 from typing import Any, NamedTuple
@@ -13,15 +13,18 @@ from ... import timing
 from ...conf import InvalidSettings, Settings, get_settings
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
+from ...queue.support.base import get_model
 from ...queue.upkeep.dropped_ticks import dropped_ticks
 from ...queue.upkeep.storage import DatabaseFile, DatabaseServer
 from ...queue.workers import parse_object, registered_workers, split_by_life
-from ...recurrence import Schedule
+from ...recurrence import Schedule, schedule_of
 from ...schedules.records import StoredSchedules, stored_schedules
 from ...schedules.statuses import runtime_findings
 from ...store import for_connection
+from ...store.base.rules import RUNTIME_PREFIX
 from ...types import BlockingHead, Counters, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration
+from ...utils.validation import NAME
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import MAX_CHECKED, task_warnings
 from ..statistics.deaths import dead_workers, has_worked
@@ -74,6 +77,14 @@ class Schedules:
 
     def is_paused(self, name: str) -> bool:
         return bool((latest := self.stored.latest(name)) and latest.paused)
+
+    def deleted(self, names: Iterable[str]) -> set[str]:
+        """Return those of the names that neither this code, the workers nor the database have."""
+        if unknown := set(names) - self.declared.keys():
+            unknown -= {name for name in self.stored.records if not self.is_paused(name)}
+        keys = {RUNTIME_PREFIX + name: name for name in filter(NAME.fullmatch, unknown)}
+        rows = get_model("Schedule").objects.using(self._using).filter(pk__in=keys)
+        return unknown - {keys[key] for key in rows.values_list("pk", flat=True)}
 
 
 MIN_ALLOWED = 10
@@ -248,6 +259,14 @@ class Survey:
         starts += [c.discarded_at for c in self.discarded if (c.queue, c.limit_key) == (queue, key)]
         due_at = len(starts) >= limit and key_usage_store(self.connection).next_due_at(queue, key)
         return max(due_at or self.now, *starts)
+
+    @cached_property
+    def orphaned_ticks(self) -> set[int]:
+        """The failed ticks of deleted schedules. No later success could end their problem."""
+        ticks = (call for call in self.failures.values() if call.tick_properties)
+        names = {call.id: schedule_of(parse_object(call.tick_properties)) for call in ticks}
+        deleted = self.schedules.deleted(filter(None, names.values()))
+        return {id for id, name in names.items() if name in deleted}
 
     @cached_property
     def counters(self) -> Counters:

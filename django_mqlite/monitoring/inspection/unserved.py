@@ -28,6 +28,11 @@ def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str
             "until it is empty, and restart the workers. Otherwise, start the program that "
             "consumes it, or write a handler."
         )
+    return worker_advice(queue, live)
+
+
+def worker_advice(queue: str, live: Sequence[WorkerRecord]) -> str:
+    """Return the step that makes a worker serve the queue."""
     advice = _("Start `%(command)s`.")
     if any(worker.queues for worker in live):
         advice = _("Check the workers' `%(flag)s` option, and restart them to pick up new queues.")

@@ -8,7 +8,7 @@ has left in another way, such as a discard, is missing from the whole history.
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -18,7 +18,7 @@ from django.utils.translation import gettext
 from ... import timing
 from ...queue.workers import live_workers
 from ...store.base.rows import MessageStatus
-from ...types import Counters
+from ...types import Counters, WorkerRecord
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
 from ..store.calls import Backlog, calls_store
@@ -104,12 +104,22 @@ def trend_of(using: str, queue: str) -> Trend | None:
     return trends(using, [queue], limit=MAX_COUNTED).get(queue)
 
 
-def trends(using: str, queues: Collection[str], *, limit: int = MAX_INTEGER) -> dict[str, Trend]:
-    """Return the trends of those queues whose messages go to workers; others are not counted."""
+def trends(
+    using: str,
+    queues: Collection[str],
+    workers: Sequence[WorkerRecord] | None = None,
+    *,
+    limit: int = MAX_INTEGER,
+) -> dict[str, Trend]:
+    """Return the trends of those queues whose messages go to workers; others are not counted.
+
+    `workers` are the live ones, if the caller has read them.
+    """
     if not queues:
         return {}
     now, counters = timing.now_ms(), counted_deliveries(using)
-    served = {queue for worker in live_workers(using) for queue in worker.queues}
+    workers = live_workers(using) if workers is None else workers
+    served = {queue for worker in workers for queue in worker.queues}
     counted = {queue for queue in queues if _is_counted(counters, queue, is_served=queue in served)}
     if not counted:
         return {}

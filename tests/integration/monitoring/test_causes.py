@@ -67,7 +67,8 @@ def test_work_without_a_worker_is_a_problem_only_after_a_minute(clock, make_queu
     export.enqueue()
     Schedule.objects.create_schedule("feed", every=1, queue="jobs", data=1)
     clock.advance(60)
-    assert details() == []
+    assert [warning.code for warning in details()] == ["no_worker"]
+    assert health("default").found == ()
 
     clock.advance(2)
 

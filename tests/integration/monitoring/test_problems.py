@@ -82,6 +82,48 @@ def succeed(task=TASK, *, ms=20, count=1):
     task_runs.record(task, [(0, ms, False)] * count)
 
 
+def test_missing_worker_is_at_first_only_a_warning(clock):
+    enqueue("jobs", None)
+    clock.advance(5)
+
+    report = mqlite("health")
+
+    assert "healthy, with warnings\nWARNING: Queue jobs has work that is due, but no" in report
+    assert find_problems("default") == lasting_problems("default", loaded_at=0) == []
+    register("default", record())
+    assert "WARNING" not in mqlite("health")
+
+
+@pytest.mark.parametrize("is_declared", [False, True])
+@pytest.mark.parametrize("ticks", [1, 3])
+def test_problem_of_a_schedule_ends_with_the_schedule(
+    clock, settings, monkeypatch, is_declared, ticks
+):
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
+    options = {"every": 60, "queue": "jobs"}
+    if is_declared:
+        settings.MQLITE = {"SCHEDULES": {"feed": options}}
+    else:
+        Schedule.objects.create_schedule("feed", **options)
+    dispatcher = Dispatcher.of_project("default")
+    dispatcher.poll()
+    for _ in range(ticks):
+        clock.advance(60)
+        dispatcher.dispatch_all()
+        claim_one("jobs").reject("NotRetried", error=KeyError())
+    clock.advance(61)
+    assert codes() == ["task_fails"]
+
+    if is_declared:
+        settings.MQLITE = {}
+        Dispatcher.of_project("default").poll()
+    else:
+        mqlite("schedules", "feed", "delete")
+
+    assert codes() == []
+    assert mqlite("health").startswith("healthy\n")
+
+
 # Tasks that fail
 
 

@@ -134,7 +134,8 @@ def test_filter_form_keeps_the_other_filters(viewer, queue):
     assert re.findall(r'type="(\w+)" name="(\w+)" value="(\w+)"', form) == [
         ("search", "q", "x"), ("hidden", "state", "active"), ("text", "since", "1h"),
     ]  # fmt: skip
-    assert "<details open><summary>More filters" in form
+    summary = re.search("<details><summary>(.*?)</summary>", form)[1]  # closed, to show the rows
+    assert re.sub("<[^>]*>", "", summary) == "More filters Enqueued since: 1h"
     assert 'name="p"' not in form
 
 

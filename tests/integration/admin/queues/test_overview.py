@@ -96,6 +96,27 @@ def test_nothing_is_wrong_while_no_message_is_due(viewer, queue):
     assert status(page, "jobs") == ("quiet", "no worker")
 
 
+@pytest.mark.parametrize("delay", [0, 1])
+def test_due_call_without_a_worker_is_a_warning_at_once(viewer, queue, clock, delay):
+    register("default", record("broker", queues=()))
+    Message.objects.enqueue("jobs", 1, delay=delay)
+    clock.advance(2 * delay)
+
+    page = text_of(viewer.get(QUEUES))
+
+    assert notices(page) == ["warn No worker serves queue jobs"]
+    assert "0 workers No worker is running." in texts(page)
+    assert "Start manage.py runworker" in texts(page)
+    assert cells(page, "broker")[1:3] == ["none, runs only the reaper", "–"]
+
+
+def test_queue_that_another_program_consumes_needs_no_worker(viewer, queue):
+    enqueue_and_claim("jobs").complete()
+    Message.objects.enqueue("jobs", 1)
+
+    assert notices(text_of(viewer.get(QUEUES))) == FINE
+
+
 def test_due_queue_without_a_worker_is_an_alarm(viewer, queue, make_queue, clock):
     make_queue("idle")
     Message.objects.enqueue("jobs", 1)
@@ -571,6 +592,7 @@ def test_overview_tables_require_the_view_permission(make_staff, queue, client, 
 
 
 def test_overview_needs_as_many_queries_for_any_number_of_queues(operator, queue, make_queue):
+    Message.objects.enqueue("jobs", 1)
     counts = []
     for turn in range(2):
         with CaptureQueriesContext(connection) as captured:
