@@ -169,10 +169,11 @@ def _refuse_writes(execute, sql, *arguments):
 
 @contextmanager
 def locked() -> Iterator[None]:
-    """Make every transaction fail at its start, as while another writer has SQLite's lock."""
+    """Make every write fail as if it waited too long; on SQLite, that includes its BEGIN."""
+    allowed = ("SELECT", "SAVEPOINT", "SET") if connection.vendor == "postgresql" else ("SELECT",)
 
     def refuse(execute, sql, *arguments):
-        if kind_of(sql) != "SELECT":
+        if kind_of(sql.lstrip("(")) not in allowed:
             raise OperationalError("database is locked")
         return execute(sql, *arguments)
 

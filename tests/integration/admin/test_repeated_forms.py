@@ -3,6 +3,7 @@
 import re
 import threading
 from collections import deque
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -241,25 +242,43 @@ def test_records_are_deleted_after_a_day(admin_client, run_now, clock):
         clock.advance(50_000)
 
 
-@pytest.mark.sample
-@pytest.mark.django_db(transaction=True)
-def test_simultaneous_forms_create_one_key_and_show_its_secret(admin_client):
-    form = filled(form_with("send", admin_client.get(ADD_KEY)))
-    together, secrets = threading.Barrier(3), []
+def submit_together(admin_client, url, form):
+    """Return the pages on which three simultaneous requests end."""
+    together = threading.Barrier(3)
 
-    def click():
+    def click(_number):
         client = Client()
         client.cookies.update(admin_client.cookies)
         together.wait()
         try:
-            secrets.extend(re.findall(r"mqk_\w+", client.post(ADD_KEY, form).text))
+            return words_of(client.post(url, form, follow=True))
         finally:
             connections.close_all()
 
-    threads = [threading.Thread(target=click) for _ in range(together.parties)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    with ThreadPoolExecutor(together.parties) as pool:
+        return list(pool.map(click, range(together.parties)))
+
+
+@pytest.mark.django_db(transaction=True)
+def test_simultaneous_bulk_actions_report_the_same_total(admin_client, monkeypatch):
+    monkeypatch.setattr("django_mqlite.queue.support.batches.BATCH", 2)
+    for _ in range(6):
+        dead_letter("jobs")
+    form = hidden_in(text_of(admin_client.post(DEAD_LETTERS, {"action": "purge", **ACROSS})))
+
+    pages = submit_together(admin_client, DEAD_LETTERS, form)
+
+    assert ["6 dead letters purged." in page and "skipped" not in page for page in pages] == [
+        True
+    ] * 3
+    assert (Message.objects.count(), LogEntry.objects.count()) == (0, 1)
+
+
+@pytest.mark.sample
+@pytest.mark.django_db(transaction=True)
+def test_simultaneous_forms_create_one_key_and_show_its_secret(admin_client):
+    form = filled(form_with("send", admin_client.get(ADD_KEY)))
+
+    secrets = re.findall(r"mqk_\w+", " ".join(submit_together(admin_client, ADD_KEY, form)))
 
     assert [AccessKey.objects.authenticate(s) for s in secrets] == [AccessKey.objects.get()] * 3
