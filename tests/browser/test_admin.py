@@ -400,7 +400,7 @@ def test_message_is_enqueued_from_a_form(page, site, boss):
     page.get_by_label("Body").fill("{")
     page.get_by_label("Group id").fill("customer-7")
     page.get_by_role("button", name="Enqueue").click()
-    page.get_by_text("This is not valid JSON").wait_for()
+    page.get_by_text("Body: This is not valid JSON").wait_for()
     page.get_by_label("Body").fill('{"order": 1}')
     page.get_by_role("button", name="Enqueue").click()
 

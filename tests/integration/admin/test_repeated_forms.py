@@ -230,7 +230,7 @@ def test_repeated_batch_shows_the_same_progress(admin_client, one_batch_per_requ
         response = admin_client.post(DEAD_LETTERS, form)
 
         assert Message.objects.count() == left
-        assert f"{left} left. Continue Stop" in words_of(response)
+        assert f"{5 - left} dead letters purged. {left} left. Continue Stop" in words_of(response)
 
 
 def test_records_are_deleted_after_a_day(admin_client, run_now, clock):
