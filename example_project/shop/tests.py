@@ -46,6 +46,25 @@ class FulfillmentTests(TestCase):
 
         self.assert_order("cancelled", is_refunded=True)
 
+    def assert_too_late(self, text):
+        for button in ("pack", "cancel"):
+            page = self.client.post(f"/orders/{self.order.pk}/{button}/", follow=True)
+            self.assertContains(page, text)
+
+    def test_shipped_order_is_neither_packed_again_nor_cancelled(self):
+        self.client.post(f"/orders/{self.order.pk}/pack/")
+        drain(raise_errors=True)
+
+        self.assert_too_late("This order is already shipped.")
+
+        assert drain() == []
+
+    def test_cancelled_order_is_neither_packed_nor_cancelled_again(self):
+        self.client.post(f"/orders/{self.order.pk}/cancel/")
+        drain(raise_errors=True)
+
+        self.assert_too_late("This order is already cancelled.")
+
     def test_order_that_is_handled_twice_is_charged_once(self):
         self.accept()
 

@@ -41,7 +41,10 @@ def place_order(request: HttpRequest) -> HttpResponse:
 @require_POST
 def pack_order(request: HttpRequest, pk: int) -> HttpResponse:
     """Send the event that the order's run waits for."""
-    if send(get_object_or_404(Order, pk=pk, status=Order.Status.ACCEPTED).run_id, "packed"):
+    order = get_object_or_404(Order, pk=pk)
+    if order.status != Order.Status.ACCEPTED:
+        return _refuse(request, order)
+    if send(order.run_id, "packed"):
         return _answer(request, 200, "The parcel is packed.")
     return _answer(request, 409, "This order is already packed or cancelled.")
 
@@ -49,7 +52,10 @@ def pack_order(request: HttpRequest, pk: int) -> HttpResponse:
 @require_POST
 def cancel_order(request: HttpRequest, pk: int) -> HttpResponse:
     """Cancel the order's run, which then refunds the payment."""
-    if cancel(get_object_or_404(Order, pk=pk, status=Order.Status.ACCEPTED).run_id):
+    order = get_object_or_404(Order, pk=pk)
+    if order.status != Order.Status.ACCEPTED:
+        return _refuse(request, order)
+    if cancel(order.run_id):
         return _answer(request, 200, "The order will be cancelled unless it has been shipped.")
     return _answer(request, 409, "This order is already cancelled.")
 
@@ -65,6 +71,13 @@ def front(request: HttpRequest) -> HttpResponse:
         "reference": uuid.uuid4(),
     }
     return render(request, "shop/front.html", context)
+
+
+def _refuse(request: HttpRequest, order: Order) -> HttpResponse:
+    """Answer a second click, or a click on a page that is out of date."""
+    if order.status == Order.Status.PLACED:
+        return _answer(request, 409, "This order is not accepted yet.")
+    return _answer(request, 409, f"This order is already {order.status}.")
 
 
 def _answer(request: HttpRequest, status: int, text: str, **facts: object) -> HttpResponse:

@@ -87,7 +87,7 @@ def test_own_tests_of_the_shop_pass(subprocesses, tmp_path):
     )
 
     assert process.returncode == 0, process.stderr
-    assert b"Ran 6 tests" in process.stderr
+    assert b"Ran 8 tests" in process.stderr
 
 
 def answer(reference: str, *, order: int, card: str = "valid", status: int = 201) -> Answer:
