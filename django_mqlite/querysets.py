@@ -105,6 +105,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         """Make the unfinished messages fail without running them again; return their number.
 
         `retry(discarded=True)` undoes it. A running one ends as in Message.objects.discard().
+        A workflow's run skips its compensation, unlike after workflows.cancel().
         """
         return self._apply(changes.DISCARD)
 

@@ -13,7 +13,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ..handlers.vocabulary import worded, worded_lazy
 from ..models import Message
-from ..operations.causes import DISCARDED, Group
+from ..operations.causes import DISCARDED, Cause, Group
 from ..operations.dead_letters import MAX_COUNTED
 from ..types import State
 from ..utils.validation import clamped
@@ -129,6 +129,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
                 "id": letter.pk,
                 "count": grouped(count) + more,
                 "button": button % {"count": grouped(count) + more},
+                "is_cancelled": _is_cancelled(cause),
                 "is_discarded": cause.reason == DISCARDED,
                 "url": changelist.get_query_string({CAUSE: keys[cause]}),
                 "task": task_name(cause),
@@ -163,6 +164,11 @@ class DeadLetterAdmin(BaseMessageAdmin):
         )
 
 
+def _is_cancelled(cause: Cause) -> bool:
+    """Return whether the dead letters are cancelled runs, which a retry skips."""
+    return cause.reason == cause.error_class == "Cancelled"
+
+
 def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Group]:
     """Return the groups by the id of their latest dead letter, with one query."""
     ids = {
@@ -180,7 +186,8 @@ def _counted_buttons(
     groups, is_partial = counted_causes(request)
     for action in actions:
         spares = action.name == REDRIVE.name and not names_a_reason(request)
-        total = sum(g.size for g in groups if not (spares and g.cause.reason == DISCARDED))
+        fit = [g for g in groups if not (action.name == REDRIVE.name and _is_cancelled(g.cause))]
+        total = sum(g.size for g in fit if not (spares and g.cause.reason == DISCARDED))
         if total > 1:
             words = {"action": action.label, "count": grouped(total) + "+" * is_partial}
             yield action, gettext("%(action)s all %(count)s") % words

@@ -42,6 +42,16 @@ def retry_advice(using: str, ids: Sequence[int]) -> list[str]:
     return [text for app in extensions.values() for text in app.retry_advice(using, ids)]
 
 
+def retry_refusal(letter: "Message") -> str:
+    """Return why a retry of the dead letter would fail at once, and what to do; or ""."""
+    return "".join(app.retry_refusal(letter) for app in workflow_extensions(letter))
+
+
+def discard_warnings(using: str, ids: Sequence[int]) -> list[str]:
+    """Return what is left undone if these messages are discarded or deleted."""
+    return [text for app in extensions.values() if (text := app.discard_warning(using, ids))]
+
+
 def workflow_extensions(message: "Message") -> list[Extension]:
     """Return all extensions if the message has the property WORKFLOW_ROLE, and otherwise none."""
     has_workflow_role = isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties

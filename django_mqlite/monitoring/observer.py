@@ -15,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..exceptions import HandlersNotImported
+from ..extensions import workflow_extensions
 from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
@@ -89,7 +90,9 @@ class WorkerMonitor(Observer):
         if ending.is_suspended:  # it leaves no other sign that its queue is moving
             self._succeeded_at[message.queue] = ended_ms or timing.now_ms()
             return
-        if message.state == State.DEAD_LETTERED and _only_reports_death(message, outcome):
+        if message.state == State.DEAD_LETTERED and (
+            _is_cancelled_run(message, outcome) or _only_reports_death(message, outcome)
+        ):
             self._counter.add_outcome(message.queue, message.state)
             return
         task = (message.subject, message.id) if extension_for(message.content_type) else None
@@ -232,6 +235,11 @@ class WorkerMonitor(Observer):
 
     def runs_lost(self, released: Sequence[Released]) -> None:
         record_lost_runs(self._using, released)
+
+
+def _is_cancelled_run(message: "Message", outcome: Outcome | None) -> bool:
+    is_cancelled = isinstance(outcome, Rejection) and outcome.reason == "Cancelled"
+    return is_cancelled and bool(workflow_extensions(message))
 
 
 def _only_reports_death(message: "Message", outcome: Outcome | None) -> bool:

@@ -10,6 +10,7 @@ from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions import extensions
 from ..limits import read_rate
+from ..message.task_properties import REPLY_TO
 from ..queue.support.base import MessageT, from_rows, get_model, require_queue
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
@@ -124,10 +125,13 @@ def _redrive_in_place(
 ) -> BulkCount:
     store = dead_letters_store(connection)
     redriven = store.redrive(redeliveries, now=now)
-    if redriven == len(redeliveries):
-        return BulkCount(redriven)
+    if children := [id for id, address in redriven.items() if (address or "").startswith(REPLY_TO)]:
+        for app in extensions.values():
+            app.after_redrive(connection.alias, children)
+    if len(redriven) == len(redeliveries):
+        return BulkCount(len(redriven))
     ids = [redelivery.id for redelivery in redeliveries]
-    return BulkCount(redriven, duplicates=store.skipped_duplicates(ids))
+    return BulkCount(len(redriven), duplicates=store.skipped_duplicates(ids))
 
 
 def moved_on(connection: BaseDatabaseWrapper, ids: Sequence[int], *, in_place: bool) -> set[int]:

@@ -10,9 +10,9 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 from ..extensions import workflow_extensions
 from ..extensions.tasks import extension_for
 from ..message import CELERY, TASK
-from ..message.task_properties import WORKFLOW_ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..message.typed_json import plain_value
-from ..models import Message
+from ..models import Message, Queue
 from ..timing import epoch_ms
 from ..types import RunProgress, State
 from ..utils.error_text import stored_failures
@@ -119,7 +119,7 @@ def _tasks() -> QuerySet[Message]:
 
 
 def read_report(token: ProgressToken) -> Report:
-    """Return the report of the token's call. A run, a batch or Celery takes a second query."""
+    """Return the report of the token's call. A run, a batch or Celery takes further queries."""
     if token.celery_id and (celery := extension_for(CELERY)):
         return cast("Report", celery.progress_report(token))
     columns = [*COLUMNS]
@@ -163,8 +163,8 @@ def _task_report(message: Message) -> Report:
 def _run_report(message: Message, run: RunProgress) -> Report:
     if message.properties[WORKFLOW_ROLE] == "batch":
         report = replace(_counted(message, run, start=0), batch=_counts(run))
-        if report.status == "successful" and run.failed:
-            report = replace(report, status="failed", label=str(LABELS["failed"]))
+        if report.status == "successful" and (run.failed or run.pending):
+            report = _with_status(report, "running" if run.pending else "failed")
     else:
         report = _task_report(message)
         has_ended_later = report.finished and not (run.failed or run.pending)
@@ -172,8 +172,20 @@ def _run_report(message: Message, run: RunProgress) -> Report:
         if _counts(run)["total"] and not (is_past or _is_newer(message, run)):
             counted = _counted(message, run, start=report.percent or 0)
             report = replace(counted, text=report.text or counted.text)
+    if report.status == "waiting" and _has_running_child(message):
+        report = _with_status(report if run.pending else replace(report, percent=None), "running")
     is_cancelling = run.is_cancelling and not report.finished
     return replace(report, label=gettext("Cancelling…")) if is_cancelling else report
+
+
+def _with_status(report: Report, status: str) -> Report:
+    return replace(report, status=status, label=str(LABELS[status]), finished=status == "failed")
+
+
+def _has_running_child(run: Message) -> bool:
+    """Read the running messages, which are few, instead of the run's children."""
+    running = _tasks().filter(queue__in=Queue.objects.values("name"), state=State.LOCKED)
+    return run.state == State.DEFERRED and running.filter(reply_to=f"{REPLY_TO}{run.pk}").exists()
 
 
 def _is_newer(message: Message, run: RunProgress) -> bool:

@@ -155,6 +155,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 
         The task fails with the error Discarded, and can be retried. If it is running, a coroutine
         is cancelled; a function runs on, sees `context.should_stop`, and its result is ignored.
+        A workflow's run skips its compensation, unlike after workflows.cancel().
         """
         if (message := self._message()) is None:
             return False

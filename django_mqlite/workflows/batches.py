@@ -183,6 +183,8 @@ def _may_call_back(message: Message, members: Batch) -> bool:
     """Return whether all members have ended; if not, suspend the batch again. Raises Cancelled."""
     journal = Journal(message)
     step = journal.retrying(partial(journal.steps.find, message.pk, BATCH))
+    if step is not None and step.state == "done" and Batch(message).pending:  # they were retried
+        step = journal.reopen(step)
     if step is not None and step.state == "open":
         step = join(journal, step)
         if step.state == "open":

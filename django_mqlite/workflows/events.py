@@ -2,25 +2,22 @@
 
 from functools import partial
 from typing import Any
-from uuid import UUID
 
 from asgiref.sync import sync_to_async
 
-from ..models import Message
-from ..queue.lookup import message_of_task
 from ..queue.support.decorator import operation
 from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
 from ..task_backend.from_messages import shared_backend
 from ..transactions import after_commit, write_transaction
-from ..utils.foreign_code import safe_repr
 from .recovery.cancellation import store_cancel
 from .recovery.redrives import has_ended
-from .runs import is_run
+from .recovery.resuming import cancel_and_resume
+from .runs import run_of
 from .steps.inbox import add_event
 from .store import steps_of
 from .sweep import sweep_promptly
-from .validation import checked_name, require_app
+from .validation import checked_name
 from .values import encoded
 
 
@@ -49,21 +46,24 @@ async def asend(run: Any, name: str, value: Any = None, *, append: bool = False)
     return await sync_to_async(send)(run, name, value, append=append)
 
 
-def cancel(run: Any) -> bool:
+def cancel(run: Any, *, resume: bool = False) -> bool:
     """Cancel a run or a batch in the caller's transaction; return False if it is too late for that.
 
     Work that has begun ends first. The run then raises Cancelled at its current wait or its next
     step, or succeeds if no step is left. Until it has raised, another call returns False.
+    A failed or discarded run keeps the request until it is resumed. With `resume`, that happens
+    at once, unless the run is in doubt; a failed step is not repeated, except in a compensation.
     """
-    if (message := run_of(run)) is None or not store_cancel(str(message._state.db), message.pk):
+    store = cancel_and_resume if resume else store_cancel
+    if (message := run_of(run)) is None or not store(str(message._state.db), message.pk):
         return False
     resume_when_committed(message)
     return True
 
 
-async def acancel(run: Any) -> bool:
+async def acancel(run: Any, *, resume: bool = False) -> bool:
     """Run cancel() from a coroutine; the arguments, result and errors are the same."""
-    return await sync_to_async(cancel)(run)
+    return await sync_to_async(cancel)(run, resume=resume)
 
 
 @operation(retries=True)
@@ -86,23 +86,3 @@ def store_event(using: str, run: int, name: str, value: str, *, append: bool = F
                 return False
         after_commit(using, partial(sweep_promptly, using, [run]))
     return True
-
-
-def run_of(run: Any) -> Message | None:
-    """Return the message of a run, or None if it has been deleted."""
-    require_app("Acting on a run")
-    message = run if isinstance(run, Message) else _message_of(run)
-    if message is not None and not is_run(message):
-        raise ValueError(
-            f"{message.message_id or message} is a call of {message.subject}, which is neither a "
-            "@workflow nor a batch. To stop an ordinary task, use result.discard()."
-        )
-    return message
-
-
-def _message_of(run: Any) -> Message | None:
-    run_id = getattr(run, "id", run)
-    if not isinstance(run_id, str | UUID):
-        raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
-    queue = getattr(getattr(run, "task", None), "queue_name", None)
-    return message_of_task(Message.objects.database, str(run_id), queue)

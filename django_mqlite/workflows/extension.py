@@ -3,7 +3,7 @@
 from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
-from .display.retry_advice import retry_advice
+from .display.retry_advice import discard_warning, retry_advice, retry_refusal
 from .recovery import claimed_children, redrives
 from .steps.shutdown import serving
 from .sweep import StepsExtension
@@ -23,6 +23,9 @@ class WorkflowsExtension(StepsExtension):
     check_new_ids = staticmethod(runs.check_new_ids)
     check_rescheduled = staticmethod(runs.check_rescheduled)
     before_redrive = staticmethod(redrives.prepare_redrive)
+    after_redrive = staticmethod(redrives.reopen_members)
+    retry_refusal = staticmethod(retry_refusal)
+    discard_warning = staticmethod(discard_warning)
     retry_advice = staticmethod(retry_advice)
     before_purge = staticmethod(runs.discard_open_children)
     on_purge = staticmethod(erasure.on_purge)

@@ -278,6 +278,14 @@ class Journal:
             self.lock_and_reset(now)
             return self.steps.reach(self.run, step)
 
+    @repeatable
+    def reopen(self, gather: Row) -> Row:
+        """Make a gather wait for children that were redriven; return it."""
+        with write_transaction(self.using) as (_, now):
+            self.lock_and_reset(now)
+            self.steps.end(self.run, gather.name, "open", now=0)
+        return gather._replace(state="open")
+
     def suspend(self, step: Row) -> None:
         """Settle the delivery: the run waits without a lease until the step can end."""
         self.retrying(partial(self._suspend, step), self._find_suspended)

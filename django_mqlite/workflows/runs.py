@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
+from uuid import UUID
 
 from django.db import connections
 
@@ -15,6 +16,7 @@ from ..models import DeadLetter, Message
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.delivery.late_returns import accept_late_return
+from ..queue.lookup import message_of_task
 from ..queue.support.conditions import HasId, among
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task
@@ -31,6 +33,7 @@ from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
 from .models import Step
+from .recovery.redrives import reopen_members
 from .replaying.replay import Replay
 from .replaying.try_blocks import source_of
 from .steps.child_delivery import as_member, prepare_retry
@@ -148,6 +151,26 @@ def is_run(message: Message) -> bool:
     return is_task(message) and properties.get(WORKFLOW_ROLE) in ("run", "batch")
 
 
+def run_of(run: Any) -> Message | None:
+    """Return the message of a run, or None if it has been deleted."""
+    require_app("Acting on a run")
+    message = run if isinstance(run, Message) else _message_of(run)
+    if message is not None and not is_run(message):
+        raise ValueError(
+            f"{message.message_id or message} is a call of {message.subject}, which is neither a "
+            "@workflow nor a batch. To stop an ordinary task, use result.discard()."
+        )
+    return message
+
+
+def _message_of(run: Any) -> Message | None:
+    run_id = getattr(run, "id", run)
+    if not isinstance(run_id, str | UUID):
+        raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
+    queue = getattr(getattr(run, "task", None), "queue_name", None)
+    return message_of_task(Message.objects.database, str(run_id), queue)
+
+
 def progress_of(message: Message) -> RunProgress | None:
     """Return the progress of a run or a batch, or None for a child task."""
     if message.properties[WORKFLOW_ROLE] == "child":
@@ -184,6 +207,7 @@ def replace_child(using: str, id: int, copy: Message) -> None:
     if (parent := steps.parent(id)) and (step := steps.find(*parent[:2])) and step.state == "open":
         row.update(state="open", value=None, finished_at=None)
     row.update(child=copy.pk)
+    reopen_members(using, [copy.pk])
     if _blocking_own_run(using, [copy]):
         raise ValueError(f"#{id} was not edited: it would wait behind its own run in its group.")
 

@@ -322,7 +322,7 @@ def in_doubt(count=2):
 
 def test_form_resumes_the_chosen_work_in_doubt(boss):
     run, (first, second) = in_doubt()
-    assert buttons(boss, run) == ["Resume…", "Send an event", "Cancel run…"]
+    assert buttons(boss, run) == ["Resume…", "Send an event"]
     assert "Step “load” is in doubt" in text_of(boss.get(page_of(run)))
     assert timeline(boss, run).count("In doubt") == 2
 
@@ -388,9 +388,7 @@ def test_resume_is_offered_only_if_it_helps(boss, start, fails, helps):
     broken.add(fails)
     run = started(start())
 
-    assert buttons(boss, run) == (
-        ["Resume", "Cancel run…", "Send an event"] if helps else ["Retry"]
-    )
+    assert buttons(boss, run) == (["Resume", "Cancel run…", "Send an event"] if helps else [])
     assert ("cannot be resumed" in text_of(boss.get(page_of(run)))) is not helps
     broken.clear()
     boss.post(action_of(run, "redrive"))

@@ -223,7 +223,7 @@ def test_show_escapes_control_characters_and_warns_of_a_useless_redrive():
 
     assert text.replace("\n", "").isprintable()
     assert "packed (wait, deadline " in text
-    assert text.endswith("A retry would end in the same way: enqueue a new run.\n")
+    assert text.endswith("in the same way. Enqueue a new run, which repeats every step.\n")
 
 
 def test_refused_bulk_redrive_reports_what_it_has_done(monkeypatch, clock):

@@ -97,8 +97,8 @@ def test_command_that_health_advises_finishes_the_run(code, clock):
 @pytest.mark.parametrize(
     ("enqueue", "advice"),
     [
-        (lambda: batch(pages(), then=counting()), "Enqueue the batch again."),
-        (lambda: start(ignoring), "Enqueue a new run."),
+        (lambda: batch(pages(), then=counting()), "--force` runs only the failed calls again"),
+        (lambda: start(ignoring), "Enqueue a new run, which repeats every step."),
         (lambda: batch(pages()), f"retry --task {any_task.module_path}` retries what has failed."),
     ],
     ids=["batch", "run that has succeeded", "batch without a callback"],
@@ -161,11 +161,19 @@ def test_retry_advises_once_for_each_run_that_has_moved_on():
 
     assert advice_of_retry("default") == [
         (
-            f"Run #{first} has moved on, so a retry skips its work. Enqueue a new run, or, if "
-            f"nothing was undone, use `manage.py mqlite resume-run {first} reopen --step='{STEP}'`."
+            f"Run #{first} has moved on, so a retry skips its work. Enqueue a new run, which "
+            "repeats every step, or, if nothing was undone, use "
+            f"`manage.py mqlite resume-run {first} reopen --step='{STEP}'`."
         ),
-        f"Batch #{second} has moved on, so a retry skips its calls. Enqueue the batch again.",
-        "The run or the batch of some calls was deleted. Enqueue a new one.",
+        (
+            f"Batch #{second} has moved on, so a retry skips its calls. `manage.py mqlite retry "
+            f"--parent {second} --force` runs only the failed calls again, without the callback."
+        ),
+        (
+            f"The run or batch #{gone} was deleted, so a retry skips its calls. If it has undone "
+            f"nothing, `manage.py mqlite retry --parent {gone} --force` runs only the failed ones "
+            "again."
+        ),
     ]
 
 

@@ -12,7 +12,7 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext, ngettext
 
 from ...exceptions import MqliteError
-from ...extensions import retry_advice
+from ...extensions import discard_warnings, retry_advice
 from ...models import Message
 from ...monitoring.inspection.delays import delay_warnings
 from ...monitoring.inspection.unserved import unserved_warnings
@@ -23,7 +23,7 @@ from ..base import BaseAdmin, nothing_changed
 from ..formatting import LazyText, with_code
 from ..unserved import by_cause
 from .action_forms import ActionForm, target_queues
-from .actions import REDRIVE, RESCHEDULE, RUN_NOW, Action
+from .actions import DISCARD, EMPTY, REDRIVE, RESCHEDULE, RUN_NOW, Action
 
 REFUSALS = (MqliteError, ValueError)
 """The errors with which an operation refuses a message."""
@@ -93,6 +93,12 @@ def note_of_discarded(matching: QuerySet[Message], action: Action) -> list[str]:
     discarded = matching.filter(state=State.DEAD_LETTERED, dead_letter_reason=DISCARDED)
     text = gettext("This includes work that was discarded on purpose.")
     return [text] if action.name == REDRIVE.name and discarded.exists() else []
+
+
+def notes_of_stopping(action: Action, ids: Sequence[int]) -> list[str]:
+    """Return what is left undone if the action discards or deletes these messages."""
+    stopped = ids if action in (DISCARD, EMPTY) else ()
+    return [with_code(text) for text in discard_warnings(Message.objects.database, stopped)]
 
 
 def notes_of_advice(model_admin: BaseAdmin, request: HttpRequest, ids: Sequence[int]) -> list[str]:

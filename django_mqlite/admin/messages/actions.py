@@ -15,6 +15,7 @@ from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
+from ...extensions import retry_refusal
 from ...handlers.vocabulary import worded_lazy
 from ...models import Message
 from ...operations import changes
@@ -71,11 +72,11 @@ class Action:
         """Return the action in the words of the project, or of the message."""
         return FOR_TASKS.get(self, self) if has_task_words(message) else self
 
-    def is_possible(self, message: Message) -> bool:
-        """Return whether the message is in one of the states and meets the condition."""
-        return message.state in self.states and (
-            not self.condition or Message.objects.filter(self.condition, pk=message.pk).exists()
-        )
+    def refusal(self, message: Message) -> str:
+        """Return why the action does not work on a message in one of the states, or ""."""
+        if self.condition and not Message.objects.filter(self.condition, pk=message.pk).exists():
+            return str(self.refused)
+        return retry_refusal(message) if self.name == REDRIVE.name else ""
 
     @property
     def expected(self) -> str:

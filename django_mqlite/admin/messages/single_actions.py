@@ -11,12 +11,13 @@ from ...models import Message
 from ...operations.bulk import select
 from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import printable
+from ..formatting import printable, with_code
 from ..marks import state_word
 from .action_feedback import (
     REFUSALS,
     confirmation,
     is_accepted,
+    notes_of_stopping,
     options_form,
     report,
     require_target,
@@ -34,7 +35,9 @@ def offered_actions(
     return [
         (action.worded(message), model_admin.url(action.name, message.pk))
         for action in MESSAGE_ACTIONS.values()
-        if action.is_possible(message) and is_permitted(model_admin, request, action, message)
+        if message.state in action.states
+        and is_permitted(model_admin, request, action, message)
+        and not action.refusal(message)
     ]
 
 
@@ -60,8 +63,8 @@ def act_on_message(
             "expected": get_text_list([state_word(state, message) for state in action.states]),
         }
         model_admin.message_user(request, text, messages.ERROR)
-    elif not action.is_possible(message):
-        model_admin.message_user(request, action.refused, messages.ERROR)
+    elif refusal := action.refusal(message):
+        model_admin.message_user(request, with_code(refusal), messages.ERROR)
     elif (form := _form(model_admin, request, message, action)) and not is_accepted(
         form, action, [id]
     ):
@@ -73,6 +76,7 @@ def act_on_message(
             button=action.confirm,
             subject=printable(message.subject or ""),
             place=str(message),
+            notes=notes_of_stopping(action, [id]),
             hidden=[("lease", request.POST.get("lease", ""))],
             back=model_admin.page_or_list_url(request, id),
             form=form,

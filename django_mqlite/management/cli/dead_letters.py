@@ -6,7 +6,7 @@ from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
-from django_mqlite.extensions import retry_advice
+from django_mqlite.extensions import retry_advice, retry_refusal
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.delays import delay_warnings
@@ -70,6 +70,8 @@ def _redrive(options: Options, output: Output) -> None:
         _refuse_id_or_task(queue, letters.connection)
     matching = selected_letters(options, output)
     is_forced = options["force"] or (bool(options["ids"]) and matching.count() == 1)
+    if is_forced and not options["force"]:
+        _check_resumable(matching)
     retry = retrying(
         letters.database,
         into=into,
@@ -93,6 +95,11 @@ def _redrive(options: Options, output: Output) -> None:
         notes += delay_warnings(letters.database, {*ids} - {*redriven.kept})
     for note in filter(None, notes):
         output.note(note)
+
+
+def _check_resumable(letters: QuerySet[Message]) -> None:
+    for refusal in filter(None, map(retry_refusal, letters.defer("body"))):
+        raise CommandError(f"{refusal} If its code has changed, pass --force.")
 
 
 def _left_alone(discarded: int, output: Output) -> str:

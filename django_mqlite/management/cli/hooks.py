@@ -23,7 +23,7 @@ class CommandHooks(ABC):
 
     @abstractmethod
     def cancel_run(self, run: Message, /) -> bool:
-        """Cancel a run; return False if nothing has changed. Raises ValueError."""
+        """Cancel a run, and resume it for that; False if nothing has changed. Raises ValueError."""
 
     @abstractmethod
     def doubts_of(self, run: Message, /) -> Sequence[tuple[str, int | None]]:

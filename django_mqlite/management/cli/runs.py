@@ -75,8 +75,10 @@ def _send(options: Options, output: Output) -> None:
 
 def _cancel(options: Options, output: Output) -> None:
     app, run = _find_run(options)
-    output.confirm(f"Cancel run #{run.pk}? Its workflow may undo its steps.", options)
+    resumed = ", and resume it for that" * (run.state == State.DEAD_LETTERED)
+    output.confirm(f"Cancel run #{run.pk}{resumed}? Its workflow may undo its steps.", options)
     is_requested = app.cancel_run(run)
+    run = Message.objects.using(run._state.db).filter(pk=run.pk).first() or run
     refusal = "not cancelled: it has ended, or was already asked to cancel"
     text = f"was asked to cancel{_caveat(app, run)}" if is_requested else refusal
     document = {"id": run.pk, "requested": is_requested}
@@ -113,9 +115,9 @@ def _refusal(run: Message, doubts: Sequence[tuple[str, int | None]], outcome: st
         return f"it is {run.state}, not failed"
     if doubts:
         return f"its step {doubts[0][0]!r} is in doubt"
-    return (
-        "it has not died of that step's failure" if outcome == "reopen" else "nothing is in doubt"
-    )
+    if outcome == "reopen":
+        return "it has not died of that step's failure, or was cancelled"
+    return "nothing is in doubt"
 
 
 def _caveat(app: CommandHooks, run: Message) -> str:

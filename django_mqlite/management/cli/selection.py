@@ -8,6 +8,7 @@ from django.core.management.base import CommandError
 from django.db.models import Q, QuerySet
 
 from django_mqlite import timing
+from django_mqlite.message.task_properties import REPLY_TO
 from django_mqlite.models import Message
 from django_mqlite.operations.bulk import DEAD
 from django_mqlite.operations.reschedule import read_run_after
@@ -22,12 +23,12 @@ from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.formatting import printable, state_label
 from django_mqlite.utils.validation import optional_error_class, optional_text
 
-from ..terminal.arguments import Options, duration, name_and_value, state, stored_name
+from ..terminal.arguments import Options, count, duration, name_and_value, state, stored_name
 from ..terminal.output import as_command_error
 
 COLUMNS = {"group": "group_id", "limit_key": "limit_key", "correlation_id": "correlation_id"}
 
-OF_CALLS = ("task", *COLUMNS, "argument", "error_class")
+OF_CALLS = ("task", *COLUMNS, "parent", "argument", "error_class")
 """The filters that name the calls, so that they are a selection without a queue."""
 
 FILTERS = (*OF_CALLS, "state", "reason", "since", "until", "older_than")
@@ -47,6 +48,8 @@ def add_filters(parser: ArgumentParser, *, has_ids: bool = False) -> None:
     add("--group", metavar="ID", help="only of this group")
     add("--limit-key", metavar="KEY", help="only with this limit key")
     add("--correlation-id", metavar="ID", help="only with this correlation id")
+    text = "only the children of the run or batch with this number"
+    add("--parent", type=count, metavar="N", help=text)
     text = "only if the last error is of this class"
     add("--error-class", "--error", type=stored_name, metavar="CLASS", help=text)
     add("--reason", metavar="NAME", help="only failed for this reason")
@@ -101,6 +104,7 @@ def selected(options: Options, states: Sequence[State] = tuple(State)) -> QueryS
 def facts(options: Options, states: Sequence[State] = ()) -> Q:
     """Return the condition for the filters other than the queue, the state and the task."""
     values = {column: optional_text(options[name], name) for name, column in COLUMNS.items()}
+    values["reply_to"] = options["parent"] and f"{REPLY_TO}{options['parent']}"
     values["error_class"] = optional_error_class(options["error_class"])
     values["dead_letter_reason"] = _stored_reason(options)
     has_failed = tuple(states) == DEAD or options["state"] == State.DEAD_LETTERED

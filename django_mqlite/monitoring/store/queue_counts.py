@@ -17,7 +17,7 @@ from ...types import BlockingHead, QueueStats
 from .key_usage import key_usage_store
 
 RECENT_MS = 3_600_000
-"""Dead letters that are newer are counted apart."""
+"""Dead letters that are newer are counted apart, unless they were stopped on purpose."""
 
 
 class QueueCounts(Subject, Protocol):
@@ -126,12 +126,17 @@ DEAD_LETTERS, COMPLETED = (
     for state in ("dead_lettered", "completed")
 )
 
+# An ordinary task can pass any reason to Reject.
+WAS_STOPPED = """dead_letter_reason = 'Discarded'
+                    OR dead_letter_reason = 'Cancelled' AND error_class = 'Cancelled'"""
+
 SHARED_COLUMNS = f"""
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'locked'),
            (SELECT count(*) FROM mqlite_messages WHERE queue = name AND state = 'deferred'),
            {DEAD_LETTERS},
            (SELECT count(*) FROM mqlite_messages
-             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s),
+             WHERE queue = name AND state = 'dead_lettered' AND finished_at > %(recent)s
+               AND ({WAS_STOPPED}) IS NOT TRUE),
            {COMPLETED},
            (SELECT visible_at FROM mqlite_messages
              WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s AND $unblocked

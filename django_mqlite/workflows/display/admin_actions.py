@@ -28,11 +28,10 @@ from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
 from ...task_backend.values import Conversion
 from ...transactions import write_transaction
-from ...types import UNFINISHED
+from ...types import UNFINISHED, State
 from ..events import store_event
-from ..recovery.cancellation import store_cancel
 from ..recovery.doubts import Doubt, doubts_of
-from ..recovery.resuming import Outcome, store_outcome
+from ..recovery.resuming import Outcome, cancel_and_resume, store_outcome
 from ..runs import is_run
 from ..validation import checked_name
 from .timeline import MAX_LISTED
@@ -40,7 +39,7 @@ from .timeline import MAX_LISTED
 
 def _cancel(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> bool:
     run = Message.objects.get(pk=ids[0])
-    if is_stored := store_cancel(connection.alias, run.pk):
+    if is_stored := cancel_and_resume(connection.alias, run.pk):
         resume_when_committed(run)
     return is_stored
 
@@ -63,6 +62,16 @@ CANCEL_RUN = replace(
     done_single=_("%(message)s was asked to cancel."),
     refused=_("Nothing was changed: the run has ended, or was already asked to cancel."),
     log_text=lambda _options: "Asked the run to cancel.",
+)
+
+CANCEL_STOPPED_RUN = replace(
+    CANCEL_RUN,
+    question=ngettext_lazy(
+        "Cancel %(count)d run? It is resumed, so that its workflow can undo its steps. Work that "
+        "was interrupted ends first.",
+        "Cancel %(count)d runs? They are resumed, so that their workflows can undo their steps. "
+        "Work that was interrupted ends first.",
+    ),
 )
 
 
@@ -137,6 +146,12 @@ def may_send(model_admin: MessagePage, request: HttpRequest, run: Message | None
     return is_permitted(model_admin, request, ACTIVATE, run) and may_enqueue(model_admin, request)
 
 
+def may_cancel(model_admin: MessagePage, request: HttpRequest, run: Message) -> bool:
+    """Return whether the user may cancel the run, which resumes it if it has stopped."""
+    actions = (CANCEL_RUN, RESUME) if run.state == State.DEAD_LETTERED else (CANCEL_RUN,)
+    return all(is_permitted(model_admin, request, action, run) for action in actions)
+
+
 def act(model_admin: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
     """Cancel the run, resume it, or send it an event."""
     if not model_admin.has_view_permission(request):
@@ -147,7 +162,10 @@ def act(model_admin: MessagePage, request: HttpRequest, id: int, name: str) -> H
     if not is_run(run) or name not in ("cancel", "resume", "send"):
         raise Http404
     if name == "cancel":
-        return act_on_message(model_admin, request, id, CANCEL_RUN)
+        if not may_cancel(model_admin, request, run):
+            raise PermissionDenied
+        action = CANCEL_STOPPED_RUN if run.state == State.DEAD_LETTERED else CANCEL_RUN
+        return act_on_message(model_admin, request, id, action)
     return (_resume_page if name == "resume" else _event_page)(model_admin, request, run)
 
 
@@ -240,5 +258,7 @@ def _send(
         if is_sent
         else gettext("The event “%(name)s” was not sent: the run or this wait has ended.")
     )
+    if is_sent and run.state == State.DEAD_LETTERED:
+        text += " " + gettext("The run reads it when it is resumed.")
     level = messages.SUCCESS if is_sent else messages.ERROR
     model_admin.message_user(request, text % {"name": printable(name)}, level)

@@ -27,9 +27,11 @@ from ..apps import WorkflowsConfig
 from ..models import Step
 from ..recovery.doubts import doubts_of
 from ..recovery.redrives import Family, has_ended
+from ..recovery.resuming import can_cancel
 from ..runs import is_run
 from ..store import BATCH, CANCEL
-from .admin_actions import CANCEL_RUN, RESUME, act, may_send
+from .admin_actions import CANCEL_RUN, RESUME, act, may_cancel, may_send
+from .retry_advice import next_action
 from .timeline import (
     Timeline,
     awaited_events,
@@ -87,26 +89,23 @@ class Panel:
             context["has_moved_on"] = bool(family.left_behind([self._message.pk]))
         if not is_run(self._message):
             return context
-        context |= self._timeline()
-        return context | {"links": []} | self._buttons(context["steps"])
+        context |= self._timeline() | {"advice": with_code(next_action(self._message))}
+        return context | self._buttons(context["steps"])
 
     def _buttons(self, steps: list[dict[str, Any]]) -> dict[str, Any]:
         admin, request, run = self._own_admin, self._request, self._message
         actions = offered_actions(admin, request, run)
-        if run.state == State.DEAD_LETTERED:
-            if not can_resume(run):
-                return {"cannot_resume": True}
-            actions = [(RESUME if a.name == REDRIVE.name else a, url) for a, url in actions]
-        is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
+        actions = [(RESUME if a.name == REDRIVE.name else a, url) for a, url in actions]
         links = []
         if (doubts := doubts_of(run)) and is_permitted(admin, request, RESUME, run):
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "resume")
             links.append((gettext("Resume…"), url))
             actions = [(action, url) for action, url in actions if action is not RESUME]
-        if is_open and is_permitted(admin, request, CANCEL_RUN, run):
-            actions.append(
-                (CANCEL_RUN, admin.url("extension", run.pk, WorkflowsConfig.label, "cancel"))
-            )
+        if can_cancel(run) and may_cancel(admin, request, run):
+            url = admin.url("extension", run.pk, WorkflowsConfig.label, "cancel")
+            actions.append((CANCEL_RUN, url))
+        is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
+        is_open = is_open and (run.state != State.DEAD_LETTERED or can_resume(run))
         if is_open and run.properties[WORKFLOW_ROLE] == "run" and may_send(admin, request, run):
             query = urlencode([("name", name) for step in steps for name in step["events"][:1]])
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")

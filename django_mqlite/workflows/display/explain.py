@@ -14,7 +14,8 @@ from ...types import UNFINISHED, Explanation, State
 from ...utils.formatting import format_time
 from ..models import Step
 from ..recovery.doubts import doubts_of, halfway_runs, has_parent_moved_on
-from ..store import BATCH, CANCEL, Counts
+from ..recovery.redrives import has_cancel_request, has_ended
+from ..store import BATCH, Counts
 from .timeline import MAX_LISTED, Timeline, awaited_events
 
 
@@ -31,7 +32,6 @@ def explain(
     due = epoch_ms(step.due) if step and step.due else 0
     if message.state == State.SCHEDULED and message.visible_at != due:
         step = None  # a redrive has set the time
-    is_cancelling = Step.objects.using(using).filter(pk=(message.id, CANCEL, 0), state="open")
     facts: dict[str, Any] = {"step": step.name, "deadline": iso(due)} if step else {}
     state = timeline.state()
     counts = timeline.counts([step]).get(step.name, Counts()) if step else Counts()
@@ -39,7 +39,7 @@ def explain(
         code = "unknown_version"
         facts = {"warning": state.warning}
         text = _("is postponed. %(warning)s Now: %(usual)s")
-    elif is_cancelling.exists():
+    elif has_cancel_request(using, message.id):
         code = "cancelling"
         text = _cancelling(step, counts, is_shielded=state.is_shielded)
         facts["pending"] = counts.open
@@ -67,6 +67,9 @@ def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Expl
     runs = Message.objects.using(using).only("state", "errors", "dead_letter_reason")
     if (run := runs.filter(pk=message.id).first()) is None:
         return usual
+    if has_cancel_request(using, run.pk) and not has_ended(using, run.pk):
+        text = _("was asked to cancel, which takes effect when it is resumed; now: %(usual)s")
+        usual = replace(usual, text=text % {"usual": usual.text})
     if not (doubts := doubts_of(run)):
         text = _("is no longer in doubt, and a retry resumes it. Now: %(usual)s")
         is_decided = run.dead_letter_reason == "InDoubt" and not has_parent_moved_on(using, run.pk)

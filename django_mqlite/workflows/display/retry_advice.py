@@ -1,4 +1,4 @@
-"""Advise how to finish failed work for which a bulk retry is not enough."""
+"""Advise how to finish failed work for which a bulk retry is not enough, and warn of a discard."""
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -12,13 +12,24 @@ from ...extensions import workflow_extensions
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
+from ...queue.support.conditions import among
 from ...types import UNFINISHED, State
 from ..models import Step
+from ..recovery.claimed_children import RUN_ID
 from ..recovery.doubts import doubts_of
-from ..recovery.redrives import OUTCOMES, Family, has_ended, interrupted_runs, reopened_steps
+from ..recovery.redrives import (
+    OUTCOMES,
+    Family,
+    deleted_child,
+    has_cancel_request,
+    has_ended,
+    interrupted_runs,
+    reopened_steps,
+)
 from ..recovery.resuming import fatal_step
 from ..runs import is_run
-from ..store import steps_of
+from ..store import BATCH, STATE, steps_of
+from .timeline import can_resume
 
 MAX_EXAMINED = 100
 """Maximum steps and runs that are examined, because each takes several queries."""
@@ -48,14 +59,16 @@ class Adviser:
         self._family = Family(using, ids)
 
     def owners(self) -> Iterator[Owner]:
-        """Yield each owner once, without work that was stopped on purpose. Run 0 is deleted."""
+        """Yield each owner once, without work that was stopped on purpose."""
         seen = set[Owner]()
         for start in range(0, len(self._ids), QUERY_SIZE):
             letters = self._failures(self._ids[start : start + QUERY_SIZE])
             children = Step.objects.using(self._using).filter(child__in=[m.pk for m in letters])
             steps = {row[0]: row[1:] for row in children.values_list("child", "run", "name")}
             for letter in letters:
-                owner = (letter.pk, None) if is_run(letter) else steps.get(letter.pk, (0, None))
+                address = RUN_ID.fullmatch(letter.reply_to or "")
+                deleted = (int(address[1]) if address else 0, None)
+                owner = (letter.pk, None) if is_run(letter) else steps.get(letter.pk, deleted)
                 if owner not in seen:
                     seen.add(owner)
                     yield owner
@@ -64,10 +77,10 @@ class Adviser:
         letters = Message.objects.using(self._using).filter(
             Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
         )
-        letters = letters.only("content_type", "properties", "dead_letter_reason").order_by("pk")
+        letters = letters.only("content_type", "properties", "dead_letter_reason", "reply_to")
         return [
             letter
-            for letter in letters
+            for letter in letters.order_by("pk")
             if letter.dead_letter_reason not in (None, "Cancelled", "Discarded")
             and workflow_extensions(letter)
         ]
@@ -76,7 +89,12 @@ class Adviser:
         """Return the advice for an owner, followed by that for the runs above it."""
         using = self._using
         if (run := Message.objects.using(using).defer("body").filter(pk=id).first()) is None:
-            return _("The run or the batch of some calls was deleted. Enqueue a new one.")
+            text = _(
+                "The run or batch #%(id)d was deleted, so a retry skips its calls. If it has "
+                "undone nothing, `manage.py mqlite retry --parent %(id)d --force` runs only the "
+                "failed ones again."
+            )
+            return text % {"id": id}
         if run.dead_letter_reason == "Cancelled" or self._family.has_independent_members(run):
             return ""
         if run.state in UNFINISHED:
@@ -87,6 +105,8 @@ class Adviser:
         )
         if is_over or (name and name not in reopened_steps(using, id)):
             return f"{_moved_on(run, name)} {self._above(id) if fatal_step(run) else ''}".rstrip()
+        if text := _without_child(run):
+            return text
         if doubts_of(run):  # it has its own advice
             return ""
         above = "" if interrupted_runs(using, [id]) else self._above(id)
@@ -101,13 +121,78 @@ class Adviser:
 def _moved_on(run: Message, name: str | None) -> str:
     words = {"id": run.pk}
     if run.properties[WORKFLOW_ROLE] == "batch":
-        text = _("Batch #%(id)d has moved on, so a retry skips its calls. Enqueue the batch again.")
-        return text % words
-    if (step := fatal_step(run)) is None or name not in (None, step.name):
-        text = _("Run #%(id)d has moved on, so a retry skips its work. Enqueue a new run.")
-        return text % words
+        text = _("Batch #%(id)d has moved on, so a retry skips its calls.") % words
+        return f"{text} {_for_members(run)}"
+    text = _("Run #%(id)d has moved on, so a retry skips its work.") % words
+    return f"{text} {_for_run(run, name)}"
+
+
+def _for_members(batch: Message) -> str:
+    """Return how to finish a batch. A new one would repeat the members that have succeeded."""
     text = _(
-        "Run #%(id)d has moved on, so a retry skips its work. Enqueue a new run, or, if nothing "
-        "was undone, use `manage.py mqlite resume-run %(id)d reopen --step=%(step)s`."
+        "`manage.py mqlite retry --parent %(id)d --force` runs only the failed calls again, "
+        "without the callback."
     )
-    return text % (words | {"step": quote(step.name) if step.name.isprintable() else "NAME"})
+    if batch.dead_letter_reason == "Cancelled":
+        text = _(
+            "`manage.py mqlite retry --parent %(id)d --reason Discarded --force` runs only the "
+            "cancelled calls, without the callback."
+        )
+    return text % {"id": batch.pk}
+
+
+def _for_run(run: Message, name: str | None = None) -> str:
+    """Return how to finish the work of a run, or of one of its steps, without a retry."""
+    if (step := fatal_step(run)) is None or name not in (None, step.name):
+        return _("Enqueue a new run, which repeats every step.")
+    text = _(
+        "Enqueue a new run, which repeats every step, or, if nothing was undone, use "
+        "`manage.py mqlite resume-run %(id)d reopen --step=%(step)s`."
+    )
+    words = {"id": run.pk, "step": quote(step.name) if step.name.isprintable() else "NAME"}
+    return _without_child(run, [step.name]) or text % words
+
+
+def _without_child(run: Message, names: Sequence[str] | None = None) -> str:
+    text = _(
+        "The failed call #%(child)d of run #%(id)d was deleted. Enqueue a new run, which repeats "
+        "every step."
+    )
+    child = deleted_child(str(run._state.db), run.pk, names)
+    return text % {"id": run.pk, "child": child} if child else ""
+
+
+def retry_refusal(letter: Message) -> str:
+    """Return why a retry of a run or a batch would fail at once, and what to do; or ""."""
+    if letter.state != State.DEAD_LETTERED or not is_run(letter) or can_resume(letter):
+        return ""
+    text = _("#%(id)d cannot be resumed: a retry would end in the same way.") % {"id": letter.pk}
+    if letter.properties[WORKFLOW_ROLE] == "run":
+        return f"{text} {_for_run(letter)}"
+    return f"{text} {_for_members(letter)}" if letter.dead_letter_reason == "Cancelled" else text
+
+
+def next_action(run: Message) -> str:
+    """Return the advice on the page of a run or a batch that has stopped, or ""."""
+    using = str(run._state.db)
+    if refusal := retry_refusal(run):
+        return refusal
+    if run.state == State.DEAD_LETTERED and has_cancel_request(using, run.pk):
+        return _("The run was asked to cancel, which takes effect when it is resumed.")
+    members = Step.objects.using(using).filter(run=run.pk, name=BATCH, state="failed")
+    return _for_members(run) if run.state == State.COMPLETED and members.exists() else ""
+
+
+def discard_warning(using: str, ids: Sequence[int]) -> str:
+    """Return a warning if one of the messages is an unfinished run that may have to compensate."""
+    for start in range(0, len(ids), QUERY_SIZE):
+        states = Step.objects.using(using).filter(
+            run__in=ids[start : start + QUERY_SIZE], name=STATE, position=0
+        )
+        runs = states.exclude(value__contains='"compensates": false').values_list("run", flat=True)
+        if among(Message.objects.using(using).filter(finished_at=None), list(runs)).exists():
+            return _(
+                "A run that is stopped in this way skips its compensation, such as a refund. To "
+                "let it undo its steps, use “Cancel run” or `manage.py mqlite cancel-run` instead."
+            )
+    return ""

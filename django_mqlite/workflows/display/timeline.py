@@ -12,7 +12,7 @@ from ...models import Message
 from ...types import UNFINISHED, State
 from ..models import Step
 from ..recovery.doubts import IS_IN_DOUBT
-from ..recovery.redrives import reopened_steps
+from ..recovery.redrives import OUTCOMES, deleted_child, reopened_steps
 from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
 from ..values import unstored_cause, unstored_class
@@ -126,10 +126,10 @@ def _is_in_doubt(child: Step) -> bool:
 
 def can_resume(run: Message) -> bool:
     """Return False if a redrive would replay the recorded failure, timeout or cancellation."""
-    if run.dead_letter_reason == "StepFailed":
-        return bool(reopened_steps(str(run._state.db), run.pk))
-    is_imported = "imported_from" in run.properties
-    return not is_imported and run.dead_letter_reason not in ("WaitTimeout", "Cancelled")
+    using = str(run._state.db)
+    if run.dead_letter_reason in OUTCOMES:
+        return bool(reopened_steps(using, run.pk)) and not deleted_child(using, run.pk)
+    return "imported_from" not in run.properties
 
 
 def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:

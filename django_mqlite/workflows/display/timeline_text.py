@@ -14,6 +14,7 @@ from ...utils.formatting import format_cause
 from ..models import Step
 from ..recovery.doubts import doubts_of
 from ..runs import is_run
+from .retry_advice import next_action
 from .timeline import (
     MAX_LISTED,
     Timeline,
@@ -27,11 +28,6 @@ from .timeline import (
 
 PAGE = 1_000
 """Maximum steps whose children one query reads."""
-
-REOPEN = (
-    "If the later steps have neither undone nor replaced the failed one, use `mqlite resume-run ID "
-    "reopen --step NAME` instead."
-)
 
 
 def show(message: Message) -> tuple[dict[str, Any], list[str]]:
@@ -56,9 +52,8 @@ def show(message: Message) -> tuple[dict[str, Any], list[str]]:
                 keys["in_doubt"] = [doubt._asdict() for doubt in doubts]
                 names = cell(", ".join(map(str, doubts[:MAX_LISTED])))
                 text.append(f"In doubt: {names}. Check the effect, and use `mqlite resume-run`.")
-            elif not keys["can_resume"]:
-                text.append("A retry would end in the same way: enqueue a new run.")
-                text += [REOPEN] * any(step["status"] == "failed" for step in steps)
+        if advice := next_action(message):
+            text.append(advice)
     return keys, text
 
 

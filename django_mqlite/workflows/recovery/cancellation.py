@@ -11,9 +11,16 @@ from ...queue.support.batches import repeat_step
 from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...transactions import after_commit, write_transaction
-from ..store import steps_of
+from ..models import Step
+from ..store import BATCH, steps_of
 from ..sweep import PROMPT_BATCH, discard_unstarted, sweep_promptly
 from .redrives import has_ended
+
+
+def is_too_late(using: str, run: int) -> bool:
+    """Return whether the run has failed for good, or is a batch whose callback has started."""
+    members = Step.objects.using(using).filter(pk=(run, BATCH, 0))
+    return has_ended(using, run) or members.exclude(state="open").exists()
 
 
 @operation(retries=True)
@@ -23,7 +30,7 @@ def store_cancel(using: str, run: int) -> bool:
     The request reaches the nearest descendants at once, and the others through stop_children().
     """
     with write_transaction(using) as (connection, now):
-        if has_ended(using, run):
+        if is_too_late(using, run):
             return False
         steps, runs, requested = steps_of(connection), [run], []
         unique = Message.objects.using(using).filter(pk=run, unique_key__isnull=False)

@@ -5,7 +5,7 @@ from functools import cache
 from typing import Any
 
 from django.db import connections
-from django.db.models import Max, Q, QuerySet
+from django.db.models import Exists, Max, OuterRef, Q, QuerySet
 
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
@@ -14,9 +14,12 @@ from ...queue.support.conditions import HasId
 from ...types import UNFINISHED, State
 from ..models import Step
 from ..replaying.run_state import RunState
-from ..store import CANCEL, IN_DOUBT, STATE, steps_of
+from ..store import BATCH, CANCEL, IN_DOUBT, STATE, steps_of
 
 NO_CALLBACK = "django_mqlite.workflows.batches.end_of_batch"
+
+MAX_FOLLOWED = 20
+"""Maximum child workflows of a step that deleted_child() examines: each takes several queries."""
 
 OUTCOMES = ("StepFailed", "WaitTimeout", "Cancelled")
 
@@ -50,6 +53,27 @@ def has_ended(using: str, run: int) -> bool:
     reasons = Message.objects.using(using).filter(pk=run).values_list("dead_letter_reason")
     (reason,) = reasons.first() or (None,)
     return reason is not None and reason not in FAILURES and not reopened_steps(using, run)
+
+
+def deleted_child(using: str, run: int, names: Sequence[str] | None = None) -> int | None:
+    """Return a deleted descendant without which a failed step cannot succeed, or None.
+
+    It is not enqueued again, because it may have succeeded in a retry of its own. By default, the
+    steps are those that a redrive of the run tries again.
+    """
+    steps = Step.objects.using(using).filter(run=run, state="failed")
+    names = reopened_steps(using, run) if names is None else names
+    ended = list(steps.filter(name__in=names, position=0).values_list("name", flat=True))
+    children = steps.filter(name__in=ended, position__gt=0).values_list("child", flat=True)
+    if id := children.exclude(Exists(Message.objects.filter(pk=OuterRef("child")))).first():
+        return id
+    runs = children.filter(value__contains='"StepFailed"')[:MAX_FOLLOWED]
+    return next(filter(None, (deleted_child(using, id) for id in runs if id)), None)
+
+
+def has_cancel_request(using: str, run: int) -> bool:
+    """Return whether the run was asked to cancel, and has yet to raise Cancelled."""
+    return Step.objects.using(using).filter(pk=(run, CANCEL, 0), state="open").exists()
 
 
 def interrupted_runs(using: str, ids: Sequence[int]) -> list[int]:
@@ -89,11 +113,26 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
         "pk", "properties", "dead_letter_reason", "reply_to"
     ):
         role = properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None
-        if in_place and role in ("run", "batch") and reason in OUTCOMES and has_ended(using, id):
+        is_outcome = in_place and role in ("run", "batch") and reason in OUTCOMES
+        if is_outcome and (has_ended(using, id) or deleted_child(using, id)):
             ended.append(id)  # under other code, a replay could ship a refunded order
         elif role and (reply_to or "").startswith(REPLY_TO):
             children.append(id)
     return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
+
+
+def reopen_members(using: str, children: Sequence[int]) -> None:
+    """Count the redriven members of batches as pending, so that their next outcome is recorded.
+
+    The trigger does that only until the batch has ended. A discarded batch is left out, because the
+    sweep would discard its pending members. Requires a write transaction.
+    """
+    rows = Step.objects.using(using).filter(child__in=children)
+    if members := dict(rows.filter(name=BATCH, state="failed").values_list("child", "run")):
+        letters = _dead_letters(using, [*{*members.values()}])
+        stopped = {*letters.filter(dead_letter_reason="Discarded").values_list("pk", flat=True)}
+        ids = [child for child, run in members.items() if child and run not in stopped]
+        steps_of(connections[using]).sync_redriven(ids)
 
 
 def _dead_letters(using: str, ids: Sequence[int]) -> QuerySet[Message]:

@@ -17,13 +17,15 @@ from ...task_backend.from_messages import shared_backend
 from ...transactions import write_transaction
 from ...types import State
 from ...utils.foreign_code import safe_repr
-from ..events import run_of
 from ..models import Step
 from ..replaying.run_state import RunState
+from ..runs import run_of
 from ..store import IN_DOUBT, STATE, Row, steps_of
 from ..validation import checked_name
 from ..values import encoded
+from .cancellation import is_too_late, store_cancel
 from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
+from .redrives import deleted_child, has_cancel_request, has_ended, reopened_steps
 
 Outcome = Literal["done", "failed", "retry", "reopen"]
 
@@ -45,7 +47,7 @@ def resume(
     unless that is the step in doubt.
     "reopen" retries the `step` whose failure has ended the run, although later steps have run.
     Returns False if there is nothing to resume. Raises TypeError or ValueError for an invalid
-    argument, or if the run cannot be resumed yet.
+    argument, if the run cannot be resumed yet, or if a child that has to run again was deleted.
     """
     if outcome not in get_args(Outcome):
         allowed = '"done", "failed", "retry" or "reopen"'
@@ -200,6 +202,14 @@ def _reopen(using: str, run: int, name: str) -> bool:
         steps, letter = steps_of(connection), _locked(using, run)
         if letter is None or (step := fatal_step(letter)) is None or step.name != name:
             return False
+        is_cancelled = has_cancel_request(using, run) and not RunState.load(using, run).is_shielded
+        if step.kind == "gather" and is_cancelled and has_ended(using, run):
+            return False  # it would react to the cancellation, after its reaction to the failure
+        if child := deleted_child(using, run, [name]):
+            raise ValueError(
+                f"Step {name!r} of run #{run} cannot run again, because its failed call #{child} "
+                "was deleted. Enqueue a new run, which repeats every step."
+            )
         last = 1 + max(row.ordinal for row in steps.load(run))
         steps.reach(run, step._replace(ordinal=last))
         _store_state(using, run, RunState.load(using, run)._replace(begun=(name,), ordinal=last))
@@ -208,6 +218,37 @@ def _reopen(using: str, run: int, name: str) -> bool:
         versions.filter(started_at__gte=step.finished_at or 0).update(state="done")
         _go_on(using, run, retries_children=True)
     return True
+
+
+@operation(retries=True)
+def cancel_and_resume(using: str, run: int) -> bool:
+    """Do what cancel() does with `resume`, given the run's sequence number."""
+    with write_transaction(using) as (connection, _):
+        is_requested = store_cancel(using, run)
+        # A running run is not locked: its worker may hold that lock, and wait for the request.
+        is_dead = DeadLetter.objects.using(using).filter(pk=run).exists()
+        letter = _locked(using, run) if is_dead else None
+        if letter is None or not can_cancel(letter):
+            return is_requested
+        steps, state = steps_of(connection), RunState.load(using, run)
+        # Work that has failed for good must not run again: it might ship the cancelled order.
+        is_final = letter.dead_letter_reason != "Discarded" and not state.owes_compensation
+        failed = [steps.find(run, name) for name in reopened_steps(using, run) if is_final]
+        _go_on(using, run, retries_children=not is_final or state.is_shielded)
+        for step in filter(None, failed):  # the redrive has deleted it, unless it is a gather
+            steps.reach(run, step)
+    return True
+
+
+def can_cancel(run: Message) -> bool:
+    """Return whether cancel_and_resume() would have an effect without further help."""
+    using = str(run._state.db)
+    if run.state == State.COMPLETED or is_too_late(using, run.pk):
+        return False
+    if run.state == State.DEAD_LETTERED:
+        return not (doubts_of(run) or "imported_from" in run.properties)
+    steps = steps_of(connections[using])
+    return not has_cancel_request(using, run.pk) or bool(steps.started_runs(run.pk, again=True))
 
 
 def fatal_step(run: Message) -> Row | None:

@@ -108,7 +108,8 @@ class Replay:
     def _call_or_cancel(self, function: Callable[[], object]) -> object:
         """Run the workflow. If it is cancelled and ignores a failure, raise Cancelled in its place.
 
-        That is recorded only if the workflow reacts. Otherwise, the run can still be resumed.
+        That is recorded if the workflow reacts, or if the step has failed in an earlier delivery.
+        Otherwise, the run can still be resumed.
         """
         try:
             return self._call(function)
@@ -116,13 +117,15 @@ class Replay:
             failure, step = error, self.failures.cancellable
             if not (step and step.name == error.step and self.journal.is_cancelled()):
                 raise
+        has_failed_earlier = self.history.recorded.get(step.name) == step
         self.history = History(self.journal.load(), self.journal.state)
         self.history.recorded[step.name] = step._replace(state="cancelled")
         self._cancels_at = step
         try:
             return self._call(function)
         except Cancelled:
-            if self._cancels_at is None:
+            if self._cancels_at is None or has_failed_earlier:
+                self._record_reaction()
                 raise
         raise failure
 

@@ -113,8 +113,10 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
     using, settlement = str(message._state.db), Settlement(message, completion)
 
     def write(now: int) -> None:
-        parent = steps_of(connections[using]).parent(message.pk)
-        if parent is None or parent[2] != "open":
+        steps = steps_of(connections[using])
+        parent = steps.parent(message.pk)
+        step = steps.find(*parent[:2]) if parent and parent[2] == "open" else None
+        if parent is None or step is None or step.state != "open":
             raise WorkflowError(
                 "batch.add() came too late, because nothing waits for this member any more: "
                 "enqueue it in a new batch()."

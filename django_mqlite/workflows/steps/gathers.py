@@ -17,7 +17,6 @@ from ..exceptions import InDoubt, StepFailed, WorkflowError
 from ..journal import Journal
 from ..recovery.cancellation import stop_children
 from ..recovery.doubts import mark_children
-from ..recovery.redrives import reopened_steps
 from ..store import BATCH, Row
 from ..values import outcome_of
 from .children import Children
@@ -60,7 +59,7 @@ def has_open_children(journal: Journal, step: Row) -> bool:
 def _join(journal: Journal, step: Row) -> Row:
     steps, is_batch = journal.steps, step.name == BATCH
     if step.redriven:
-        _redrive_children(journal, step.name)
+        _redrive_children(journal, step)
     if has_open_children(journal, step):
         return step
     with write_transaction(journal.using) as (_, now):
@@ -74,10 +73,7 @@ def _join(journal: Journal, step: Row) -> Row:
         halfway, in_doubt = mark_children(journal.using, journal.run, doubtful)
         if not (halfway or in_doubt):
             state = "failed" if failed else "done"
-            is_due = (
-                (failed or is_batch) and not journal.state.is_shielded and journal.is_cancelled()
-            )
-            if is_due and (is_batch or _ends_as_cancelled(journal, failed)):
+            if (failed or is_batch) and not journal.state.is_shielded and journal.is_cancelled():
                 state = "cancelled"
                 journal.end_request(now)
             steps.end(journal.run, step.name, state, now=now)
@@ -94,15 +90,7 @@ def _failed_children(journal: Journal, name: str) -> dict[int, Row]:
     return {row.child or 0: row for row in journal.children(name) if row.state == "failed"}
 
 
-def _ends_as_cancelled(journal: Journal, failed: dict[int, Row]) -> bool:
-    """Return whether a child was stopped, and no child workflow has failed and may be resumed."""
-    reasons = {id: json.loads(row.value or "{}").get("reason") for id, row in failed.items()}
-    runs = (id for id, reason in reasons.items() if reason == "StepFailed")
-    is_stopped = any(reason in ("Discarded", "Cancelled") for reason in reasons.values())
-    return is_stopped and not any(reopened_steps(journal.using, run) for run in runs)
-
-
-def _redrive_children(journal: Journal, name: str) -> None:
+def _redrive_children(journal: Journal, step: Row) -> None:
     using, steps = journal.using, journal.steps
 
     def redrive(connection: object, ids: Sequence[int], now: int) -> int:
@@ -113,10 +101,8 @@ def _redrive_children(journal: Journal, name: str) -> None:
         journal.lock_and_reset(now)
         return len(ids)
 
-    apply_to_ids(using, Operation(change=redrive), _failed_children(journal, name))
-    with write_transaction(using) as (_, now):
-        journal.lock_and_reset(now)
-        steps.end(journal.run, name, "open", now=0)
+    apply_to_ids(using, Operation(change=redrive), _failed_children(journal, step.name))
+    journal.reopen(step)
 
 
 def digests_of(calls: Sequence[Call]) -> str | None:

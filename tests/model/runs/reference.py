@@ -95,7 +95,7 @@ class Reference:
             node.note_error("Discarded")
         self.end(node, "dead_lettered", "Discarded")
         for child in node.open_children:
-            child.is_doomed = True
+            child.is_doomed = child.step.state == "open"
         return True
 
     def delete(self, node: Node, states: tuple[str, ...]) -> bool:
@@ -120,7 +120,8 @@ class Reference:
         if node.state != "dead_lettered":
             return False
         node.state, node.result, node.attempts = "active", None, 0
-        if node.step and node.step.state == "open":
+        is_counted = node.step and MEMBERS in node.parent.steps and not node.parent.is_discarded
+        if is_counted or (node.step and node.step.state == "open"):
             node.step.outcomes[node] = None
         node.was_started |= node.is_workflow
         if (name := node.reopened) and node.steps[name].kind == "gather":
@@ -132,7 +133,7 @@ class Reference:
     # Runs
 
     def cancel(self, node: Node) -> bool:
-        if node.has_ended:
+        if node.has_ended or (MEMBERS in node.steps and node.steps[MEMBERS].state != "open"):
             return False
         is_new = self.request_cancel(node)
         return any([is_new, *map(self.cancel, self.started_runs(node))])
@@ -222,7 +223,7 @@ class Reference:
         except ValueError:
             self.release(node, crashes=False)
         else:
-            if flow.siblings and not node.is_awaited:
+            if flow.siblings and not (node.is_awaited and node.step.state == "open"):
                 self.reject(node, "WorkflowError")
                 return
             self.add_children(node.parent, node.step, flow.siblings)
@@ -347,6 +348,8 @@ class ModelFlow:
 
     def join(self, name: str, *, is_batch: bool) -> Record:
         step = self.node.steps[name]
+        if is_batch and step.state == "done" and step.open_children:
+            self.record(name, step, "open")
         if step.state == "open":
             self.node.is_shielded = is_compensating()
             self.redrive_children(step)
@@ -359,12 +362,7 @@ class ModelFlow:
             }
             if not is_batch:
                 self.stop_unless_certain(step, list(failed))
-            can_resume = any(
-                reason == "StepFailed" and child.state != "gone" and child.reopened
-                for child, reason in failed.items()
-            )
-            is_stopped = {"Discarded", "Cancelled"} & {*failed.values()} and not can_resume
-            if is_cancelled and (is_stopped or is_batch):
+            if is_cancelled and (failed or is_batch):
                 self.record(name, step, "cancelled")
             else:
                 self.record(name, step, "failed" if failed and not is_batch else "done")

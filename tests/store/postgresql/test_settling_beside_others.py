@@ -679,7 +679,7 @@ def test_dead_letter_is_not_redriven_while_a_message_with_its_key_is_stored(firs
     second.wait_for_lock()
     first.commit()
 
-    assert second.end() == 0
+    assert second.end() == {}
     assert state_of(dead) == "dead_lettered"
 
 

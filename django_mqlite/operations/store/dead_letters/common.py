@@ -43,8 +43,8 @@ class DeadLetters(Subject, Protocol):
     COUNT_BY_ERROR: Statement
 
     @abstractmethod
-    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
-        """Make these dead letters active again, with a delivery count of 0; return their number."""
+    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> dict[int, str | None]:
+        """Make these dead letters active, with a delivery count of 0; return `reply_to` by id."""
 
     def skipped_duplicates(self, ids: Sequence[int]) -> list[int]:
         """Return the ids of the dead letters that redrive() skipped because of their unique key."""

@@ -60,13 +60,14 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
            AND (SELECT true FROM mqlite_messages AS holder
                  WHERE holder.queue = m.queue AND holder.unique_key IN ({KEYS.format("m")})
                    AND holder.{UNFINISHED} LIMIT 1) IS NULL
+        RETURNING m.id, m.reply_to
     """)
 
-    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
+    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> dict[int, str | None]:
         ids, delays = _ids_and_delays(redeliveries)
         self.LOCK_UNIQUE_KEYS_OF.all(self.connection, kind=UNIQUE_KEYS, ids=ids, queue=None)
         now = self.lock_messages(ids, now=now)
-        return self.REDRIVE.run(self.connection, now=now, ids=ids, delays=delays)
+        return dict(self.REDRIVE.all(self.connection, now=now, ids=ids, delays=delays))
 
     # Returns the dead letters that REDRIVE skipped because of their unique key.
     SKIPPED_DUPLICATES = Statement(f"""

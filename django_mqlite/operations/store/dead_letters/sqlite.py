@@ -41,10 +41,12 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
                             WHERE holder.queue = mqlite_messages.queue
                               AND holder.unique_key IN ({KEYS.format("mqlite_messages")})
                               AND holder.{UNFINISHED})
+        RETURNING id, reply_to
     """)
 
-    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> int:
-        return self.REDRIVE.run(self.connection, redeliveries=json.dumps(redeliveries), now=now)
+    def redrive(self, redeliveries: Sequence[Redelivery], *, now: int) -> dict[int, str | None]:
+        rows = self.REDRIVE.all(self.connection, redeliveries=json.dumps(redeliveries), now=now)
+        return dict(rows)
 
     # Returns the dead letters that REDRIVE skipped because of their unique key.
     SKIPPED_DUPLICATES = Statement(f"""
