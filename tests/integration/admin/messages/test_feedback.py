@@ -103,11 +103,12 @@ def test_successor_names_the_discarded_call_before_any_claim(operator, place):
     assert f"when the code of #{discarded.pk} has stopped" in words_of(operator.get(MESSAGES))
 
 
-def test_commands_name_the_code_that_is_still_running():
+def test_commands_name_the_code_that_is_still_running(clock):
     first, second, notes = running(), running(), io.StringIO()
     text = "The code of #{} is still running on w1."
 
     assert text.format(first.pk) in mqlite("discard", first.pk, "--yes")
+    clock.advance(1)  # a retry waits for every call of its worker that was discarded with it
     Message.objects.enqueue("jobs", 1)
     assert text.format(second.pk) in mqlite("discard", "--queue", "jobs", "--yes")
     mqlite("retry", "--id", first.pk, stderr=notes)
