@@ -248,8 +248,8 @@ class ScheduleManager(DatabaseManager[M]):
         `cron`. The schedule starts with its next tick; running workers need no restart.
         Each tick has the properties that the middleware returns now, such as the tenant.
 
-        Raises ScheduleExists, QueueNotFound, and a TypeError or ValueError that names the invalid
-        option or the argument that the task does not accept.
+        Raises ScheduleExists, QueueNotFound, PriorityRefused, and a TypeError or ValueError that
+        names the invalid option or the argument that the task does not accept.
         """
         return schedules.create_schedule(self, name, options)
 

@@ -86,10 +86,13 @@ def _first_fit(value: Any, hints: Sequence[Any], convert: Converter) -> Any:
     raise ValueError
 
 
-def misfit(name: str, hint: Any) -> str:
-    """Return the error for an argument that does not fit."""
-    words = {"name": name, "type": inspect.formatannotation(hint)}
-    return gettext("%(name)s must be of the type %(type)s.") % words
+class Misfit(ValueError):
+    """An argument does not fit the hint of its parameter."""
+
+    def __init__(self, name: str, hint: Any) -> None:
+        self.name = name
+        words = {"name": name, "type": inspect.formatannotation(hint)}
+        super().__init__(gettext("%(name)s must be of the type %(type)s.") % words)
 
 
 def _by_parameter(task: KnownTask, call: Mapping[str, Any]) -> dict[str, Any]:
@@ -103,7 +106,7 @@ def _by_parameter(task: KnownTask, call: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def check_hints(task: KnownTask, call: Mapping[str, Any], stored: Mapping[str, Any]) -> None:
-    """Raise ValueError for an argument that does not fit. Both calls have `args` and `kwargs`.
+    """Raise Misfit for an argument that does not fit. Both calls have `args` and `kwargs`.
 
     An argument that is as in the stored call is accepted, because code may ignore its own hints.
     """
@@ -114,4 +117,4 @@ def check_hints(task: KnownTask, call: Mapping[str, Any], stored: Mapping[str, A
             try:
                 fitted(value, hint)
             except ValueError:
-                raise ValueError(misfit(name, hint)) from None
+                raise Misfit(name, hint) from None

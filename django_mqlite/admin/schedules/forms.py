@@ -13,6 +13,7 @@ from django.contrib.admin.utils import unquote
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils import translation
+from django.utils.html import escape
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -22,6 +23,7 @@ from ...handlers.discovery import broken_modules
 from ...message import TASK
 from ...message.former_names import current_path
 from ...models import Message, Schedule
+from ...monitoring.statistics.task_stats import defined_tasks
 from ...recurrence import CATCH_UP, OVERLAP
 from ...schedules.control import RUNTIME_KEY
 from ...schedules.runtime import cron_warnings
@@ -31,6 +33,7 @@ from ...types import ScheduleStatus
 from ...utils.formatting import format_ticks
 from ...utils.validation import checked_name
 from ..base import BaseAdmin, EditForm, log, nothing_changed, validated
+from ..call_checks import Misfit, check_hints, lacking_groups
 from ..formatting import duration_input, printable, with_code
 from ..messages.content import ContentView, has_masks
 from ..messages.forms import REFUSALS, StrictDecoder
@@ -96,10 +99,16 @@ class ScheduleForm(EditForm, forms.Form):
         help_text=_('"skip" drops a tick while the previous run is unfinished.'),
     )
 
-    def __init__(self, *args: Any, tasks: Iterable[str], **options: Any) -> None:
+    def __init__(self, *args: Any, tasks: set[str], **options: Any) -> None:
         super().__init__(*args, **options)
+        known = {path: task for path, task in defined_tasks().items() if path in tasks}
+        ungrouped = lacking_groups(known.values()) - {self.initial.get("task")}
+        self.tasks = {path: task for path, task in known.items() if path not in ungrouped}
         task_field: Any = self.fields["task"]
-        task_field.choices = _choices(sorted(tasks))
+        task_field.choices = _choices(sorted(self.tasks))
+        if ungrouped:
+            text = gettext("These tasks need a group_id for their group_fifo queue: %(tasks)s")
+            task_field.help_text = escape(text % {"tasks": ", ".join(sorted(ungrouped))})
 
     def clean_name(self) -> str:
         return validated(checked_name, self.cleaned_data["name"], "schedule")
@@ -116,6 +125,12 @@ class ScheduleForm(EditForm, forms.Form):
             self.add_error("timezone", text)
         elif values.get("every"):
             values["timezone"] = ""  # it belongs to the replaced cron expression
+        if task := self.tasks.get(values.get("task", "")):
+            try:
+                check_hints(task, values, self.initial)
+            except Misfit as error:
+                is_named = error.name in (values.get("kwargs") or ()) or not values.get("args")
+                self.add_error("kwargs" if is_named else "args", str(error))
         return values
 
     def add_refusal(self, error: Exception) -> None:
@@ -229,10 +244,12 @@ class ScheduleFormsAdmin(BaseAdmin):
             tasks = self.schedulable_tasks(request)
         except (MqliteError, ImproperlyConfigured) as error:  # the project's code is broken
             return self._to_list(request, with_code(str(error)), messages.ERROR)
-        if not tasks:
+        data = request.POST if request.method == "POST" else None
+        form = ScheduleForm(data, tasks=tasks)
+        if not form.tasks:
             text = gettext("No task allows schedules: mark one with @task(schedulable=True).")
+            text = str(form.fields["task"].help_text) or text
             return self._to_list(request, text, messages.WARNING)
-        form = ScheduleForm(request.POST if request.method == "POST" else None, tasks=tasks)
         if form.is_valid() and self._saved(form, lambda: self._create(request, form)):
             return self._to_list(request, gettext("Schedule %(name)s added.") % form.cleaned_data)
         note = gettext("The schedule starts with its next tick.")

@@ -20,7 +20,7 @@ from django.utils.translation import gettext_lazy as _
 from ...conf import get_settings
 from ...handlers.known_tasks import KnownTask
 from ...utils.foreign_code import call_guarded, safe_repr
-from ..call_checks import ARRAYS, SCALARS, fitted, hint_of, misfit
+from ..call_checks import ARRAYS, SCALARS, Misfit, fitted, hint_of
 from ..formatting import LazyText
 from ..messages.forms import StrictDecoder
 from ..messages.masking import KeyMask
@@ -44,7 +44,7 @@ class JSONArgument(forms.CharField):
             text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
             raise ValidationError(text % {"error": error}) from error
         except (ValueError, RecursionError) as error:
-            raise ValidationError(misfit(str(self.label), self.hint)) from error
+            raise ValidationError(str(Misfit(str(self.label), self.hint))) from error
 
     def _converted(self, value: Any, hint: Any) -> Any:
         """Give a part the type that its own field would give it. A key of an object is text."""

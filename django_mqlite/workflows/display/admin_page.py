@@ -86,7 +86,8 @@ class Panel:
             context["parent"] = {"id": parent.run, "url": url, "step": _label(parent)}
         if parent and self._message.state == State.DEAD_LETTERED:
             family = Family(str(self._message._state.db))
-            context["has_moved_on"] = bool(family.left_behind([self._message.pk]))
+            if family.left_behind([self._message.pk]):
+                context |= {"has_moved_on": True, "links": []}  # an edit would be refused
         if not is_run(self._message):
             return context
         context |= self._timeline() | {"advice": with_code(next_action(self._message))}

@@ -7,6 +7,7 @@ from django_mqlite.task_backend import Call, task_options
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import batch
+from tests.integration.admin.pages import page_of
 from tests.support.operations import row_of
 from tests.support.runs import (
     broken,
@@ -88,6 +89,17 @@ def test_child_of_a_run_that_has_refunded_is_not_edited(clock):
 
     drain()
     assert (row_of(failed_child()), done) == (before, ["charge", "second", "refund"])
+
+
+def test_edit_is_offered_only_while_the_run_awaits_the_child(clock, admin_client):
+    start(saga(shipping))
+    drain()
+    assert "Edit and retry" in admin_client.get(page_of(failed_child())).text
+
+    clock.advance(60)
+    drain()
+
+    assert "Edit and retry" not in admin_client.get(page_of(failed_child())).text
 
 
 def test_callback_counts_the_edited_member(clock):

@@ -102,6 +102,12 @@ def nested(
 
 
 @task()
-@task_options(group_id="account-{account}")
+@task_options(group_id="account-{account}", schedulable=True)
 def grouped(account: int, items: list[int] | None = None):
     seen.append(account)
+
+
+@task()
+@task_options(schedulable=True)
+def nightly(ids: list[int]):
+    seen.append(ids)

@@ -13,7 +13,8 @@ from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
 
 from django_mqlite.admin.schedules.model_admin import ScheduleAdmin
-from django_mqlite.models import Schedule
+from django_mqlite.models import Queue, Schedule
+from tests.integration.admin import runnable
 from tests.integration.admin.forms import form_with
 from tests.integration.admin.pages import read_only, text_of
 from tests.integration.mqlite_command.calls import mqlite
@@ -289,3 +290,32 @@ def test_period_that_replaces_an_expression_reports_the_removed_time_zone(editor
 
     assert "The time zone Europe/Berlin was removed" in page
     assert "timezone" not in options()
+
+
+@pytest.fixture
+def runnable_tasks(settings, make_queue):
+    settings.MQLITE = {"TASK_MODULES": [runnable.__name__]}
+    make_queue("default")
+    return runnable.nightly.module_path, runnable.grouped.module_path
+
+
+@pytest.mark.parametrize(("field", "value"), [("args", '["123"]'), ("kwargs", '{"ids": "123"}')])
+def test_arguments_are_checked_against_the_type_hints(editor, runnable_tasks, field, value):
+    form = editor.post(ADD, FORM | {"task": runnable_tasks[0], "args": "", field: value})
+
+    assert form.context["form"].errors == {field: ["ids must be of the type list[int]."]}
+
+
+def test_task_without_the_group_that_its_queue_requires_gets_no_schedule(editor, runnable_tasks):
+    ungrouped, grouped = runnable_tasks
+    Queue.objects.configure("default", ordering_mode="group_fifo")
+
+    field = editor.get(ADD).context["form"].fields["task"]
+
+    assert (field.choices, ungrouped in field.help_text) == ([(grouped, grouped)], True)
+    assert editor.post(ADD, FORM | {"task": grouped}).status_code == 302
+    for options in ({"task": ungrouped, "args": [[1]]}, {"queue": "default"}):
+        with pytest.raises(ValueError, match=r"is group_fifo: give .* a group_id"):
+            Schedule.objects.create_schedule("other", every=60, **options)
+    with pytest.raises(ValueError, match="is group_fifo"):
+        Schedule.objects.change_schedule("new", task=ungrouped)
