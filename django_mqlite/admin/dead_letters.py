@@ -129,7 +129,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
                 "id": letter.pk,
                 "count": grouped(count) + more,
                 "button": button % {"count": grouped(count) + more},
-                "is_cancelled": _is_cancelled(cause),
+                "has_ended": _has_ended(cause),
                 "is_discarded": cause.reason == DISCARDED,
                 "url": changelist.get_query_string({CAUSE: keys[cause]}),
                 "task": task_name(cause),
@@ -164,9 +164,9 @@ class DeadLetterAdmin(BaseMessageAdmin):
         )
 
 
-def _is_cancelled(cause: Cause) -> bool:
-    """Return whether the dead letters are cancelled runs, which a retry skips."""
-    return cause.reason == cause.error_class == "Cancelled"
+def _has_ended(cause: Cause) -> bool:
+    """Return whether the dead letters are cancelled or timed-out runs, which a retry skips."""
+    return cause.reason == cause.error_class and cause.reason in ("Cancelled", "WaitTimeout")
 
 
 def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Group]:
@@ -186,7 +186,7 @@ def _counted_buttons(
     groups, is_partial = counted_causes(request)
     for action in actions:
         spares = action.name == REDRIVE.name and not names_a_reason(request)
-        fit = [g for g in groups if not (action.name == REDRIVE.name and _is_cancelled(g.cause))]
+        fit = [g for g in groups if not (action.name == REDRIVE.name and _has_ended(g.cause))]
         total = sum(g.size for g in fit if not (spares and g.cause.reason == DISCARDED))
         if total > 1:
             words = {"action": action.label, "count": grouped(total) + "+" * is_partial}

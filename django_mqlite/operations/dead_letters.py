@@ -1,6 +1,6 @@
 """Retry and count dead letters."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django.db import connections
@@ -12,12 +12,14 @@ from ..extensions import extensions
 from ..limits import read_rate
 from ..message.task_properties import REPLY_TO
 from ..queue.support.base import MessageT, from_rows, get_model, require_queue
+from ..queue.support.conditions import among
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
+from ..store import for_connection
 from ..timing import Duration, milliseconds
 from ..transactions.notifier import notify_after_commit
-from ..types import BulkCount, ErrorCount
+from ..types import UNFINISHED, BulkCount, ErrorCount
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import optional_text
 from .bulk import DEAD, Operation, apply_to_ids
@@ -109,7 +111,12 @@ def _redrive_into(
     ids = [redelivery.id for redelivery in redeliveries]
     if (ungrouped := store.ungrouped_dead_letter(ids, into)) is not None:
         raise GroupRequired(into, dead_letter=ungrouped)
+    letters = among(get_model("Message").objects.using(connection.alias), ids)
+    children = dict(letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk"))
     redriven = store.redrive_into(redeliveries, into, now=now)
+    if children:
+        copies = for_connection(connection).lookup.with_message_ids([*children], UNFINISHED, into)
+        _after_redrive(connection, {children[result_id]: id for id, result_id, _ in copies})
     return BulkCount(redriven, referenced_ids, duplicates)
 
 
@@ -126,12 +133,16 @@ def _redrive_in_place(
     store = dead_letters_store(connection)
     redriven = store.redrive(redeliveries, now=now)
     if children := [id for id, address in redriven.items() if (address or "").startswith(REPLY_TO)]:
-        for app in extensions.values():
-            app.after_redrive(connection.alias, children)
+        _after_redrive(connection, {id: id for id in children})
     if len(redriven) == len(redeliveries):
         return BulkCount(len(redriven))
     ids = [redelivery.id for redelivery in redeliveries]
     return BulkCount(len(redriven), duplicates=store.skipped_duplicates(ids))
+
+
+def _after_redrive(connection: BaseDatabaseWrapper, children: Mapping[int, int]) -> None:
+    for app in extensions.values():
+        app.after_redrive(connection.alias, children)
 
 
 def moved_on(connection: BaseDatabaseWrapper, ids: Sequence[int], *, in_place: bool) -> set[int]:

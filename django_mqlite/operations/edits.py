@@ -72,12 +72,12 @@ def replace_letter(using: str, letter: "Message", edited: NewMessage) -> "Messag
 def _replace(using: str, letter: "Message", edited: NewMessage) -> "Message":
     id = letter.pk
     with write_transaction(using) as (connection, now):
-        has_moved_on = id in moved_on(connection, [id], in_place=True)
+        # Rows are locked after keys and groups, so an error below has to roll the copy back.
         stored = store_unless_key_is_taken(connection, edited, now=now)
-        # A row is locked after keys and groups. If it is gone, the error rolls the copy back.
+        has_moved_on = id in moved_on(connection, [id], in_place=True)
         get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)
         if has_moved_on:
-            problem = f"#{id} was not edited: its run has moved on, and would ignore the outcome."
+            problem = f"#{id} was not edited: its run does not wait for it."
             raise ValueError(" ".join([problem, *retry_advice(using, [id])]))
         if not isinstance(stored, Stored):
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)

@@ -74,7 +74,10 @@ class Batch:
         """Return the outcomes of the members that have ended, in the order of the calls."""
         steps = steps_of(connections[self._using])
         rows = retrying(self._message, lambda: steps.children(*self._step))
-        return [outcome_of(row) for row in rows if row.state != "open"]
+        return [outcome_of(row) for row in map(self._as_seen, rows) if row.state != "open"]
+
+    def _as_seen(self, member: Row) -> Row:
+        return member
 
     async def aoutcomes(self) -> list[StepOutcome]:
         """Call outcomes() from async code."""
@@ -85,6 +88,16 @@ class Batch:
         raise TypeError(
             "Only a running member can add to its batch, and only until it returns. A workflow "
             "uses flow.gather(), and other code a new batch()."
+        )
+
+
+class EndedBatch(Batch):
+    """The batch of a running callback, which must not miss a failure that is being retried."""
+
+    def _as_seen(self, member: Row) -> Row:
+        is_retried = member.state == "open"
+        return (
+            member._replace(state="failed", value='{"reason": "Retried"}') if is_retried else member
         )
 
 
@@ -169,7 +182,7 @@ def batch_of(message: Message) -> Batch | None:
 
 def as_callback(handler: Handler, message: Message) -> Handler:
     """Return the handler of a task, extended for the callback of a batch."""
-    members = Batch(message)
+    members = EndedBatch(message)
     function: Callable[..., object] = handler.function
     return replace(
         handler,

@@ -207,7 +207,7 @@ def replace_child(using: str, id: int, copy: Message) -> None:
     if (parent := steps.parent(id)) and (step := steps.find(*parent[:2])) and step.state == "open":
         row.update(state="open", value=None, finished_at=None)
     row.update(child=copy.pk)
-    reopen_members(using, [copy.pk])
+    reopen_members(using, {copy.pk: copy.pk})
     if _blocking_own_run(using, [copy]):
         raise ValueError(f"#{id} was not edited: it would wait behind its own run in its group.")
 

@@ -8,7 +8,7 @@ from io import StringIO
 import pytest
 from django.core.management import CommandError, call_command
 
-from django_mqlite import Reject
+from django_mqlite import Reject, Retry
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
 from django_mqlite.monitoring.statistics.delivery_stats import periods
@@ -292,10 +292,24 @@ MIDDLES = {
 }
 
 
+MIDDLES["step that awaits its retry"] = lambda flow: flow.step("ship", ship_later)
+MIDDLES["child that awaits its retry"] = lambda flow: flow.call("ship", child(ship_later))
+MIDDLES["failed child of a discarded run"] = lambda flow: flow.gather(
+    "ship", [noted("ship"), noted("later", run_after=60)]
+)
+
+
+def ship_later(context=None):
+    if "ship" in broken:
+        raise Retry(delay=60)
+    note("ship")
+
+
 def stopped(flow_of):
     broken.add("ship")
     run = start(flow_of)
-    drain()
+    while Message.objects.filter(state="active").exists():
+        drain(retries=False)
     run.discard()
     drain()
     broken.clear()
@@ -320,6 +334,47 @@ def test_cancelling_a_stopped_run_refunds_and_does_not_ship(middle, way, request
 
     assert done == ["charge", "refund"]
     assert failure_of(run).startswith("Cancelled")
+
+
+@pytest.mark.rule("26.28")
+@pytest.mark.parametrize("is_waiting", [True, False])
+@pytest.mark.parametrize("middle", ["step", "child"])
+def test_child_workflow_that_has_failed_compensates_for_a_cancellation(middle, is_waiting):
+    calls = [nested(undoing(MIDDLES[middle])), *[noted("later", run_after=60)] * is_waiting]
+    broken.add("ship")
+    run = start(lambda flow: flow.gather("all", calls))
+    drain()
+    broken.clear()
+
+    assert cancel(run, resume=True)
+    drain()
+
+    assert (done, failure_of(run).partition(":")[0]) == (["charge", "refund"], "Cancelled")
+
+
+def test_running_callback_sees_a_failed_member_that_is_being_retried():
+    def callback(context):
+        DeadLetter.objects.all().retry(force=True)
+        note(tuple(outcome.error for outcome in context.batch.outcomes()))
+
+    broken.add("a")
+    batch([noted("a"), noted("b")], then=child(callback))
+    drain()
+
+    assert done == ["b", ("Retried", None)]
+
+
+def test_batch_counts_members_that_were_retried_in_another_queue(make_queue):
+    make_queue("other")
+    result = billing(has_callback=False)
+
+    assert DeadLetter.objects.all().retry(into="other") == 2
+    Message.objects.filter(queue="other").reschedule(queue="default")
+    drain()
+
+    result.refresh()
+    assert (result.batch.failed, result.batch.pending) == (0, 0)
+    assert "--force" not in mqlite("show", result.id)
 
 
 @pytest.mark.rule("26.32")

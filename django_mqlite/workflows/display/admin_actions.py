@@ -67,10 +67,10 @@ CANCEL_RUN = replace(
 CANCEL_STOPPED_RUN = replace(
     CANCEL_RUN,
     question=ngettext_lazy(
-        "Cancel %(count)d run? It is resumed, so that its workflow can undo its steps. Work that "
-        "was interrupted ends first.",
+        "Cancel %(count)d run? It is resumed, so that its workflow can undo its steps. Other "
+        "failed work is not repeated.",
         "Cancel %(count)d runs? They are resumed, so that their workflows can undo their steps. "
-        "Work that was interrupted ends first.",
+        "Other failed work is not repeated.",
     ),
 )
 

@@ -5,7 +5,7 @@ from itertools import islice
 from shlex import quote
 
 from django.db import connections
-from django.db.models import Q
+from django.db.models import Exists, OuterRef, Q
 from django.utils.translation import gettext as _
 
 from ...extensions import workflow_extensions
@@ -122,13 +122,17 @@ def _moved_on(run: Message, name: str | None) -> str:
     words = {"id": run.pk}
     if run.properties[WORKFLOW_ROLE] == "batch":
         text = _("Batch #%(id)d has moved on, so a retry skips its calls.") % words
-        return f"{text} {_for_members(run)}"
+        return f"{text} {_for_members(run)}".rstrip()
     text = _("Run #%(id)d has moved on, so a retry skips its work.") % words
     return f"{text} {_for_run(run, name)}"
 
 
 def _for_members(batch: Message) -> str:
     """Return how to finish a batch. A new one would repeat the members that have succeeded."""
+    members = Step.objects.using(batch._state.db).filter(run=batch.pk, name=BATCH, state="failed")
+    letters = Message.objects.filter(pk=OuterRef("child"), finished_at__isnull=False)
+    if not members.filter(Exists(letters.exclude(state=State.COMPLETED))).exists():
+        return ""
     text = _(
         "`manage.py mqlite retry --parent %(id)d --force` runs only the failed calls again, "
         "without the callback."
@@ -169,7 +173,8 @@ def retry_refusal(letter: Message) -> str:
     text = _("#%(id)d cannot be resumed: a retry would end in the same way.") % {"id": letter.pk}
     if letter.properties[WORKFLOW_ROLE] == "run":
         return f"{text} {_for_run(letter)}"
-    return f"{text} {_for_members(letter)}" if letter.dead_letter_reason == "Cancelled" else text
+    is_cancelled = letter.dead_letter_reason == "Cancelled"
+    return f"{text} {_for_members(letter)}".rstrip() if is_cancelled else text
 
 
 def next_action(run: Message) -> str:
@@ -178,9 +183,11 @@ def next_action(run: Message) -> str:
     if refusal := retry_refusal(run):
         return refusal
     if run.state == State.DEAD_LETTERED and has_cancel_request(using, run.pk):
-        return _("The run was asked to cancel, which takes effect when it is resumed.")
-    members = Step.objects.using(using).filter(run=run.pk, name=BATCH, state="failed")
-    return _for_members(run) if run.state == State.COMPLETED and members.exists() else ""
+        return _(
+            "The run was asked to cancel, which takes effect when it is resumed. A retry first "
+            "repeats the failed step, and `manage.py mqlite cancel-run` does not."
+        )
+    return _for_members(run) if run.state == State.COMPLETED else ""
 
 
 def discard_warning(using: str, ids: Sequence[int]) -> str:

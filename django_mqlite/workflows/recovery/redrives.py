@@ -1,11 +1,11 @@
 """Tell dead letters apart: runs that have ended or can be resumed, and children left behind."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
 from django.db import connections
-from django.db.models import Exists, Max, OuterRef, Q, QuerySet
+from django.db.models import Case, Exists, Max, OuterRef, Q, QuerySet, When
 
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
@@ -121,17 +121,21 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
     return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
 
 
-def reopen_members(using: str, children: Sequence[int]) -> None:
+def reopen_members(using: str, children: Mapping[int, int]) -> None:
     """Count the redriven members of batches as pending, so that their next outcome is recorded.
 
     The trigger does that only until the batch has ended. A discarded batch is left out, because the
-    sweep would discard its pending members. Requires a write transaction.
+    sweep would discard its pending members. `children` has the new ids by the old.
+    Requires a write transaction.
     """
-    rows = Step.objects.using(using).filter(child__in=children)
-    if members := dict(rows.filter(name=BATCH, state="failed").values_list("child", "run")):
+    rows = Step.objects.using(using).filter(child__in=children, name=BATCH)
+    members = dict(rows.filter(state="failed").values_list("child", "run"))
+    if moved := [When(child=id, then=children[id]) for id in members if id and children[id] != id]:
+        rows.filter(child__in=members).update(child=Case(*moved))
+    if members:
         letters = _dead_letters(using, [*{*members.values()}])
         stopped = {*letters.filter(dead_letter_reason="Discarded").values_list("pk", flat=True)}
-        ids = [child for child, run in members.items() if child and run not in stopped]
+        ids = [children[child] for child, run in members.items() if child and run not in stopped]
         steps_of(connections[using]).sync_redriven(ids)
 
 

@@ -20,12 +20,12 @@ from ...utils.foreign_code import safe_repr
 from ..models import Step
 from ..replaying.run_state import RunState
 from ..runs import run_of
-from ..store import IN_DOUBT, STATE, Row, steps_of
+from ..store import IN_DOUBT, Row, steps_of
 from ..validation import checked_name
 from ..values import encoded
-from .cancellation import is_too_late, store_cancel
+from .cancellation import is_too_late, store_cancel, without_failed_work
 from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
-from .redrives import deleted_child, has_cancel_request, has_ended, reopened_steps
+from .redrives import deleted_child, has_cancel_request, has_ended
 
 Outcome = Literal["done", "failed", "retry", "reopen"]
 
@@ -153,7 +153,7 @@ def _decide_step(
     steps, state = steps_of(connections[using]), RunState.load(using, run)
     value = value if outcome == "done" else DECLARED_FAILED
     steps.reach(run, Row(name, "step", outcome, state.ordinal, now, finished_at=now, value=value))
-    _store_state(using, run, state._replace(interrupted=()))
+    state._replace(interrupted=()).store(using, run)
 
 
 def _decide_children(
@@ -212,7 +212,7 @@ def _reopen(using: str, run: int, name: str) -> bool:
             )
         last = 1 + max(row.ordinal for row in steps.load(run))
         steps.reach(run, step._replace(ordinal=last))
-        _store_state(using, run, RunState.load(using, run)._replace(begun=(name,), ordinal=last))
+        RunState.load(using, run)._replace(begun=(name,), ordinal=last).store(using, run)
         # Later versions belong to the handlers of its error, which the replay no longer enters.
         versions = Step.objects.using(using).filter(run=run, state="pinned")
         versions.filter(started_at__gte=step.finished_at or 0).update(state="done")
@@ -223,20 +223,15 @@ def _reopen(using: str, run: int, name: str) -> bool:
 @operation(retries=True)
 def cancel_and_resume(using: str, run: int) -> bool:
     """Do what cancel() does with `resume`, given the run's sequence number."""
-    with write_transaction(using) as (connection, _):
+    with write_transaction(using):
         is_requested = store_cancel(using, run)
         # A running run is not locked: its worker may hold that lock, and wait for the request.
         is_dead = DeadLetter.objects.using(using).filter(pk=run).exists()
         letter = _locked(using, run) if is_dead else None
         if letter is None or not can_cancel(letter):
             return is_requested
-        steps, state = steps_of(connection), RunState.load(using, run)
-        # Work that has failed for good must not run again: it might ship the cancelled order.
-        is_final = letter.dead_letter_reason != "Discarded" and not state.owes_compensation
-        failed = [steps.find(run, name) for name in reopened_steps(using, run) if is_final]
-        _go_on(using, run, retries_children=not is_final or state.is_shielded)
-        for step in filter(None, failed):  # the redrive has deleted it, unless it is a gather
-            steps.reach(run, step)
+        with without_failed_work(using, run) as compensates:
+            _go_on(using, run, retries_children=compensates)
     return True
 
 
@@ -259,9 +254,3 @@ def fatal_step(run: Message) -> Row | None:
         if cause.startswith(f"step {name!r} failed"):
             return steps_of(connections[using]).find(run.pk, name)
     return None
-
-
-def _store_state(using: str, run: int, state: RunState) -> None:
-    row = state.as_row()
-    stored = Step.objects.using(using).filter(pk=(run, STATE, 0))
-    stored.update(value=row.value, ordinal=row.ordinal)

@@ -6,6 +6,7 @@ from typing import NamedTuple, Self
 from django.db import connections
 
 from ... import timing
+from ..models import Step
 from ..store import STATE, Row, steps_of
 
 UNKNOWN_STEP = ":unknown"
@@ -66,6 +67,12 @@ class RunState(NamedTuple):
         """Query the state of a run; return the defaults before its first delivery."""
         row = steps_of(connections[using]).find(run, STATE)
         return cls.from_json(row.value if row else None)
+
+    def store(self, using: str, run: int) -> None:
+        """Replace the state of a locked run that is not running."""
+        row = self.as_row()
+        stored = Step.objects.using(using).filter(pk=(run, STATE, 0))
+        stored.update(value=row.value, ordinal=row.ordinal)
 
     def as_row(self) -> Row:
         """Return the row to store. Its `state` repeats `is_shielded` for use in SQL."""

@@ -15,7 +15,7 @@ from ...task_backend.values import Conversion, Encoder
 from ...transactions import write_transaction
 from ..exceptions import InDoubt, StepFailed, WorkflowError
 from ..journal import Journal
-from ..recovery.cancellation import stop_children
+from ..recovery.cancellation import cancel_failed_runs, stop_children
 from ..recovery.doubts import mark_children
 from ..store import BATCH, Row
 from ..values import outcome_of
@@ -53,6 +53,10 @@ def has_open_children(journal: Journal, step: Row) -> bool:
     """Apply a request to cancel to the children; return whether some of them have not ended."""
     if journal.is_cancelled():
         stop_children(journal.using, journal.run)
+        if step.name != BATCH and not journal.state.is_shielded:
+            failed = _failed_children(journal, step.name).items()
+            runs = [id for id, row in failed if outcome_of(row).error_class == "StepFailed"]
+            cancel_failed_runs(journal.using, journal.run, runs)
     return journal.steps.counts(journal.run, step.name).open > 0
 
 

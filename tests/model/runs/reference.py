@@ -355,6 +355,8 @@ class ModelFlow:
             self.redrive_children(step)
             self.stop_children()
             is_cancelled = self.notices_cancel()
+            if is_cancelled and not is_batch:
+                self.cancel_failed_runs(step)
             if step.open_children:
                 self.suspend(step)
             failed = {
@@ -369,6 +371,21 @@ class ModelFlow:
         if step.state == "cancelled":
             raise Cancelled(name, list(step.outcomes.values()))
         return step
+
+    def cancel_failed_runs(self, step: Record) -> None:
+        for child, outcome in list(step.outcomes.items()):
+            has_failed = (outcome, child.state, child.result) == (
+                FAILURE,
+                "dead_lettered",
+                "StepFailed",
+            )
+            if has_failed and child.reopened and not (child.cancel or child.is_halfway):
+                last = child.steps[name := child.reopened]
+                self.model.request_cancel(child)
+                self.model.redrive(child)
+                if not child.owes_compensation:
+                    child.steps[name] = last
+                    last.is_redriven = last.kind == "gather" and child.is_shielded
 
     def stop_unless_certain(self, step: Record, failed: list[Node]) -> None:
         halfway = [child for child in failed if child.is_halfway]
