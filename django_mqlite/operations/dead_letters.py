@@ -112,7 +112,8 @@ def _redrive_into(
     if (ungrouped := store.ungrouped_dead_letter(ids, into)) is not None:
         raise GroupRequired(into, dead_letter=ungrouped)
     letters = among(get_model("Message").objects.using(connection.alias), ids)
-    children = dict(letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk"))
+    rows = letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk")
+    children = {result_id: id for result_id, id in rows if result_id}
     redriven = store.redrive_into(redeliveries, into, now=now)
     if children:
         copies = for_connection(connection).lookup.with_message_ids([*children], UNFINISHED, into)

@@ -7,7 +7,7 @@ from django.db import connections
 
 from ..conf import get_settings
 from ..exceptions import UniqueKeyTaken
-from ..extensions import retry_advice, workflow_extensions
+from ..extensions import workflow_extensions
 from ..extensions.tasks import extension_for
 from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
@@ -76,16 +76,13 @@ def _replace(using: str, letter: "Message", edited: NewMessage) -> "Message":
         stored = store_unless_key_is_taken(connection, edited, now=now)
         has_moved_on = id in moved_on(connection, [id], in_place=True)
         get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)
-        if has_moved_on:
-            problem = f"#{id} was not edited: its run does not wait for it."
-            raise ValueError(" ".join([problem, *retry_advice(using, [id])]))
         if not isinstance(stored, Stored):
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
         require_unreferenced(connection, id, "redrive_with")
         dead_letters_store(connection).link_edited(id, stored.id, now=now)
         copy: Message = get_model("Message").objects.using(using).get(pk=stored.id)
         for extension in workflow_extensions(copy):
-            extension.on_edit(using, id, copy)
+            extension.on_edit(using, id, copy, has_moved_on=has_moved_on)
         for_connection(connection).retention.purge([id])
         announce(connection, BulkCount(1))
         return copy

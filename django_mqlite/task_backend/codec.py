@@ -15,6 +15,7 @@ from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_valu
 from ..utils.expansion import ValueTooLarge, check_size, normalized_parts
 from ..utils.foreign_code import safe_repr, signature_of
 from ..utils.signatures import without_transparent_wrappers
+from ..utils.validation import suggestion_sentence
 from .calls import CallOptions
 from .compat import AnyTask, normalize_json
 from .values import Conversion, Encoder
@@ -166,8 +167,12 @@ def bind_call(
         )
     except TypeError as error:
         text = f"{function.__qualname__}() does not take these arguments: {error}"
-        if OPTION_NAMES.intersection(kwargs).difference(own_signature(function).parameters):
+        parameters = own_signature(function).parameters
+        unknown = [name for name in kwargs if name not in parameters]
+        if OPTION_NAMES.intersection(unknown):
             text += "; pass options to using(), as in .using(run_after=60).enqueue(…)"
+        elif unknown and (similar := suggestion_sentence(unknown[0], parameters)):
+            text += f". It has no parameter {unknown[0]!r}.{similar}"
         raise TypeError(text) from None
 
 

@@ -4,7 +4,7 @@ from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import discard_warning, retry_advice, retry_refusal
-from .recovery import claimed_children, redrives
+from .recovery import claimed_children, edits, redrives
 from .steps.shutdown import serving
 from .sweep import StepsExtension
 
@@ -15,7 +15,7 @@ class WorkflowsExtension(StepsExtension):
     wrap_handler = staticmethod(runs.extended)
     discard_stopped = staticmethod(claimed_children.discard_stopped)
     serving = staticmethod(serving)
-    on_edit = staticmethod(runs.replace_child)
+    on_edit = staticmethod(edits.replace_child)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
     progress_of = staticmethod(runs.progress_of)

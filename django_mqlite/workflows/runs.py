@@ -33,7 +33,6 @@ from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
 from .models import Step
-from .recovery.redrives import reopen_members
 from .replaying.replay import Replay
 from .replaying.try_blocks import source_of
 from .steps.child_delivery import as_member, prepare_retry
@@ -201,27 +200,16 @@ def check_new_ids(using: str, ids: Sequence[int]) -> None:
         raise RedriveRefused(runs[0])
 
 
-def replace_child(using: str, id: int, copy: Message) -> None:
-    """Give the row of a child to its edited copy, for which an open step then waits."""
-    steps, row = steps_of(connections[using]), Step.objects.using(using).filter(child=id)
-    if (parent := steps.parent(id)) and (step := steps.find(*parent[:2])) and step.state == "open":
-        row.update(state="open", value=None, finished_at=None)
-    row.update(child=copy.pk)
-    reopen_members(using, {copy.pk: copy.pk})
-    if _blocking_own_run(using, [copy]):
-        raise ValueError(f"#{id} was not edited: it would wait behind its own run in its group.")
-
-
 def check_rescheduled(using: str, messages: Sequence[Message]) -> None:
     """Raise ValueError if a child would wait behind its own run, which waits for the child."""
-    if message := _blocking_own_run(using, messages):
+    if message := blocking_own_run(using, messages):
         raise ValueError(
             f"#{message.pk} cannot move to queue {message.queue!r}: a child would wait behind "
             "its own run there."
         )
 
 
-def _blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
+def blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
     """Return a message that shares its ordering group with an unfinished ancestor or child."""
     steps, stored = steps_of(connections[using]), Message.objects.using(using)
     places = {message.pk: (message.queue, message.line) for message in messages}

@@ -277,6 +277,23 @@ def test_queue_is_paused_and_resumed(page, site, boss):
     assert f"Queue {QUEUE} resumed." in messages_of(page)
 
 
+def test_double_click_on_run_now_enqueues_one_call(page, site, boss):
+    def lose_answer(route):
+        unanswered.append(route.fetch(max_redirects=0))
+
+    unanswered = []
+    page.goto(url := f"{site.url}/admin/django_mqlite/schedule/")
+    box = page.get_by_role("button", name="Run now nightly-report").bounding_box()
+    page.route(url, lose_answer, times=1)
+
+    page.mouse.click(box["x"] + 5, box["y"] + 5)
+    wait_until(lambda: page.wait_for_timeout(10) or unanswered, "the first request")
+    page.mouse.click(box["x"] + 5, box["y"] + 5)
+
+    assert "It took effect once" in messages_of(page)
+    assert site.count("active") == 1
+
+
 def test_view_only_staff_can_change_nothing(page, site, clerk):
     (letter,) = site.dead_letters(1)
     addresses = [OVERVIEW, DEAD_LETTERS, f"{DEAD_LETTERS}{letter.pk}/change/"]

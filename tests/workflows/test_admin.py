@@ -459,7 +459,7 @@ def test_bulk_redrive_skips_a_child_that_its_own_page_redrives(boss):
     page = text_of(boss.get(page_of(member)))
 
     assert f"Kept 1 whose workflow or batch has moved on: #{member.pk}" in page
-    assert "no longer waits for this call" in page
+    assert "Its batch has ended. A retry from this page runs the call again" in page
     assert drain() == []
     boss.post(action_of(member, "redrive"))
     assert len(drain()) == 1

@@ -119,8 +119,39 @@ def test_page_command_and_result_count_the_members_as_they_are_now(boss):
     assert "3 total, 2 succeeded, 1 failed, 0 pending" in mqlite("show", result.id)
 
 
-def test_batch_counts_a_member_that_was_edited_after_its_end():
-    result = billing(has_callback=False)
+def test_button_of_a_batch_retries_only_its_failed_members(boss, make_staff):
+    batch = message_of(result := billing())
+    url = url_of(batch, "members")
+    assert "Retry failed calls…" in buttons(boss, batch)
+    assert make_staff(*VIEW).post(url, {"confirmed": "yes"}).status_code == 403
+
+    assert "do not run again" in text_of(boss.post(url))
+    assert "were retried" in text_of(boss.post(url, {"confirmed": "yes"}, follow=True))
+    drain()
+
+    assert done == ["a", (1, 2), "b", "c"]
+    assert "Retry failed calls" not in page(boss, result)
+
+
+def test_page_of_a_child_says_that_its_run_may_have_compensated(boss):
+    run = stopped(document([noted("ship")]))
+
+    assert "may have compensated" in text_of(boss.get(page_of(Message(pk=children_of(run)[0]))))
+
+
+def test_page_of_a_retried_child_says_that_its_run_has_stopped(boss):
+    run = stopped(MIDDLES["child"])
+    ship = Message.objects.get(pk=children_of(run)[0])
+    assert "Resume the run" not in text_of(boss.get(page_of(ship)))
+
+    DeadLetter.objects.redrive([ship.pk])
+
+    assert "Resume the run" in text_of(boss.get(page_of(ship)))
+
+
+@pytest.mark.parametrize("has_callback", [True, False])
+def test_batch_counts_a_member_that_was_edited_after_its_end(has_callback):
+    result = billing(has_callback=has_callback)
 
     DeadLetter.objects.redrive_with(children_of(result)[1], {"args": noted("d").args, "kwargs": {}})
     drain()

@@ -167,7 +167,8 @@ def test_retry_advises_once_for_each_run_that_has_moved_on():
         ),
         (
             f"Batch #{second} has moved on, so a retry skips its calls. `manage.py mqlite retry "
-            f"--parent {second} --force` runs only the failed calls again, without the callback."
+            f"--parent {second} --force` runs only the failed calls again, without the callback. "
+            "So does “Retry failed calls” on the batch's page in the admin."
         ),
         (
             f"The run or batch #{gone} was deleted, so a retry skips its calls. If it has undone "

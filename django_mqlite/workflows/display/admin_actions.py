@@ -1,4 +1,4 @@
-"""The buttons on the page of a run: cancel it, resume it, and send it an event."""
+"""The buttons on the page of a run: cancel or resume it, send it an event, or retry members."""
 
 import json
 from collections.abc import Sequence
@@ -16,6 +16,7 @@ from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
 from ...admin.formatting import printable, with_code
+from ...admin.messages.action_forms import ActionForm
 from ...admin.messages.actions import ACTIVATE, DISCARD, RETRY, is_permitted
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
@@ -23,6 +24,7 @@ from ...admin.messages.single_actions import act_on_message
 from ...admin.words import ngettext_lazy
 from ...models import Message
 from ...operations.bulk import DEAD, Operation
+from ...querysets import MessageQuerySet
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
@@ -30,9 +32,11 @@ from ...task_backend.values import Conversion
 from ...transactions import write_transaction
 from ...types import UNFINISHED, State
 from ..events import store_event
+from ..models import Step
 from ..recovery.doubts import Doubt, doubts_of
 from ..recovery.resuming import Outcome, cancel_and_resume, store_outcome
 from ..runs import is_run
+from ..store import BATCH
 from ..validation import checked_name
 from .timeline import MAX_LISTED
 
@@ -72,6 +76,35 @@ CANCEL_STOPPED_RUN = replace(
         "Cancel %(count)d runs? They are resumed, so that their workflows can undo their steps. "
         "Other failed work is not repeated.",
     ),
+)
+
+
+def failed_members(batch: int) -> MessageQuerySet[Message]:
+    """Return the failed members of a batch, except those that were stopped on purpose."""
+    rows = Step.objects.filter(run=batch, name=BATCH, state="failed")
+    letters = Message.objects.filter(pk__in=rows.values("child"), state=State.DEAD_LETTERED)
+    return letters.exclude(dead_letter_reason="Discarded")
+
+
+RETRY_MEMBERS = replace(
+    RETRY,
+    name="members",
+    operation=lambda _options: Operation(
+        states=(State.COMPLETED,),
+        lock=None,
+        change=lambda connection, ids, now: bool(failed_members(ids[0]).retry(force=True)),
+    ),
+    label=_("Retry failed calls"),
+    question=ngettext_lazy(
+        "Retry the failed calls of %(count)d batch? The others and the callback do not run again.",
+        "Retry the failed calls of %(count)d batches? The others and the callbacks do not run "
+        "again.",
+    ),
+    confirm_single=True,
+    done_single=_("The failed calls of %(message)s were retried."),
+    refused=_("Nothing was changed: the batch has no failed calls."),
+    log_text=lambda _options: "Retried the failed members.",
+    form=ActionForm,
 )
 
 
@@ -152,15 +185,26 @@ def may_cancel(model_admin: MessagePage, request: HttpRequest, run: Message) -> 
     return all(is_permitted(model_admin, request, action, run) for action in actions)
 
 
+def may_retry_members(model_admin: MessagePage, request: HttpRequest, batch: Message) -> bool:
+    """Return whether the batch has ended, and the user may retry any of its members."""
+    is_permitted_for_all = model_admin.may_view_every_row(request)
+    has_ended = batch.state == State.COMPLETED
+    return has_ended and is_permitted_for_all and is_permitted(model_admin, request, RETRY, batch)
+
+
 def act(model_admin: MessagePage, request: HttpRequest, id: int, name: str) -> HttpResponse:
-    """Cancel the run, resume it, or send it an event."""
+    """Answer one of the buttons."""
     if not model_admin.has_view_permission(request):
         raise PermissionDenied
     run = model_admin.get_object(request, str(id))
     if run is None:
         return model_admin.render_gone(request, id)
-    if not is_run(run) or name not in ("cancel", "resume", "send"):
+    if not is_run(run) or name not in ("cancel", "members", "resume", "send"):
         raise Http404
+    if name == "members":
+        if not may_retry_members(model_admin, request, run):
+            raise PermissionDenied
+        return act_on_message(model_admin, request, id, RETRY_MEMBERS)
     if name == "cancel":
         if not may_cancel(model_admin, request, run):
             raise PermissionDenied

@@ -26,11 +26,20 @@ from ...utils.task_terms import name_for_task
 from ..apps import WorkflowsConfig
 from ..models import Step
 from ..recovery.doubts import doubts_of
-from ..recovery.redrives import Family, has_ended
+from ..recovery.redrives import Family, has_ended, reopened_steps
 from ..recovery.resuming import can_cancel
 from ..runs import is_run
 from ..store import BATCH, CANCEL
-from .admin_actions import CANCEL_RUN, RESUME, act, may_cancel, may_send
+from .admin_actions import (
+    CANCEL_RUN,
+    RESUME,
+    RETRY_MEMBERS,
+    act,
+    failed_members,
+    may_cancel,
+    may_retry_members,
+    may_send,
+)
 from .retry_advice import next_action
 from .timeline import (
     Timeline,
@@ -84,14 +93,25 @@ class Panel:
         if (parent := parent_of(self._message)) and self._visible([parent.run]):
             url = self._admin.url("change", parent.run)
             context["parent"] = {"id": parent.run, "url": url, "step": _label(parent)}
+            context["parent_has_stopped"] = self._has_to_be_resumed(parent)
         if parent and self._message.state == State.DEAD_LETTERED:
             family = Family(str(self._message._state.db))
             if family.left_behind([self._message.pk]):
-                context |= {"has_moved_on": True, "links": []}  # an edit would be refused
+                context |= {"has_moved_on": True, "is_member": parent.name == BATCH}
+                if parent.name != BATCH:
+                    context["links"] = []  # an edit would be refused
         if not is_run(self._message):
             return context
         context |= self._timeline() | {"advice": with_code(next_action(self._message))}
         return context | self._buttons(context["steps"])
+
+    def _has_to_be_resumed(self, child: Step) -> bool:
+        """Return whether the child was retried, but its run has stopped at its failure."""
+        if self._message.state == State.DEAD_LETTERED or child.name == BATCH:
+            return False
+        using = str(self._message._state.db)
+        run = Message.objects.using(using).filter(pk=child.run, state=State.DEAD_LETTERED).first()
+        return bool(run and child.name in reopened_steps(using, run.pk) and can_resume(run))
 
     def _buttons(self, steps: list[dict[str, Any]]) -> dict[str, Any]:
         admin, request, run = self._own_admin, self._request, self._message
@@ -105,6 +125,9 @@ class Panel:
         if can_cancel(run) and may_cancel(admin, request, run):
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "cancel")
             actions.append((CANCEL_RUN, url))
+        if may_retry_members(admin, request, run) and failed_members(run.pk).exists():
+            url = admin.url("extension", run.pk, WorkflowsConfig.label, "members")
+            actions.insert(0, (RETRY_MEMBERS, url))
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         is_open = is_open and (run.state != State.DEAD_LETTERED or can_resume(run))
         if is_open and run.properties[WORKFLOW_ROLE] == "run" and may_send(admin, request, run):

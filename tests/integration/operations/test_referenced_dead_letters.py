@@ -166,7 +166,8 @@ def test_admin_action_names_the_kept_dead_letters(
     gone = "4 calls skipped: they have changed or were deleted in the meantime."
     assert (gone in messages) == (count == 1 and not across)
     unserved = [text for text in messages if text.startswith("Queue elsewhere has no live worker")]
-    assert len(messages) - len(unserved) == (1 if count == 1 and across else 2)
+    assert ("Nothing was changed." in messages) == (count == 1)
+    assert len(messages) - len(unserved) == (3 if count == 1 and not across else 2)
     assert list(DeadLetter.objects.values_list("pk", flat=True)) == [kept.pk]
 
 

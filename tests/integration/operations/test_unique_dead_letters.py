@@ -64,7 +64,7 @@ def test_admin_redrive_of_one_message_names_its_unique_key(letters, admin_client
     done = admin_client.post(url, {"confirmed": "yes"}, follow=True)
 
     told = [str(message) for message in done.context["messages"]]
-    assert told == [SENTENCE.format(letters[1].pk)]
+    assert told == ["Nothing was changed.", SENTENCE.format(letters[1].pk)]
 
 
 def test_enqueue_command_says_what_has_the_unique_key(letters, capsys):

@@ -164,7 +164,7 @@ def test_debounced_repeat_waits_for_the_edited_call(clock):
 @pytest.mark.parametrize(
     ("data", "error"),
     [
-        ({"args": [], "kwargs": {"acount": 18}}, "does not take these arguments"),
+        ({"args": [], "kwargs": {"acount": 18}}, "no parameter 'acount'. Did you mean 'account'"),
         ({"args": [], "kwargs": {}}, "missing a required argument"),
         ({"args": ["x" * 2_000], "kwargs": {}}, "unique_key"),
         ({"args": [date(2026, 1, 1)], "kwargs": {}}, "Unsupported type"),

@@ -64,6 +64,15 @@ def test_old_and_new_call_lead_to_each_other_and_name_the_user(admin_client, let
     assert f"edited copy of #{letter.pk}" in html_of(admin_client, action_of(copy, "history"))
 
 
+def test_stale_edit_names_the_new_call(admin_client, letter):
+    admin_client.get(edit(admin_client, letter, 18).url)
+
+    page = html_of(admin_client, edit(admin_client, letter, 19).url)
+
+    copy = Message.objects.get()
+    assert f"Nothing was changed. #{letter.pk}: was edited and enqueued again as #{copy.pk}" in page
+
+
 @pytest.mark.usefixtures("_one_account")
 def test_edit_cannot_make_a_call_that_is_hidden_from_the_user(admin_client, letter):
     assert "You may not enqueue this work" in text_of(edit(admin_client, letter, 18))
