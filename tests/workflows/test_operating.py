@@ -133,6 +133,16 @@ def test_button_of_a_batch_retries_only_its_failed_members(boss, make_staff):
     assert "Retry failed calls" not in page(boss, result)
 
 
+def test_button_of_a_batch_refuses_more_members_than_one_transaction_takes(boss, monkeypatch):
+    monkeypatch.setattr("django_mqlite.workflows.display.admin_actions.MAX_MEMBERS", 1)
+    batch = message_of(billing())
+
+    answer = boss.post(url_of(batch, "members"), {"confirmed": "yes"}, follow=True)
+
+    assert ("too many" in text_of(answer), DeadLetter.objects.count()) == (True, 2)
+    assert "Retry failed calls…" not in buttons(boss, batch)
+
+
 def test_page_of_a_child_says_that_its_run_may_have_compensated(boss):
     run = stopped(document([noted("ship")]))
 

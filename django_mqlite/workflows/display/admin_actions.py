@@ -22,9 +22,8 @@ from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
 from ...admin.messages.single_actions import act_on_message
 from ...admin.words import ngettext_lazy
-from ...models import Message
+from ...models import DeadLetter, Message
 from ...operations.bulk import DEAD, Operation
-from ...querysets import MessageQuerySet
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
 from ...task_backend.runner import encoded_value
@@ -79,21 +78,26 @@ CANCEL_STOPPED_RUN = replace(
 )
 
 
-def failed_members(batch: int) -> MessageQuerySet[Message]:
-    """Return the failed members of a batch, except those that were stopped on purpose."""
+MAX_MEMBERS = 5_000
+"""The most members that the button retries, because one transaction changes them."""
+
+
+def failed_members(batch: int) -> list[int]:
+    """Return the failed members that were not stopped on purpose; none if there are too many."""
     rows = Step.objects.filter(run=batch, name=BATCH, state="failed")
-    letters = Message.objects.filter(pk__in=rows.values("child"), state=State.DEAD_LETTERED)
-    return letters.exclude(dead_letter_reason="Discarded")
+    letters = DeadLetter.objects.filter(pk__in=rows.values("child")).order_by("pk")
+    ids = letters.exclude(dead_letter_reason="Discarded").values_list("pk", flat=True)
+    return [] if len(failed := list(ids[: MAX_MEMBERS + 1])) > MAX_MEMBERS else failed
+
+
+def _retry_members(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> bool:
+    return bool(DeadLetter.objects.redrive(failed_members(ids[0]), force=True))
 
 
 RETRY_MEMBERS = replace(
     RETRY,
     name="members",
-    operation=lambda _options: Operation(
-        states=(State.COMPLETED,),
-        lock=None,
-        change=lambda connection, ids, now: bool(failed_members(ids[0]).retry(force=True)),
-    ),
+    operation=lambda _: Operation(states=(State.COMPLETED,), lock=None, change=_retry_members),
     label=_("Retry failed calls"),
     question=ngettext_lazy(
         "Retry the failed calls of %(count)d batch? The others and the callback do not run again.",
@@ -102,7 +106,7 @@ RETRY_MEMBERS = replace(
     ),
     confirm_single=True,
     done_single=_("The failed calls of %(message)s were retried."),
-    refused=_("Nothing was changed: the batch has no failed calls."),
+    refused=_("Nothing was changed: the batch has no failed calls, or too many for the admin."),
     log_text=lambda _options: "Retried the failed members.",
     form=ActionForm,
 )

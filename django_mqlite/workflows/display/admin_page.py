@@ -125,7 +125,7 @@ class Panel:
         if can_cancel(run) and may_cancel(admin, request, run):
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "cancel")
             actions.append((CANCEL_RUN, url))
-        if may_retry_members(admin, request, run) and failed_members(run.pk).exists():
+        if may_retry_members(admin, request, run) and failed_members(run.pk):
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "members")
             actions.insert(0, (RETRY_MEMBERS, url))
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
