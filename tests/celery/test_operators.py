@@ -21,6 +21,7 @@ from django_mqlite.testing import assert_enqueued, drain
 from tests.integration.mqlite_command.calls import answer, mqlite
 from tests.support import plans
 from tests.support.extensions import without_tasks
+from tests.support.operations import overwrite
 from tests.support.task_runs import new_entry
 
 pytestmark = pytest.mark.usefixtures("app")
@@ -346,6 +347,19 @@ def test_editing_changes_the_arguments_and_never_the_task(task, add, admin_clien
     assert b"(6, 0)" not in bytes(newest().body)
     drain()
     assert result.get() == 4
+
+
+@pytest.mark.parametrize(("typing", "role"), [(False, None), (True, "celery:join")])
+def test_edit_does_not_check_arguments_that_celery_does_not_check(task, typing, role):
+    @task(typing=typing)
+    def divide(a, b):
+        return a / b
+
+    divide.delay(6, 0)
+    (letter,) = drain()
+    overwrite(Message.objects.filter(pk=letter.pk), reply_to=role)
+
+    assert DeadLetter.objects.redrive_with(letter.pk, letter.data | {"args": []})
 
 
 @pytest.mark.parametrize("role", ["celery:join", "celery:report"])

@@ -199,6 +199,23 @@ def test_edit_runs_a_task_that_was_revoked(add):
     assert add.AsyncResult(result.id).get() == 4
 
 
+def test_edit_runs_a_task_that_failed_after_its_revocation(app, task):
+    @task(bind=True)
+    def divide(self, divisor):
+        if not divisor:
+            app.control.revoke(self.request.id)
+        return 6 / divisor
+
+    result = divide.delay(0)
+    drain()
+    letter = DeadLetter.objects.get()
+
+    DeadLetter.objects.redrive_with(letter.pk, letter.data | {"args": [2]})
+    drain()
+
+    assert divide.AsyncResult(result.id).get() == 3
+
+
 def test_redrive_runs_a_task_that_failed_after_its_revocation(app, task, runs):
     @task(bind=True)
     def running(self):

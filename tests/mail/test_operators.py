@@ -100,6 +100,11 @@ def test_mail_cannot_be_edited(admin_client, letter):
     assert admin_client.get(f"{MESSAGES}{letter.pk}/edit/").status_code == 403
 
 
+def test_mail_cannot_be_replaced_with_other_data(letter):
+    with pytest.raises(TypeError, match="does not fit"):
+        DeadLetter.objects.redrive_with(letter.pk, {"to": ANN})
+
+
 def test_search_reads_the_errors_but_not_the_content(letter):
     assert Message.objects.find(queue=MAIL_QUEUE, containing="Spam").ids == (letter.pk,)
     assert Message.objects.find(queue=MAIL_QUEUE, containing=SECRET).ids == ()

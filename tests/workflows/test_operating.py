@@ -2,13 +2,15 @@
 
 import re
 import shlex
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from io import StringIO
 
 import pytest
 from django.core.management import CommandError, call_command
+from django.urls import reverse
 
 from django_mqlite import Reject, Retry
+from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
 from django_mqlite.monitoring.statistics.delivery_stats import periods
@@ -391,6 +393,80 @@ def test_child_workflow_that_has_failed_compensates_for_a_cancellation(middle, i
     drain()
 
     assert (done, failure_of(run).partition(":")[0]) == (["charge", "refund"], "Cancelled")
+
+
+def fails_at_ship(flow):
+    flow.step("ship", note, "ship")
+
+
+def owes_a_refund(flow):
+    try:
+        flow.step("a", fail, Reject("No"))
+    except StepFailed:
+        fails_at_ship(flow)
+        raise
+
+
+@pytest.mark.parametrize("case", ["shielded", "owes a refund", "already asked"])
+def test_cancellation_leaves_some_failed_child_workflows_to_an_operator(case, clock):
+    calls = [nested(owes_a_refund if case == "owes a refund" else fails_at_ship)]
+
+    def flow_of(flow):
+        with flow.shield() if case == "shielded" else nullcontext():
+            flow.gather("all", [*calls, noted("later", run_after=60)])
+
+    broken.add("ship")
+    run = start(flow_of)
+    drain()
+    broken.clear()
+    letter = DeadLetter.objects.get()
+    if case == "already asked":
+        cancel(letter)
+
+    cancel(run)
+    clock.advance(60)
+    drain()
+
+    assert "ship" not in done
+    assert DeadLetter.objects.get(pk=letter.pk).finished_at == letter.finished_at
+
+
+def test_cancelling_a_run_that_was_discarded_in_its_refund_finishes_the_refund():
+    def flow_of(flow):
+        try:
+            flow.step("a", fail, Reject("No"))
+        except StepFailed:
+            flow.step("refund", ship_later)
+            raise
+
+    assert cancel(stopped(flow_of), resume=True)
+    drain()
+
+    assert done == ["failure", "ship"]
+
+
+def test_button_of_a_batch_is_not_for_a_user_from_whom_members_may_be_hidden(boss, monkeypatch):
+    batch = message_of(billing())
+    monkeypatch.setattr(
+        MessageAdmin, "get_queryset", lambda *_: Message.objects.filter(pk=batch.pk)
+    )
+
+    assert boss.post(url_of(batch, "members"), {"confirmed": "yes"}).status_code == 403
+
+
+def test_failed_tasks_offer_no_retry_of_a_run_that_has_timed_out(boss, clock):
+    start(lambda flow: flow.wait("packed", timeout=5))
+    drain()
+    clock.advance(6)
+    drain()
+    url = reverse("admin:django_mqlite_deadletter_changelist")
+    assert "WaitTimeout" in text_of(boss.get(url))
+    assert "Retry 1 " not in text_of(boss.get(url))
+
+    any_task.enqueue(*child(lambda context: fail(Reject("No"))).args)
+    drain()
+
+    assert text_of(boss.get(url)).count("Retry 1 ") == 1
 
 
 def test_running_callback_sees_a_failed_member_that_is_being_retried():

@@ -122,11 +122,9 @@ def _moved_on(run: Message, name: str | None) -> str:
     words = {"id": run.pk}
     if run.properties[WORKFLOW_ROLE] == "batch":
         text = _("Batch #%(id)d has moved on, so a retry skips its calls.") % words
-        button = _("So does “Retry failed calls” on the batch's page in the admin.")
-        advice = _for_members(run)
-        return (
-            f"{text} {advice} {button if advice and run.state == State.COMPLETED else ''}".strip()
-        )
+        if (advice := _for_members(run)) and run.state == State.COMPLETED:
+            advice += " " + _("So does “Retry failed calls” on the batch's page in the admin.")
+        return f"{text} {advice}".rstrip()
     text = _("Run #%(id)d has moved on, so a retry skips its work.") % words
     return f"{text} {_for_run(run, name)}"
 

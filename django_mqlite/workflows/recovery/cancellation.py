@@ -68,7 +68,7 @@ def stop_children(using: str, run: int) -> None:
 
 @contextmanager
 def without_failed_work(using: str, run: int) -> Iterator[bool]:
-    """Keep the redrive of a locked run from repeating a step, which might ship the order.
+    """Keep the redrive of a locked run from repeating a step that has failed or was discarded.
 
     Yields whether its failed children are a compensation or shielded, and so have to run again.
     """

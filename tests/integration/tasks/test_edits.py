@@ -1,6 +1,7 @@
 """An edited call is checked, and gets its keys, as if it were enqueued with the new arguments."""
 
 from datetime import date
+from functools import wraps
 
 import pytest
 from django.contrib.auth.models import Group
@@ -47,6 +48,21 @@ def debounced(account):
 
 @task()
 def plain(account):
+    pass
+
+
+def forwarding(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+@task()
+@task_options(unique=True)
+@forwarding
+def wrapped(account):
     pass
 
 
@@ -141,6 +157,25 @@ def test_edit_is_refused_while_a_call_has_the_new_key(message_of):
 
     with pytest.raises(UniqueKeyTaken, match=f"#{holder.pk} is unfinished.*statement-18"):
         edit(letter, 18)
+
+
+def test_edit_is_refused_while_a_call_has_a_former_key():
+    letter, holder = failed(wrapped, 17), wrapped.enqueue(account=18)
+    former = wrapped.get_backend().drafter(wrapped)((), {"account": 18}).former_keys
+    overwrite(Message.objects.filter(message_id=holder.id), unique_key=former)
+
+    with pytest.raises(UniqueKeyTaken):
+        edit(letter, 18)
+
+
+def test_child_of_a_task_that_has_gained_keys_stays_a_valid_child():
+    letter = failed(statement, 17)
+    as_stored = {"unique_key": None, "limit_key": "acme", "reply_to": "workflow:1"}
+    overwrite(Message.objects.all(), **as_stored)
+
+    copy = edit(letter, 18)
+
+    assert (copy.unique_key, copy.limit_key, copy.group_id) == (None, None, "account-18")
 
 
 def test_old_key_does_not_keep_a_call_from_being_edited():
