@@ -18,13 +18,10 @@ COUNTS = """SELECT error_class, CASE WHEN error_class IS NULL THEN dead_letter_r
 KEYS = "{0}.unique_key, {0}.subject || ': ' || {0}.unique_key"
 """A dead letter's unique key, and what key_of_task() makes of one that version 0.8.0 has stored."""
 
-# Like any redriven message, the copy does not expire. Celery's trigger has changed its `reply_to`
-# if the task was revoked.
+# Like any redriven message, the copy does not expire.
 COPY_HISTORY = """
         UPDATE mqlite_messages
-           SET (errors, reply_to) = (SELECT {errors}, reply_to FROM mqlite_messages
-                                      WHERE id = %(letter)s),
-               expires_at = 0
+           SET errors = (SELECT {errors} FROM mqlite_messages WHERE id = %(letter)s), expires_at = 0
          WHERE id = %(copy)s"""
 
 
