@@ -222,9 +222,13 @@ class Supervisor:
                 self._deliveries.on_report(child, report)
 
     def _replace_if_interrupted(self, child: Child) -> None:
-        """Retire the child once a replacement can start. Until then, it can probably still work."""
-        has_room = len(self.children) < self._options.children * MAX_GROWTH
-        if child.has_interrupted and has_room and not child.is_retiring:
+        """Retire the child once few others are retiring. Until then, it can probably still work.
+
+        A retiring child stays for its long tasks. If such children used up MAX_GROWTH, a stuck one
+        could not be replaced, and no task would start.
+        """
+        is_due = child.has_interrupted and not child.is_retiring
+        if is_due and sum(other.is_retiring for other in self.children) < self._options.children:
             text = "replacing worker process %s, because it had to interrupt a task"
             logger.info(text, child.process.pid)
             child.retire()

@@ -230,15 +230,31 @@ def test_stuck_children_are_replaced_up_to_a_limit(make_worker):
 def test_child_goes_on_after_an_interruption_until_a_replacement_can_start(make_worker):
     worker = make_worker(threads=2)
 
-    for index in range(4):
+    for index in range(2):
         worker.report(index, protocol.Ready())
         worker.report(index, protocol.PastGrace())
         worker.wait(1)
 
-    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True] * 3 + [False]
+    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True, False]
     after("leave", worker).process.exitcode = 0
     worker.wait(1)
-    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True] * 3 + [False]
+    assert [child.is_retiring for child in worker.pool.supervisor.children] == [True, False]
+    assert len(worker.channels) == 3
+
+
+@pytest.mark.rule("14.3")
+def test_interrupted_children_leave_room_to_replace_stuck_ones(make_worker):
+    worker = make_worker(children=2, threads=8)
+
+    for report in [protocol.PastGrace()] * 3 + [protocol.Retiring(is_stuck=True)] * 2:
+        for index, child in enumerate(worker.pool.supervisor.children):
+            if not child.is_retiring:
+                worker.report(index, report)
+        worker.wait(1)
+        for index in range(len(worker.channels)):
+            worker.report(index, protocol.Ready())
+
+    assert worker.pool.free == 16
 
 
 def test_replacement_gets_all_slots_once_the_interrupted_child_is_stuck(make_worker):
