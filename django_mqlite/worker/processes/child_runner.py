@@ -98,7 +98,7 @@ class ChildRunner:
             parent=self,
             mark=self._mark,
         ) as self._pool:
-            if not options.embedded and self._memory.exceeded:
+            if self._memory.exceeded and not options.embedded:
                 return 1
             shutdown.on_request(self._retire)
             connections.close_all()  # the connections of the startup would stay open and unused

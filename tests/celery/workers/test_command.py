@@ -138,8 +138,9 @@ def test_children_outlive_the_fork_server_and_the_worker_restarts_for_a_new_one(
 
 @exhaustive
 def test_child_above_the_memory_limit_still_runs_one_task(start, call):
-    start("--max-memory-per-child=1")
+    worker = start("--max-memory-per-child=1")
 
+    assert "the memory limit of 1 MB is too low" in worker.output
     assert call("where")["pid"] != call("where")["pid"]
 
 

@@ -144,6 +144,7 @@ def test_burst_whose_children_cannot_start_fails_at_once(database):
 
     assert worker.exit_code() == 1
     assert worker.output.count("exited with code 1") == 2
+    assert worker.output.count("the memory limit of 1 MB is too low") == 2
 
 
 def test_large_message_for_a_frozen_child_delays_no_other(database):

@@ -235,11 +235,12 @@ def test_child_beyond_max_memory_is_recycled(database, start):
     grown = database.enqueue("grow", {"started": database.file("started"), "megabytes": 300})
     database.wait_gone(grown)
 
-    worker.wait_said("more than --max-memory")
+    worker.wait_said("more than the memory limit of 250 MB")
     worker.wait_ready(3)
 
     worker.wait_said("exited with code 0")  # the replacement may be ready first
     assert "ERROR" not in worker.output
+    assert "too low" not in worker.output
     worker.stop()
 
 
@@ -248,7 +249,7 @@ def test_process_beyond_max_memory_before_its_first_message_fails(database):
     worker = database.start("--max-memory=1")
 
     assert worker.exit_code() == 1
-    assert "more than --max-memory" in worker.output
+    assert worker.output.count("the memory limit of 1 MB is too low: the project's imports") == 1
 
 
 def test_message_that_kills_its_children_becomes_a_dead_letter(database):
