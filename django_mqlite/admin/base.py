@@ -22,6 +22,7 @@ from django.utils.translation import gettext
 
 from ..libsql import OutcomeUnknown
 from ..models import Queue
+from ..monitoring.inspection.privacy import is_masked, reader_sees
 from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
@@ -130,7 +131,15 @@ class BaseAdmin(RestrictedAdmin):
         super().__init__(model, admin_site)
         order_entries(admin_site)
 
-    answer_once = answer_once  # routes.py calls it, but must not import it at startup
+    def answer(self, request: HttpRequest, view: Callable[[], HttpResponse]) -> HttpResponse:
+        """Run any view: a form only once, and with texts that name only what the user may see."""
+
+        def sees(content_type: str | None, task: str | None) -> bool:
+            return self.may(request, "view_body") and not is_masked(content_type, task)
+
+        is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
+        with reader_sees(sees):
+            return answer_once(self, request, view) if is_form else view()
 
     def get_urls(self) -> list[URLPattern]:
         return standard_urls(self)

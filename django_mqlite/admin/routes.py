@@ -26,32 +26,30 @@ class SequenceNumberConverter(IntConverter):
 register_converter(SequenceNumberConverter, "mqlite_id")
 
 
-def _once(admin: Any, view: Callable[..., Any]) -> Callable[..., Any]:
-    """Guard an admin view against forms that are submitted twice."""
+def _guarded(admin: Any, view: Callable[..., Any]) -> Callable[..., Any]:
+    """Pass a view's requests through BaseAdmin.answer(), without importing that at startup."""
 
     @wraps(view)
     def guarded(request: HttpRequest, *args: Any, **options: Any) -> Any:
-        answer = partial(view, request, *args, **options)
-        is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
-        return admin.answer_once(request, answer) if is_form else answer()
+        return admin.answer(request, partial(view, request, *args, **options))
 
     return guarded
 
 
 def _view(admin: Any, view: Callable[..., Any]) -> Callable[..., Any]:
-    return _once(admin, admin.admin_site.admin_view(view))
+    return _guarded(admin, admin.admin_site.admin_view(view))
 
 
 def standard_urls(admin: Any) -> list[URLPattern]:
     urls = RestrictedAdmin.get_urls(admin)
     for url in urls:
-        url.callback = _once(admin, url.callback)
+        url.callback = _guarded(admin, url.callback)
     return urls
 
 
 def queue_urls(admin: Any) -> list[URLPattern]:
     # Compressed, because the page of a project with many queues fetches it every few seconds.
-    tables = admin.admin_site.admin_view(gzip_page(admin.overview_tables))
+    tables = _view(admin, gzip_page(admin.overview_tables))
     return [path("overview/", tables, name="django_mqlite_queue_overview")]
 
 

@@ -41,20 +41,21 @@ def known_tasks() -> Iterator[KnownTask]:
             )
 
 
-def signature_named(name: str) -> Signature | None:
-    """Return the signature of one of known_tasks(), without describing the others."""
+def function_named(name: str) -> Any:
+    """Return the function of one of known_tasks(), without describing the others."""
     app = celery_app()
     if not is_broker_of(app):
         return None
     import_tasks(app)
-    return _signature_of(app.tasks[name]) if name in app.tasks else None
+    return app.tasks[name].run if name in app.tasks and not name.startswith(BUILT_IN) else None
 
 
 def check_envelope(name: str, data: Any) -> None:
     """Raise TypeError unless the data is a call that the task takes, if this code has the task."""
     match data:
         case {"args": list() | tuple() as args, "kwargs": dict(kwargs), "headers": dict()}:
-            if (signature := signature_named(name)) is not None and celery_app().tasks[name].typing:
+            task = function_named(name) and celery_app().tasks[name]
+            if task and task.typing and (signature := _signature_of(task)) is not None:
                 try:
                     signature.bind(*args, **kwargs)
                 except TypeError as error:

@@ -20,7 +20,7 @@ from ..recurrence import Schedule
 from ..types import NewMessage
 from ..utils.first_use import LazyModule, lazy_modules
 from .beat import beat_schedules
-from .catalog import check_envelope, declared_limit_ms, known_tasks, signature_named
+from .catalog import check_envelope, declared_limit_ms, function_named, known_tasks
 from .envelope import accepted_call, request_of, sender_in
 from .models import Record
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
@@ -52,7 +52,7 @@ class CeleryExtension(Extension):
     created_queues = staticmethod(created_queues)
     known_tasks = staticmethod(known_tasks)
     declared_limit_ms = staticmethod(declared_limit_ms)
-    signature_named = staticmethod(signature_named)
+    function_named = staticmethod(function_named)
     progress_bar = staticmethod(progress_bar)
     progress_report = staticmethod(read_report)
 

@@ -2,7 +2,7 @@
 
 To show a new column in all three, add it to SHOWN_FIELDS. The admin shows its value to everyone who
 may view the message, so a column that can quote the body also needs a row in admin/messages/rows.py
-that masks it.
+that hides it.
 """
 
 from enum import Flag, auto

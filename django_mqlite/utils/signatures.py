@@ -25,11 +25,13 @@ def _example() -> None: ...
 async def _async_example() -> None: ...
 
 
+SENSITIVE_WRAPPER = sensitive_variables()(_example).__code__
+
 _TRANSPARENT_WRAPPERS = (
     ContextDecorator()(_example).__code__,  # atomic(), override() and every @contextmanager
     ContextDecorator()(_async_example).__code__,  # another wrapper since Python 3.15
     AsyncContextDecorator()(_async_example).__code__,
-    sensitive_variables()(_example).__code__,
+    SENSITIVE_WRAPPER,
 )
 """The wrappers that pass on their arguments unchanged. Those of one decorator share their code."""
 

@@ -2,10 +2,13 @@
 
 import html
 import json
+import re
 
 import pytest
 from celery import chain, chord, group
 from django.contrib.auth.models import Permission
+from django.utils.html import strip_tags
+from django.views.decorators.debug import sensitive_variables
 
 from django_mqlite.admin.messages.content import ContentView
 from django_mqlite.admin.messages.masking import MASK
@@ -148,3 +151,33 @@ def test_report_hides_the_error_from_a_user_without_view_body(login, client, dja
     page = client.get(f"{MESSAGES}{report.pk}/change/").text
     assert "report</b><span>(…)" in page
     assert "hunter2" not in page
+
+
+@pytest.fixture
+def unlock(task, settings):
+    settings.MQLITE = {}
+
+    @task(bind=True, autoretry_for=(OSError,))
+    @sensitive_variables("pin")
+    def unlock(self, user, pin): ...
+
+    return unlock
+
+
+def test_sensitive_variables_masks_a_call_and_one_that_follows(unlock, login):
+    unlock.delay("ann", SECRET)
+    chain(login.si("ann", "seen"), unlock.si("ann", SECRET)).delay()
+    own, before = Message.objects.order_by("pk")
+
+    assert json.loads(shown(own))["args"] == ["ann", MASK]
+    assert json.loads(shown(before))["args"] == ["ann", "seen"]
+    assert "!x" not in shown(own) + shown(before)
+
+
+def test_task_id_is_hidden_with_the_arguments_unless_it_is_random(login, admin_client):
+    ids = [login.apply_async(("ann", SECRET), task_id=id).id for id in (None, "login-of-ann")]
+
+    pages = [admin_client.get(f"{MESSAGES}{m.pk}/change/").text for m in Message.objects.all()]
+
+    rows = [row for page in pages for row in re.findall("Correlation id</dt><dd>(.*?)</dd>", page)]
+    assert sorted(map(strip_tags, rows)) == sorted([ids[0], "hidden"])

@@ -15,6 +15,7 @@ from ...handlers.vocabulary import worded
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...models import Message
+from ...monitoring.inspection.privacy import if_fixed, is_fixed
 from ...operations.causes import DISCARDED, REPEATING_ERRORS, Cause, Group, count_dead_letters
 from ...operations.dead_letters import MAX_COUNTED
 from ...queue.support.conditions import NO_INDEX
@@ -44,12 +45,21 @@ def task_name(cause: Cause) -> str:
     return gettext("Mail") if cause.kind == MAIL else printable(cause.name or "?")
 
 
-def failure_names(cause: Cause, example: Message | None = None) -> list[str]:
+def has_private_names(cause: Cause) -> bool:
+    """Return whether the reason or the description can quote the arguments."""
+    is_own = cause.reason and not is_fixed(cause.reason, cause.kind, cause.name)
+    return bool(is_own or cause.description)
+
+
+def failure_names(cause: Cause, example: Message | None) -> list[str]:
     """Return the reason and the error class in full, the more specific one first.
 
-    A description can quote the arguments, so it is masked like the errors of the `example`.
+    The `example` is one of the dead letters. It decides on names that can quote the arguments.
     """
-    names = [cause.reason, None if cause.error_class == "Reject" else cause.error_class]
+    reason = cause.reason and (
+        content_of(example).reason if example else if_fixed(cause.reason, cause.kind, cause.name)
+    )
+    names = [reason, None if cause.error_class == "Reject" else cause.error_class]
     if cause.reason in BY_ERROR:
         names.reverse()
     if cause.kind or has_task_words():

@@ -17,6 +17,7 @@ from ...message.mail import MAIL
 from ...models import Message, Queue
 from ...monitoring.inspection.find import LastErrorText, heads_of
 from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
+from ...monitoring.inspection.privacy import has_masks
 from ...monitoring.inspection.shown_calls import load_small_calls
 from ...monitoring.inspection.shown_mail import load_envelopes
 from ...queue.support.states import stored_states
@@ -26,7 +27,7 @@ from ..formatting import age, joined, linked, shortened
 from ..marks import state_mark
 from ..words import shown_name
 from .causes import BY_ERROR
-from .content import content_of, has_masks
+from .content import content_of, shown_name_of
 from .page import MessagePage
 from .summary import call_of, phrase_of
 
@@ -82,7 +83,7 @@ class MessageColumns(MessagePage):
         readable = [row for row in rows if self.has_view_body_permission(request, row)]
         load_small_calls(using, readable)
         load_envelopes(using, readable)
-        attach_waits(using, rows)
+        attach_waits(using, rows, shown_name_of)
         attach_stopping(using, rows)
         return rows
 
@@ -105,7 +106,7 @@ class MessageColumns(MessagePage):
         name, text = error_of(letter)
         text = gettext("its code is still running") if letter.stopping_call else text
         if _has_own_error(letter) and letter.dead_letter_reason not in (*BY_ERROR, name):
-            name = joined(shortened(letter.dead_letter_reason), name)
+            name = joined(shortened(content_of(letter).reason), name)
         html = '{}: <span class="mqlite-quiet">{}</span>'
         return format_html(html, name, text) if text else name
 
@@ -135,5 +136,5 @@ def _has_own_error(letter: Message) -> bool:
 
 
 def _failure_name(letter: Message) -> str | None:
-    name = letter.error_class if _has_own_error(letter) else letter.dead_letter_reason
+    name = letter.error_class if _has_own_error(letter) else content_of(letter).reason
     return shortened(shown_name(name, letter))

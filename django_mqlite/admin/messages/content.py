@@ -1,10 +1,11 @@
 """The content of messages as a user may see it: bodies, results, progress and errors.
 
 The texts of errors and of progress belong to it because they can quote the body. Without the
-permission `view_body`, the content is hidden. MQLITE["ADMIN_MASKED_KEYS"] masks it by key, and then
-MQLITE["ADMIN_BODY"] masks or formats it. Limit keys, the unique key of a task and the errors of
-schedules also require `view_body`; either setting hides them, and the errors in explanations, from
-everyone.
+permission `view_body`, the content is hidden. MQLITE["ADMIN_MASKED_KEYS"] and a task's
+sensitive_variables() mask it by key, and then MQLITE["ADMIN_BODY"] masks or formats it.
+
+Keys, ids, reasons and the names of steps can derive from the body in ways that no mask finds. They
+are shown only to a user who sees the whole body; a reason or a name also if it is fixed.
 
 The ADMIN_BODY function receives indented JSON or text, and its result is escaped and truncated. A
 list calls it for each row, where reading `message.body` costs a query. A body that is not UTF-8 is
@@ -32,10 +33,12 @@ from ...message.opaque import describe_result, shown_envelope
 from ...message.task_properties import CELERY_OWN
 from ...message.typed_json import plain_value
 from ...models import Message
+from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, sensitive_names
+from ...monitoring.inspection.shown_calls import format_call
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
-from ...utils.formatting import format_progress
-from ..formatting import readable_body, readable_json
+from ...utils.formatting import TASK_TYPES, format_progress
+from ..formatting import printable, readable_body, readable_json
 from ..words import shown_text
 from .masking import CELERY_REPRS, MASK, KeyMask
 
@@ -44,14 +47,11 @@ logger = get_logger("django_mqlite.admin")
 Part = Literal["body", "result", "progress", "error"]
 """The part of a message that a text comes from."""
 
+CELERY_TASK = re.compile(rb'"task": ?"([^"]+)"')
+"""The task of a Celery message, or of a signature in it."""
+
 CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 """Characters that mark a body as binary, although it is valid UTF-8."""
-
-
-def has_masks() -> bool:
-    """Return True if the settings mask the content, so that nobody may search in it or edit it."""
-    settings = get_settings()
-    return bool(settings.admin_masked_keys or settings.admin_body)
 
 
 class ContentView:
@@ -60,12 +60,41 @@ class ContentView:
     def __init__(self, message: Message, *, permitted: bool) -> None:
         self._message = message
         self._permitted = permitted
-        self._keys = get_settings().admin_masked_keys
 
     @property
     def is_unmasked(self) -> bool:
         """True if the user may see the content as it is stored."""
-        return self._permitted and not has_masks()
+        return self._permitted and not self._is_masked
+
+    def shows(self, text: str) -> bool:
+        """Return whether the user may learn that the stored content has this text."""
+        if self.is_unmasked:
+            return True
+        return text in (body := self.body() or "") or text in format_call(self._message, body)
+
+    def may_show(self, text: str) -> bool:
+        """Return whether the user may see a text that can derive from the body, such as a key."""
+        return self.is_unmasked or (self._is_whole and self._shown_text(text) == text)
+
+    def key(self, text: str | None) -> str:
+        """Return a key or an id for a page, or "hidden"."""
+        return printable(text or "") if self.may_show(text or "") else gettext("hidden")
+
+    def may_name(self, text: str) -> bool:
+        """Return whether the user may see a reason, or the name of a step or an event."""
+        message = self._message
+        name = message.subject if message.content_type in TASK_TYPES else message.queue
+        return self.is_unmasked or is_fixed(text, message.content_type, name) or self.may_show(text)
+
+    def name(self, text: str) -> str:
+        """Return a reason, or the name of a step or an event, or else "(hidden)"."""
+        return text if self.may_name(text) else hidden()
+
+    @property
+    def reason(self) -> str:
+        """The reason of a dead letter as name() shows it, or ""."""
+        reason = self._message.dead_letter_reason
+        return self.name(reason) if reason else ""
 
     def body(self) -> str | None:
         """Return the body as indented JSON, as text or, if nothing is masked, as a hex dump."""
@@ -100,7 +129,7 @@ class ContentView:
 
     def stack(self, text: str) -> str | None:
         """Return the stack of the running handler, which quotes code but no values."""
-        return self._shown(lambda: self._masked(text), "error")
+        return self._shown_text(text)
 
     def progress(self) -> str | None:
         """Return the progress; its percentage is shown to everyone."""
@@ -113,13 +142,45 @@ class ContentView:
         return format_progress({**progress, "text": shown})
 
     def properties(self) -> str:
-        """Return the properties, which everyone may see, masked by key."""
-        if self._message.reply_to in CELERY_OWN and not self.is_unmasked:
-            return gettext("hidden")  # those of a report quote an error
-        return _unless_too_deep(lambda: readable_json(self._masked(self._message.properties)))
+        """Return the properties masked by key, without the options if those can have keys."""
+        properties = self._message.properties
+        is_report = self._message.reply_to in CELERY_OWN  # its properties quote an error
+        if not self._permitted or (is_report and not self.is_unmasked):
+            return gettext("hidden")
+        options = isinstance(properties, dict) and properties.get("options")
+        if options and not self.may_show(str(options)):
+            properties = properties | {"options": MASK}
+        return _unless_too_deep(lambda: readable_json(self._masked(properties)))
+
+    @cached_property
+    def _sensitive(self) -> set[str]:
+        """The names that the task marks, or one that follows it if the body has been read."""
+        message = self._message
+        tasks = {message.subject}
+        if message.content_type == CELERY and "body" in vars(message):
+            tasks |= {name.decode(errors="replace") for name in CELERY_TASK.findall(message.body)}
+        return {name for task in tasks for name in sensitive_names(message.content_type, task)}
+
+    @property
+    def _has_keys(self) -> bool:
+        return bool(get_settings().admin_masked_keys or self._sensitive)
+
+    @property
+    def _is_masked(self) -> bool:
+        return has_masks() or bool(self._sensitive)
+
+    @cached_property
+    def _is_whole(self) -> bool:
+        """True if the user sees the body, and the masks find nothing in it."""
+        if not self._permitted or self.opaque_call or (self._has_keys and self._mask.has_secrets):
+            return False
+        return not get_settings().admin_body or self.body() == _unless_too_deep(self._masked_body)
+
+    def _shown_text(self, text: str) -> str | None:
+        return self._shown(lambda: self._masked(text), "error")
 
     def _shown_if_maskable(self, masked_by_key: Callable[[], str], part: Part) -> str | None:
-        if self._permitted and has_masks() and self.opaque_call:
+        if self._permitted and self._is_masked and self.opaque_call:
             return gettext("Not shown: arguments that are not JSON cannot be masked.")
         return self._shown(masked_by_key, part)
 
@@ -135,10 +196,10 @@ class ContentView:
         )
 
     def _masked(self, value: Any) -> Any:
-        return self._mask.data(value) if self._keys else value
+        return self._mask.data(value) if self._has_keys else value
 
     def _masked_body(self) -> str:
-        data = self._mask.body() if self._keys else self._data
+        data = self._mask.body() if self._has_keys else self._data
         if isinstance(data, bytes):
             return gettext("A binary body is not shown, because it cannot be masked.")
         is_sent_mail = self._message.content_type == MAIL and "sent" in data
@@ -150,13 +211,14 @@ class ContentView:
     def _mask(self) -> KeyMask:
         task = (self._message.subject or "") if is_task(self._message) else None
         is_celery = self._message.content_type == CELERY
-        return KeyMask(self._keys, self._data, task=task, is_celery=is_celery)
+        keys = get_settings().admin_masked_keys
+        return KeyMask(keys, self._data, task=task, is_celery=is_celery, whole=self._sensitive)
 
     @cached_property
     def opaque_call(self) -> dict[str, Any] | None:
         """The readable parts of an opaque call, before masking; None for any other message."""
         envelope = shown_envelope(self._message)
-        if envelope and has_masks():
+        if envelope and self._is_masked:
             return {name: _without_reprs(part) for name, part in envelope.items()}
         return envelope
 
@@ -177,7 +239,7 @@ class ContentView:
             with suppress(ValueError):
                 text = body.decode("utf-8-sig")
                 return body if CONTROL.search(text) else _json_or_text(text)
-        return _json_or_text(data) if self._keys and isinstance(data, str) else data
+        return _json_or_text(data) if self._has_keys and isinstance(data, str) else data
 
 
 def _without_reprs(part: Any) -> Any:
@@ -224,3 +286,8 @@ def content_of(message: Model) -> ContentView:
     """Return the view of the content that the admin has attached to a message it read."""
     view: ContentView = vars(message)["content_view"]
     return view
+
+
+def shown_name_of(message: Model, name: str) -> str:
+    """Return the name of a step or an event of this message, as attach_waits() needs it."""
+    return content_of(message).name(name)

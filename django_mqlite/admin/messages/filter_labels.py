@@ -10,7 +10,8 @@ from ...monitoring.inspection.runs import RUN_REASONS
 from ..base import BaseAdmin
 from ..formatting import LazyText, printable
 from ..words import shown_name
-from .causes import CAUSE, chosen_cause, failure_names, task_name
+from .causes import CAUSE, chosen_cause, failure_names, has_private_names, task_name, with_cause
+from .search_by_task import searched_tasks_of
 from .tabs import STATE_LABELS
 
 
@@ -19,7 +20,7 @@ def looked_for(
 ) -> list[tuple[LazyText, str]]:
     """Return label and value of the search and of each filter of the list.
 
-    The log omits reasons, arguments and keys: they may be private, and would outlive the calls.
+    The log omits all that can derive from arguments: it may be private, and outlives the calls.
     """
     filters: Any = model_admin.get_list_filter(request)
     labels: dict[str, LazyText] = {SEARCH_VAR: gettext("search")}
@@ -28,9 +29,9 @@ def looked_for(
     if CAUSE in values:
         values[CAUSE] = _cause(model_admin, request, for_log=for_log)
     if for_log:
-        values |= dict.fromkeys(
-            values.keys() & {"reason", "argument", "limit_key", "correlation_id"}, "…"
-        )
+        private = {f.parameter_name for f in filters if getattr(f, "is_private", False)}
+        private |= set() if searched_tasks_of(request).paths else {SEARCH_VAR}
+        values |= dict.fromkeys(values.keys() & {*private, "reason"}, "…")
     return [(labels[name], value) for name, value in values.items()]
 
 
@@ -44,5 +45,10 @@ def _value(parameter: str, value: str) -> str:
 def _cause(model_admin: BaseAdmin, request: HttpRequest, *, for_log: bool) -> str:
     if model_admin.hides_rows(request) or not (cause := chosen_cause(request)):
         return gettext("the chosen group")
-    names = [shown_name(cause.error_class) or "…"] if for_log else failure_names(cause)
+    names = [shown_name(cause.error_class) or "…"]
+    if not for_log:
+        letters = model_admin.get_queryset(request).filter(with_cause(cause))
+        ids = list(letters.values_list("pk", flat=True)[:1]) if has_private_names(cause) else []
+        examples: list[Any] = model_admin.rows_of(request, ids) if ids else []
+        names = failure_names(cause, next(iter(examples), None))
     return " · ".join([task_name(cause), *names])

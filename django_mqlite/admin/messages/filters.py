@@ -18,6 +18,7 @@ from ... import timing
 from ...extensions import runs_condition
 from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
+from ...monitoring.inspection.privacy import sensitive_tasks
 from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.selection.arguments import with_argument_texts
@@ -48,6 +49,8 @@ class TextFilter(admin.SimpleListFilter):
     any_label: LazyText = _("All")
     is_prominent = False
     """True if the filter is not among "More filters"."""
+    is_private = False
+    """True if its value can derive from arguments, so that it needs `view_body`."""
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
         return []
@@ -96,21 +99,25 @@ class GroupFilter(TextFilter):
     title = _("group")
     parameter_name = "group"
     column = "group_id"
+    is_private = True
 
 
 class CorrelationFilter(TextFilter):
     title = _("correlation id")
     parameter_name = column = "correlation_id"
+    is_private = True
 
 
 class LimitKeyFilter(TextFilter):
     title = _("limit key")
     parameter_name = column = "limit_key"
+    is_private = True
 
 
 class ArgumentFilter(TextFilter):
     title = _("argument (name=value)")
     parameter_name = "argument"
+    is_private = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         """Return no rows, and say why, for a text that cannot be an argument of the task."""
@@ -120,7 +127,9 @@ class ArgumentFilter(TextFilter):
         try:
             if not equals:
                 raise ValueError(_("Write an argument as name=value."))
-            return queryset.filter(with_argument_texts({name: value}, request.GET.get("task")))
+            matches = with_argument_texts({name: value}, request.GET.get("task"))
+            secret = [path for path, names in sensitive_tasks() if {name, "kwargs"} & names]
+            return queryset.filter(matches).exclude(subject__in=secret)
         except (TypeError, ValueError) as error:
             messages.warning(request, str(error))
             return queryset.none()
@@ -163,6 +172,7 @@ class RunsFilter(TextFilter):
 class EventFilter(TextFilter):
     title = _("awaited event")
     parameter_name = "event"
+    is_private = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         event = self.value()
@@ -296,6 +306,7 @@ class ContentsFilter(TextFilter):
 
     title = _("text in body or errors")
     parameter_name = CONTAINS
+    is_private = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         """Return no rows for an action on all that match, which would ignore this filter."""

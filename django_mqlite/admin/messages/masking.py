@@ -1,4 +1,4 @@
-"""Mask the values of the keys that MQLITE["ADMIN_MASKED_KEYS"] names.
+"""Mask the values of the keys that MQLITE["ADMIN_MASKED_KEYS"] or sensitive_variables() names.
 
 If the web process has not imported a task, all its positional arguments are masked, because their
 names are unknown. In a text, a value is masked up to its closing quote or the end of the line.
@@ -10,7 +10,7 @@ arguments before theirs, so a positional one is masked if it could belong to a m
 import json
 import re
 from base64 import b64decode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from inspect import Parameter
 from itertools import islice
@@ -41,10 +41,19 @@ class KeyMask:
     """The mask of one message: it hides the values of the keys, also where a text quotes them."""
 
     def __init__(
-        self, names: Sequence[str], body: Any, *, task: str | None, is_celery: bool = False
+        self,
+        names: Sequence[str],
+        body: Any,
+        *,
+        task: str | None,
+        is_celery: bool = False,
+        whole: Iterable[str] = (),
     ) -> None:
-        """`body` is the decoded body, and `task` the path of the task that it calls, if any."""
-        key = "|".join(map(re.escape, names))
+        """`body` is the decoded body, and `task` the path of the task that it calls, if any.
+
+        `names` match any part of a key, and those in `whole` only a whole word.
+        """
+        key = "|".join([*map(re.escape, names), *(rf"\b{re.escape(name)}\b" for name in whole)])
         self._key = re.compile(key, re.IGNORECASE)
         self._assignment = re.compile(
             rf"""((?:{key})[\w-]{{0,64}}[\\"'\]]{{0,4}} *[:=>]+[ \t]*)({QUOTED}|.+)""",
@@ -57,6 +66,7 @@ class KeyMask:
         elif task is not None and isinstance(body, dict):
             self._body = self._call(body, task, TASK, secrets)
         secrets += self._values_of_keys(body)
+        self.has_secrets = bool(secrets)
         leaves = (item for _, item in walk(secrets) if type(item) in (str, int, float))
         texts = (text for text in map(str, leaves) if len(text) >= MIN_SECRET_LENGTH)
         spellings = {form for text in islice(texts, MAX_SECRETS) for form in _spellings(text)}

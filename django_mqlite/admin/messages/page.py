@@ -34,7 +34,7 @@ from ..marks import state_mark
 from ..words import has_task_words
 from .actions import ACTIONS
 from .attempts import attempts_context, emphasized
-from .content import ContentView, content_of
+from .content import ContentView, content_of, shown_name_of
 from .forms import EDIT_PERMISSION, edit_label, may_edit
 from .rows import MessageRows, max_attempts
 from .single_actions import offered_actions
@@ -191,7 +191,7 @@ class MessagePage(MessageRows):
         if "shown_body" not in flatten_fieldsets(self.get_fieldsets(request, message)):
             message.content_view = ContentView(message, permitted=False)  # a subclass hides it
         if workflow_extensions(message):
-            attach_waits(Message.objects.database, [message])
+            attach_waits(Message.objects.database, [message], shown_name_of)
         attach_stopping(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)
         may_run = message.state in UNFINISHED or message.error_class == "TimeoutError"
@@ -248,11 +248,11 @@ class MessagePage(MessageRows):
         if not (content_of(message).is_unmasked and message.blocked):
             return content_of(message).is_unmasked
         ids = heads_of(Message.objects.database, [message.pk]).values()
-        head = self.get_queryset(request).filter(pk__in=ids).only("queue").first()
+        head = self.get_queryset(request).filter(pk__in=ids).defer("errors", "result").first()
         return (
             head is not None
             and self.has_view_permission(request, head)
-            and self.has_view_body_permission(request, head)
+            and self.content_view(request, head).is_unmasked
         )
 
     def body(self, request: HttpRequest, id: int) -> HttpResponse:

@@ -1,10 +1,12 @@
 """The stored fields on a message's page. message/shown_fields.py lists them."""
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from django.contrib import admin
+from django.contrib.admin.views.main import SEARCH_VAR
 from django.db.models import TextField
 from django.http import HttpRequest
 from django.template.defaultfilters import filesizeformat
@@ -19,6 +21,7 @@ from ...handlers.vocabulary import worded_lazy
 from ...message import CELERY
 from ...message.shown_fields import View, shown_fields
 from ...models import Message, Queue
+from ...monitoring.inspection.shown_calls import is_call
 from ...task_facts import is_task
 from ...timing import epoch_ms
 from ...types import State
@@ -40,7 +43,9 @@ from ..formatting import (
 from ..words import shown_name
 from .content import content_of
 
-TEXT_ROWS = ("subject", "reply_to", "content_type")
+TEXT_ROWS = ("subject", "content_type")
+
+UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 ROWS = {
     "group_id": "shown_group",
@@ -73,25 +78,35 @@ class MessageRows(BaseAdmin):
         """Return the text as a link to the list of messages with these filters."""
         return linked(printable(text or ""), f"{self.url('changelist')}?{urlencode(filters)}")
 
+    def _linked_key(self, message: Message, key: str | None, **filters: str) -> str:
+        is_shown = content_of(message).may_show(key or "")
+        return self.linked(key, **filters) if is_shown else gettext("hidden")
+
     @admin.display(description=_("group id"))
     def shown_group(self, message: Message) -> str:
-        return self.linked(message.group_id, queue=message.queue, group=message.group_id or "")
+        group = message.group_id or ""
+        return self._linked_key(message, group, queue=message.queue, group=group)
 
     @admin.display(description=worded_lazy(_("result id"), _("message id")))
     def shown_message_id(self, message: Message) -> str:
-        return printable(message.message_id or "")
+        """Return the id. That of a task is random, unless the caller has chosen it."""
+        id, properties = message.message_id or "", message.properties
+        is_random = is_task(message) and "first_queue" not in str(properties)
+        return printable(id) if is_random else content_of(message).key(id)
 
     @admin.display(description=_("unique key"))
     def shown_unique_key(self, message: Message) -> str:
-        """Return the unique key; that of a task is made of its arguments."""
-        is_hidden = is_task(message) and not content_of(message).is_unmasked
-        return gettext("hidden") if is_hidden else printable(message.unique_key or "")
+        return _unless_masked(message, message.unique_key)
 
     @admin.display(description=_("limit key"))
     def shown_limit_key(self, message: Message) -> str:
-        """Return the limit key, which may be made of the arguments of a task."""
-        is_shown = content_of(message).is_unmasked
-        return printable(message.limit_key or "") if is_shown else gettext("hidden")
+        return _unless_masked(message, message.limit_key)
+
+    @admin.display(description=Message._meta.get_field("reply_to").verbose_name)
+    def shown_reply_to(self, message: Message) -> str:
+        """Return the address. That of a task is the package's own."""
+        text = message.reply_to or ""
+        return printable(text) if is_call(message) else content_of(message).key(text)
 
     @admin.display(description=_("debounced at most until"))
     def latest_due(self, message: Message) -> str:
@@ -100,7 +115,11 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("correlation id"))
     def shown_correlation_id(self, message: Message) -> str:
-        return self.linked(message.correlation_id, correlation_id=message.correlation_id or "")
+        """Return the id. That of a Celery task is its result id, which is usually random."""
+        id = message.correlation_id or ""
+        if message.content_type == CELERY and UUID.fullmatch(id):
+            return self.linked(id, **{SEARCH_VAR: id})
+        return self._linked_key(message, id, correlation_id=id)
 
     @admin.display(description=_("body"))
     def shown_body(self, message: Message) -> str:
@@ -120,7 +139,7 @@ class MessageRows(BaseAdmin):
 
     @admin.display(description=_("reason"))
     def shown_dead_letter_reason(self, message: Message) -> str:
-        return shown_name(message.dead_letter_reason, message)
+        return shown_name(content_of(message).reason, message)
 
     @admin.display(description=_("description"))
     def shown_description(self, message: Message) -> str:
@@ -159,6 +178,11 @@ class MessageRows(BaseAdmin):
     def shown_progress(self, message: Message) -> str | None:
         text = content_of(message).progress()
         return printable(text) if text else None
+
+
+def _unless_masked(message: Message, key: str | None) -> str:
+    """Hide a key with any mask, as the page of its queue does."""
+    return content_of(message).key(key) if content_of(message).is_unmasked else gettext("hidden")
 
 
 def max_attempts(message: Message) -> int:

@@ -77,8 +77,8 @@ def _duration(message: Message) -> str:
 
 
 def reason_of(letter: Message) -> str:
-    """Return why a message has failed for good. A reason of the project's own stays as it is."""
-    count, reason = letter.delivery_count, letter.dead_letter_reason or ""
+    """Return why a message has failed for good."""
+    count, reason = letter.delivery_count, content_of(letter).reason
     exhausted = ngettext("after %(count)d attempt", "after using all %(count)d attempts", count)
     return {
         "MaxDeliveryCountExceeded": exhausted % {"count": count},

@@ -13,7 +13,7 @@ from ...operations.causes import Cause, count_messages
 from ..base import BaseAdmin
 from ..formatting import grouped
 from ..words import TITLES, ngettext_lazy
-from .causes import failure_names, is_deliberate, task_name
+from .causes import failure_names, has_private_names, is_deliberate, task_name
 
 SHOWN_TASKS = 20
 
@@ -54,7 +54,7 @@ def task_table(model_admin: BaseAdmin, request: HttpRequest, ids: Sequence[int])
     shown, others = ranked[:SHOWN_TASKS], ranked[SHOWN_TASKS:]
     causes = [cause for _, task in shown for cause in task.named_causes()]
     described: list[Any] = model_admin.rows_of(
-        request, [examples[cause] for cause in causes if cause.description]
+        request, [examples[cause] for cause in causes if has_private_names(cause)]
     )
     by_id = {letter.pk: letter for letter in described}
     labels = {c: " · ".join(failure_names(c, by_id.get(examples[c]))) for c in causes}

@@ -13,6 +13,7 @@ from django.utils.translation import gettext_lazy as _
 from ...models import DeadLetter
 from ...monitoring.health.rules import TASK, Finding
 from ...monitoring.inspection.explain.context import commands_for
+from ...monitoring.inspection.privacy import masks_any
 from ...types import State
 from ..formatting import grouped, joined, printable, with_code
 from ..marks import ALARM, FINE, WARNING, mark
@@ -65,7 +66,7 @@ def notices(
         elif code in ("not_loaded", "overdue") and not situation.has_live_worker:
             notice = _undispatched(list(findings), urls, shows_causes=shows_causes)
             rows.append(notice._replace(advice="") if advises_a_worker(rows) else notice)
-        elif shows_causes:
+        elif shows_causes and (code != "failing" or _sees_all_arguments(request, messages)):
             rows += [_with_cause(finding, situation, urls) for finding in findings]
         else:
             rows = list(dict.fromkeys([*rows, *(_titled(finding, urls) for finding in findings)]))
@@ -75,6 +76,11 @@ def notices(
         title = gettext("%(count)s more") % {"count": grouped(len(more))}
         rows[MAX_ROWS:] = [Notice(title, [HEALTH], level=more[0].level)]
     return rows or [_without_problems(situation.health.recent_dead_letters, urls)]
+
+
+def _sees_all_arguments(request: HttpRequest, messages: MessagePage) -> bool:
+    """The error of a schedule can quote its arguments."""
+    return messages.has_view_body_permission(request) and not masks_any()
 
 
 def _without_problems(failed: int, urls: Urls) -> Notice:

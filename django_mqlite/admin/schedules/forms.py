@@ -23,6 +23,7 @@ from ...handlers.discovery import broken_modules
 from ...message import TASK
 from ...message.former_names import current_path
 from ...models import Message, Schedule
+from ...monitoring.inspection.privacy import is_masked_task
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...recurrence import CATCH_UP, OVERLAP
 from ...schedules.control import RUNTIME_KEY
@@ -35,7 +36,7 @@ from ...utils.validation import checked_name
 from ..base import BaseAdmin, EditForm, log, nothing_changed, validated
 from ..call_checks import Misfit, check_hints, lacking_groups
 from ..formatting import duration_input, printable, with_code
-from ..messages.content import ContentView, has_masks
+from ..messages.content import ContentView
 from ..messages.forms import REFUSALS, StrictDecoder
 
 JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
@@ -280,7 +281,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         del form.fields["name"]
         note = gettext("After a change of its timing, the schedule waits for its next tick.")
         may_view_bodies = self.may(request, "view_body")
-        if has_masks() or not may_view_bodies:
+        if is_masked_task(status.target) or not may_view_bodies:
             # Another task could reveal the arguments.
             del form.fields["args"], form.fields["kwargs"], form.fields["task"]
             call = f"{status.target} {shown_arguments(status, permitted=may_view_bodies)}".strip()

@@ -25,6 +25,7 @@ from ...utils.task_terms import name_for_task
 from ..formatting import age, linked, printable
 from ..marks import mark
 from ..messages.attempts import failed_attempts
+from ..messages.content import content_of
 from ..messages.page import MessagePage
 from ..messages.summary import call_of
 
@@ -85,7 +86,7 @@ def runs_of(
         context["failure"] = row(failure)
         if message := messages.get(failure.id):
             context["error"] = next(reversed(failed_attempts(message)), None)
-            context["reason"] = printable(name_for_task(message.dead_letter_reason or ""))
+            context["reason"] = printable(name_for_task(content_of(message).reason))
     return context
 
 

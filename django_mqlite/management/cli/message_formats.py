@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable
 from io import BytesIO
 from typing import Any
 
-from django_mqlite.conf import get_settings
 from django_mqlite.message import encode_json
 from django_mqlite.message.mail import MAIL, masked_mail, recipients_of
 from django_mqlite.message.opaque import shown_envelope
 from django_mqlite.message.shown_fields import View, shown_fields
 from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.privacy import is_masked
 from django_mqlite.monitoring.inspection.shown_calls import (
     format_call,
     has_small_body,
@@ -127,10 +127,10 @@ def recipients_or_subject(message: Message) -> str | None:
 
 
 def _call_or_subject(message: Message) -> str | None:
-    """Return the call of a task, without arguments if the project masks any in the admin."""
+    """Return the call of a task, without arguments if the admin may mask any of them."""
     if not is_call(message):
         return recipients_or_subject(message)
-    has_masks = get_settings().admin_masked_keys or get_settings().admin_body
+    has_masks = is_masked(message.content_type, message.subject)
     body = bytes(message.body) if has_small_body(message) and not has_masks else None
     return shortened(format_call(message, body), MAX_CAUSE)
 

@@ -21,6 +21,7 @@ from ...types import State
 from ...utils.formatting import TASK_TYPES
 from ...utils.task_terms import NAMES
 from ..inspection.explain.message import explain
+from ..inspection.privacy import quoted
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
 from .queues import is_busy, subject_of
@@ -98,7 +99,7 @@ def in_doubt(survey: Survey) -> Iterator[Symptom]:
         runs = [run for run in failed if run.has_workflow_role and run.state == State.DEAD_LETTERED]
         runs = [run for run in runs if {run.reason, run.error_class} & INTERRUPTIONS]
         for run in [r for r in runs if survey.is_old(r.finished_at, r.queue)][:MAX_EXPLAINED]:
-            explanation = explain(survey.connection, run.id, quote_errors=False)
+            explanation = explain(survey.connection, run.id)
             if explanation.code == "in_doubt":
                 yield survey.symptom(text, advice, step=explanation.facts["step"], **_words(run))
                 break
@@ -270,7 +271,9 @@ def _last_death(survey: Survey, id: int) -> str:
 
 def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Symptom:
     """Return the symptom of `count` messages that fail, of which `call` is an example."""
-    error = call.reason if call.reason == "TTLExpired" else call.error_class or call.reason
+    error = call.reason if call.reason == "TTLExpired" else call.error_class
+    if call.reason and not error:
+        error = quoted(call.reason, call.content_type, call.task or call.queue)
     if error in NAMES and call.content_type in TASK_TYPES:
         error = f"“{NAMES[error]}”"
     text = ngettext(

@@ -2,7 +2,8 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.db.models import QuerySet
@@ -72,15 +73,23 @@ def page_of(parts: Iterable[QuerySet[Any]], *, limit: int, after: str | None) ->
     return Page(ids=tuple(ids[start:end]), next=str(end) if len(ids) > end else None)
 
 
-def attach_waits(using: str, messages: "Iterable[Message]") -> None:
-    """Set `run_wait` on the runs among these messages that wait, with at most one query."""
+def attach_waits(
+    using: str,
+    messages: "Iterable[Message]",
+    quote: "Callable[[Message, str], str]" = lambda message, name: name,
+) -> None:
+    """Set `run_wait` on the runs among these messages that wait, with at most one query.
+
+    `quote` shows or hides the name of a step or an event.
+    """
     suspended = {
         message.pk: message
         for message in messages
         if message.state in (State.SCHEDULED, State.DEFERRED) and message.content_type == TASK
     }
+    quotes = {id: partial(quote, message) for id, message in suspended.items()}
     for extension in extensions.values() if suspended else ():
-        for id, wait in extension.waits_of(using, list(suspended)).items():
+        for id, wait in extension.waits_of(using, quotes).items():
             suspended[id].run_wait = wait
 
 

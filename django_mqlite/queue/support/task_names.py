@@ -4,7 +4,7 @@ A name is compared with the stored subjects and the tasks of the task modules; i
 """
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from inspect import Parameter
 from typing import Any, NamedTuple, Protocol
@@ -188,26 +188,40 @@ def selected_task(messages: models.QuerySet[Any]) -> str | None:
     return next(paths, None)
 
 
+def function_of(name: str, content_type: str | None) -> Callable[..., Any] | None:
+    """Return the function of a task, or None if this process lacks it."""
+    if content_type != CELERY:
+        return getattr(_django_task(name), "func", None)
+    with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
+        if extension := extension_for(CELERY):
+            return extension.function_named(name)
+    return None
+
+
+def _django_task(name: str) -> Any:
+    """The name comes from a message, so it must not choose a module to import."""
+    task_modules()
+    for path in (name, current_path(name)):
+        module, _dot, attribute = path.rpartition(".")
+        task = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
+        if hasattr(task, "func") and hasattr(task, "takes_context"):
+            return task
+    return None
+
+
 def parameters_of(name: str, content_type: str | None, count: int) -> list[list[Parameter]]:
     """Return each list of parameters that `count` positional arguments of a task may fill.
 
     There are several if the task has decorators, and an empty one if this process lacks the task.
-    The name comes from a message, so it must not choose a module to import.
     """
-    if content_type == CELERY:
-        extension = extension_for(CELERY)
-        with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-            if extension and (signature := extension.signature_named(name)):
-                return [list(signature.parameters.values())]
-        return [[]]
-    task_modules()
-    for path in (name, current_path(name)):
-        module, _dot, attribute = path.rpartition(".")
-        task: Any = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
-        with suppress(AttributeError, TypeError, ValueError):
-            lists = parameter_lists(task.func, task.takes_context)
-            innermost = list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
-            return [*(list(p.values()) for p in lists if has_room_for(p, count)), innermost]
+    with suppress(AttributeError, TypeError, ValueError):
+        if content_type == CELERY:
+            function: Any = function_of(name, CELERY)
+            return [list(signature_of(function).parameters.values())]
+        task = _django_task(name)
+        lists = parameter_lists(task.func, task.takes_context)
+        innermost = list(signature_of(task.func).parameters.values())[int(task.takes_context) :]
+        return [*(list(p.values()) for p in lists if has_room_for(p, count)), innermost]
     return [[]]
 
 

@@ -11,6 +11,7 @@ from django.contrib.admin.models import CHANGE
 from django.core.exceptions import PermissionDenied
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.crypto import salted_hmac
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -18,11 +19,14 @@ from ...admin.base import log
 from ...admin.formatting import printable, with_code
 from ...admin.messages.action_forms import ActionForm
 from ...admin.messages.actions import ACTIVATE, DISCARD, RETRY, is_permitted
+from ...admin.messages.content import ContentView, content_of
 from ...admin.messages.forms import REFUSALS, StrictDecoder, may_enqueue
 from ...admin.messages.page import MessagePage
 from ...admin.messages.single_actions import act_on_message
 from ...admin.words import ngettext_lazy
+from ...message import TASK
 from ...models import DeadLetter, Message
+from ...monitoring.inspection.privacy import if_fixed
 from ...operations.bulk import DEAD, Operation
 from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
@@ -162,11 +166,13 @@ class ResumeForm(forms.Form):
         widget=forms.Textarea(attrs={"rows": 4, "class": "mqlite-body", "spellcheck": "false"}),
     )
 
-    def __init__(self, data: Any, doubts: Sequence[Doubt], *, with_value: bool) -> None:
-        by_key = {json.dumps(doubt): doubt for doubt in doubts}
+    def __init__(
+        self, data: Any, doubts: Sequence[Doubt], run: ContentView, *, with_value: bool
+    ) -> None:
+        by_key = {_key_of(doubt, run): doubt for doubt in doubts}
         super().__init__(data, initial={"doubts": list(by_key) if len(doubts) == 1 else []})
         field = cast(forms.TypedMultipleChoiceField, self.fields["doubts"])
-        field.choices = [(key, str(doubt)) for key, doubt in by_key.items()]
+        field.choices = [(key, str(d._replace(step=run.name(d.step)))) for key, d in by_key.items()]
         field.coerce = by_key.__getitem__
         if not with_value:
             del self.fields["value"]
@@ -176,6 +182,12 @@ class ResumeForm(forms.Form):
         if value != "null" and self.cleaned_data.get("outcome") in ("failed", "retry"):
             raise forms.ValidationError(gettext("Only work that is done has a value."))
         return value
+
+
+def _key_of(doubt: Doubt, run: ContentView) -> str:
+    text = json.dumps(doubt)
+    digest = salted_hmac("django_mqlite.admin.doubt", text, algorithm="sha256")
+    return text if run.may_name(doubt.step) else digest.hexdigest()
 
 
 def may_send(model_admin: MessagePage, request: HttpRequest, run: Message | None = None) -> bool:
@@ -225,7 +237,8 @@ def _resume_page(model_admin: MessagePage, request: HttpRequest, run: Message) -
         text = gettext("Nothing was changed: no step of the run is in doubt.")
         model_admin.message_user(request, text, messages.ERROR)
         return back
-    form = ResumeForm(request.POST or None, doubts, with_value=may_enqueue(model_admin, request))
+    with_value = may_enqueue(model_admin, request)
+    form = ResumeForm(request.POST or None, doubts, content_of(run), with_value=with_value)
     if form.is_valid():
         try:
             _resume(model_admin, request, run, **form.cleaned_data)
@@ -256,7 +269,8 @@ def _resume(
     outcome: Outcome,
     value: str = "null",
 ) -> None:
-    using, names = Message.objects.database, ", ".join(map(str, doubts))
+    using = Message.objects.database
+    names = ", ".join(str(d._replace(step=if_fixed(d.step, TASK, run.subject))) for d in doubts)
     with write_transaction(using):
         if not store_outcome(using, run.pk, doubts, outcome, value):
             raise ValueError(gettext("Nothing was changed: this work is no longer in doubt."))
@@ -299,7 +313,8 @@ def _send(
     using = Message.objects.database
     with write_transaction(using):
         if is_sent := store_event(using, run.pk, checked_name(name), value, append=append):
-            log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, f"Sent the event {name!r}.")
+            entry = f"Sent the event {if_fixed(name, TASK, run.subject)!r}."
+            log(request, [Message(pk=run.pk, queue=run.queue)], CHANGE, entry)
             resume_when_committed(run)
     text = (
         gettext("The event “%(name)s” was sent.")

@@ -5,6 +5,7 @@ from itertools import chain
 from typing import Any
 
 from django.core.paginator import Paginator
+from django.db.models import Q
 from django.http import HttpRequest, HttpResponse
 from django.utils.http import urlencode
 from django.utils.translation import gettext
@@ -14,15 +15,17 @@ from ...admin.formatting import clock_time, preformatted, printable, time_with_a
 from ...admin.marks import ALARM, FINE, IDLE, WARNING, mark
 from ...admin.messages.actions import REDRIVE, is_permitted
 from ...admin.messages.attempts import emphasized
-from ...admin.messages.content import ContentView, content_of, has_masks
-from ...admin.messages.page import AdminHooks, MessagePage
+from ...admin.messages.content import ContentView, content_of
+from ...admin.messages.page import AdminHooks, MessagePage, sequence_number
 from ...admin.messages.single_actions import offered_actions
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...monitoring.inspection.privacy import has_masks, reader_sees
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import format_precise_duration
 from ...utils.task_terms import name_for_task
+from ...utils.validation import clamped
 from ..apps import WorkflowsConfig
 from ..models import Step
 from ..recovery.doubts import doubts_of
@@ -57,6 +60,9 @@ PAGE = 50
 MAX_VALUE = 16_384
 """A longer value is only on the page of its step, because masking it takes time."""
 
+BY_ORDINAL = ":"
+"""No name of a project's step begins with it."""
+
 WAKES = ("run_now", "activate")
 
 NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
@@ -90,9 +96,10 @@ class Panel:
     def context(self) -> dict[str, Any]:
         """Return the additions to the context of the message's page."""
         context: dict[str, Any] = {"panel": "admin/mqlite_workflows/timeline.html"}
-        if (parent := parent_of(self._message)) and self._visible([parent.run]):
+        if (parent := parent_of(self._message)) and (runs := self._visible([parent.run])):
             url = self._admin.url("change", parent.run)
-            context["parent"] = {"id": parent.run, "url": url, "step": _label(parent)}
+            label = _label(parent, self._admin.content_view(self._request, runs[parent.run]))
+            context["parent"] = {"id": parent.run, "url": url, "step": label}
             context["parent_has_stopped"] = self._has_to_be_resumed(parent)
         if parent and self._message.state == State.DEAD_LETTERED:
             family = Family(str(self._message._state.db))
@@ -102,7 +109,8 @@ class Panel:
                     context["links"] = []  # an edit would be refused
         if not is_run(self._message):
             return context
-        context |= self._timeline() | {"advice": with_code(next_action(self._message))}
+        with reader_sees(lambda content_type, task: content_of(self._message).is_unmasked):
+            context |= self._timeline() | {"advice": with_code(next_action(self._message))}
         return context | self._buttons(context["steps"])
 
     def _has_to_be_resumed(self, child: Step) -> bool:
@@ -131,7 +139,8 @@ class Panel:
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         is_open = is_open and (run.state != State.DEAD_LETTERED or can_resume(run))
         if is_open and run.properties[WORKFLOW_ROLE] == "run" and may_send(admin, request, run):
-            query = urlencode([("name", name) for step in steps for name in step["events"][:1]])
+            names = (name for step in steps for name in step["events"][:1])
+            query = urlencode([("name", name) for name in names if content_of(run).may_name(name)])
             url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
         waits = [step for step in steps if step["status"] == "waiting"]
@@ -141,7 +150,7 @@ class Panel:
             "actions": actions,
             "links": links,
             "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
-            "doubt": printable(doubts[0].step) if doubts else None,
+            "doubt": printable(content_of(run).name(doubts[0].step)) if doubts else None,
             "is_waiting": bool(waits or doubts),
             "is_awaiting_event": any(step["events"] for step in waits),
         }
@@ -149,10 +158,9 @@ class Panel:
     def _timeline(self) -> dict[str, Any]:
         timeline = Timeline(str(self._message._state.db), self._message.pk)
         name, number = (self._request.GET.get(key, "") for key in ("step", "page"))
-        only = timeline.steps().filter(name=name).first() if name and "\0" not in name else None
-        if only:
-            page = Paginator(timeline.children(name), PAGE).get_page(number)
-            steps, children = [only], {name: list(page)}
+        if only := self._chosen_step(timeline, name):
+            page = Paginator(timeline.children(only.name), PAGE).get_page(number)
+            steps, children = [only], {only.name: list(page)}
         else:
             paginator = Paginator(timeline.steps(), PAGE, orphans=PAGE // 5)
             page = paginator.get_page(number or paginator.num_pages)
@@ -169,8 +177,21 @@ class Panel:
             for step in steps
         ]
         query = only and urlencode({"step": name})
-        warning = with_code(timeline.state().warning or "")
+        warning = timeline.state().warning  # it names steps
+        warning = with_code((warning and content_of(self._message).error(warning)) or "")
         return {"steps": rows, "page": page, "only": query, "warning": warning}
+
+    def _chosen_step(self, timeline: Timeline, text: str) -> Step | None:
+        """Return the step whose _address() the text is."""
+        ordinal = sequence_number(text.removeprefix(BY_ORDINAL)) or 0
+        steps = timeline.steps().filter(Q(name=text) | Q(ordinal=clamped(ordinal) or None))
+        is_valid = text and "\0" not in text
+        return next((s for s in steps if self._address(s) == text), None) if is_valid else None
+
+    def _address(self, step: Step) -> str:
+        """Return the value of `?step=`, which does not reveal a hidden name."""
+        is_shown = step.name in NAMES or content_of(self._message).may_name(name_of(step))
+        return step.name if is_shown else f"{BY_ORDINAL}{step.ordinal}"
 
     def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
         """Return those of the messages that are stored and that the user may view."""
@@ -198,8 +219,7 @@ class Panel:
         status = status_of(step, self._message)
         start, end = step.started_at, step.finished_at
         row = {
-            "name": step.name,
-            "label": _label(step),
+            "label": _label(step, content_of(self._message)),
             "kind": KINDS.get(step.kind),
             "status": status,
             "level": STATUSES[status][0],
@@ -208,11 +228,11 @@ class Panel:
             "started": clock_time(start),
             "took": start and end and format_precise_duration(epoch_ms(end) - epoch_ms(start)),
             "due": time_with_age(step.due) if status == "waiting" else "",
-            "url": "?" + urlencode({"step": step.name}),
+            "url": "?" + urlencode({"step": self._address(step)}),
         }
         if step.state == "done" and len(step.value or "") > MAX_VALUE and not in_full:
             return row | {"is_long": True}
-        value, error = outcome_of(step)
+        value, error = outcome_of(step, content.name)
         if error:
             text, traceback = (
                 error[key] and content.error(error[key]) for key in ("message", "traceback")
@@ -226,8 +246,8 @@ class Panel:
         return row
 
 
-def _label(step: Step) -> str:
-    return printable(str(NAMES.get(step.name, name_of(step))))
+def _label(step: Step, run: ContentView) -> str:
+    return printable(str(NAMES.get(step.name) or run.name(name_of(step))))
 
 
 class RunAdminHooks(AdminHooks):

@@ -1,12 +1,14 @@
 """Explain what a run waits for. The fact `step` is the name of the step at which it waits."""
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from django.utils.translation import gettext as _
 
 from ...models import Message
 from ...monitoring.inspection.explain.context import ExplainContext, worker_hint
+from ...monitoring.inspection.privacy import quoted
 from ...queue.workers import live_workers
 from ...store.base.rows import MessageStatus
 from ...timing import epoch_ms, iso
@@ -16,15 +18,16 @@ from ..models import Step
 from ..recovery.doubts import doubts_of, halfway_runs, has_parent_moved_on
 from ..recovery.redrives import has_cancel_request, has_ended
 from ..store import BATCH, Counts
-from .timeline import MAX_LISTED, Timeline, awaited_events
+from .timeline import MAX_LISTED, Quote, Timeline, awaited_events
 
 
 def explain(
     using: str, message: MessageStatus, usual: Explanation, *, now: int, reaper_runs: bool
 ) -> Explanation:
     """Return what the run waits for, or `usual` if it waits for nothing but the queue."""
+    quote = partial(quoted, content_type=message.content_type, name=message.subject)
     if message.state not in UNFINISHED:
-        return _dead_letter(using, message, usual)
+        return _dead_letter(using, message, usual, quote)
     timeline = Timeline(using, message.id)
     is_suspended = usual.code in ("deferred", "redrive_paced") and not message.delivery_count
     reached = timeline.reached()  # after a deployment, the open step need not be the last
@@ -32,12 +35,13 @@ def explain(
     due = epoch_ms(step.due) if step and step.due else 0
     if message.state == State.SCHEDULED and message.visible_at != due:
         step = None  # a redrive has set the time
-    facts: dict[str, Any] = {"step": step.name, "deadline": iso(due)} if step else {}
+    name = step and (BATCH if step.name == BATCH else quote(step.name))
+    facts: dict[str, Any] = {"step": name, "deadline": iso(due)} if step else {}
     state = timeline.state()
     counts = timeline.counts([step]).get(step.name, Counts()) if step else Counts()
     if state.warning and message.state != State.LOCKED:
         code = "unknown_version"
-        facts = {"warning": state.warning}
+        facts = {"warning": quote(state.warning)}
         text = _("is postponed. %(warning)s Now: %(usual)s")
     elif has_cancel_request(using, message.id):
         code = "cancelling"
@@ -48,7 +52,7 @@ def explain(
     else:
         code, text = _waiting(step, counts)
         if events := awaited_events(step):
-            facts["events"] = events
+            facts["events"] = list(map(quote, events))
         if step.kind == "gather":
             facts |= {"total": sum(counts), "pending": counts.open}
             facts |= {"succeeded": counts.done, "failed": counts.failed}
@@ -63,7 +67,9 @@ def _hint(using: str, now: int) -> str:
     return worker_hint(ExplainContext(now=now, workers=tuple(live_workers(using))))
 
 
-def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Explanation:
+def _dead_letter(
+    using: str, message: MessageStatus, usual: Explanation, quote: Quote
+) -> Explanation:
     runs = Message.objects.using(using).only("state", "errors", "dead_letter_reason")
     if (run := runs.filter(pk=message.id).first()) is None:
         return usual
@@ -77,7 +83,7 @@ def _dead_letter(using: str, message: MessageStatus, usual: Explanation) -> Expl
     children = [doubt.child for doubt in doubts if doubt.child]
     if run.dead_letter_reason == "StepFailed" and halfway_runs(using, children[:1]).exists():
         return usual  # it names the workflow, whose own explanation has the cause
-    facts = {**usual.facts, "step": doubts[0].step, "children": children[:MAX_LISTED]}
+    facts = {**usual.facts, "step": quote(doubts[0].step), "children": children[:MAX_LISTED]}
     code = "in_doubt"
     text = _(
         "has stopped at step “%(step)s”, which was interrupted and may have had its effect; check "

@@ -9,8 +9,10 @@ from django.db.models import Exists, OuterRef, Q
 from django.utils.translation import gettext as _
 
 from ...extensions import workflow_extensions
+from ...message import TASK
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
+from ...monitoring.inspection.privacy import quoted
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.conditions import among
 from ...types import UNFINISHED, State
@@ -155,7 +157,8 @@ def _for_run(run: Message, name: str | None = None) -> str:
         "Enqueue a new run, which repeats every step, or, if nothing was undone, use "
         "`manage.py mqlite resume-run %(id)d reopen --step=%(step)s`."
     )
-    words = {"id": run.pk, "step": quote(step.name) if step.name.isprintable() else "NAME"}
+    is_shown = step.name.isprintable() and quoted(step.name, TASK, run.subject) == step.name
+    words = {"id": run.pk, "step": quote(step.name) if is_shown else "NAME"}
     return _without_child(run, [step.name]) or text % words
 
 

@@ -2,6 +2,7 @@
 
 import json
 from collections import defaultdict
+from collections.abc import Callable
 from typing import Any
 
 from django.db.models import Case, Count, F, Q, QuerySet, When, Window
@@ -16,6 +17,9 @@ from ..recovery.redrives import OUTCOMES, deleted_child, reopened_steps
 from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
 from ..values import unstored_cause, unstored_class
+
+Quote = Callable[[str], str]
+"""A function that shows or hides the name of a step or an event."""
 
 FIRST_CHILDREN = 5
 """The number of children that are shown with their step."""
@@ -132,7 +136,7 @@ def can_resume(run: Message) -> bool:
     return "imported_from" not in run.properties
 
 
-def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
+def outcome_of(step: Step, quote: Quote = str) -> tuple[Any, dict[str, str] | None]:
     """Return the stored value, and the error's `class`, `message` and `traceback` or None."""
     document = json.loads(step.value or "null")
     if step.kind == "gather" or step.state not in ("done", "pinned", "failed", "unstored"):
@@ -145,7 +149,7 @@ def outcome_of(step: Step) -> tuple[Any, dict[str, str] | None]:
         return document, None
     reason = document.get("reason")
     is_general = reason in (None, "MaxDeliveryCountExceeded", "NotRetried")
-    kind = (is_general and document.get("class")) or reason
+    kind = (is_general and document.get("class")) or (reason and quote(reason))
     return None, {
         "class": kind,
         **{key: document.get(key) or "" for key in ("message", "traceback")},

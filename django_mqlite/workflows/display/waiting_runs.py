@@ -1,7 +1,7 @@
 """Find the runs that wait, for lists, counts and warnings."""
 
 import json
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -16,13 +16,14 @@ from ...columns import Stored
 from ...message import TASK
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
+from ...monitoring.inspection.privacy import quoted
 from ...monitoring.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
 from ...transactions.schema_check import missing_app_table
 from ...types import RunWait, TaskWarning
 from ...utils.validation import MAX_INTEGER
 from ..models import Step
 from ..store import BATCH, waiting
-from .timeline import awaited_events
+from .timeline import Quote, awaited_events
 
 
 def runs_condition(reason: str, event: str = "") -> Q:
@@ -56,20 +57,23 @@ def _open_steps(using: str, ids: Collection[int]) -> dict[int, Step]:
     return {step.run: step for step in _rows(using, lambda connection: steps)}
 
 
-def waits_of(using: str, ids: Collection[int]) -> dict[int, RunWait]:
+def waits_of(using: str, quotes: Mapping[int, Quote]) -> dict[int, RunWait]:
     """Return what each of these suspended runs waits for."""
-    steps = _open_steps(using, ids).items()
-    return {run: RunWait(_subject_of(step), is_sleep=step.kind == "sleep") for run, step in steps}
+    return {
+        run: RunWait(_subject_of(step, quotes[run]), is_sleep=step.kind == "sleep")
+        for run, step in _open_steps(using, quotes).items()
+    }
 
 
-def _subject_of(step: Step) -> str:
+def _subject_of(step: Step, quote: Quote) -> str:
     if step.kind == "sleep":
-        return _("the end of the sleep “%(step)s”") % {"step": step.name}
+        return _("the end of the sleep “%(step)s”") % {"step": quote(step.name)}
     if step.name == BATCH:
         return _("the calls of its batch")
     if step.kind == "gather":
-        return _("the calls of step “%(step)s”") % {"step": step.name}
-    return _("the event “%(events)s”") % {"events": _("” or “").join(awaited_events(step))}
+        return _("the calls of step “%(step)s”") % {"step": quote(step.name)}
+    events = _("” or “").join(map(quote, awaited_events(step)))
+    return _("the event “%(events)s”") % {"events": events}
 
 
 def count_timed_waits(using: str, *, limit: int) -> dict[str | None, int]:
@@ -91,5 +95,6 @@ def unused_events(using: str, id: int | None = None) -> Iterator[TaskWarning]:
     for run, queue, task in runs.values_list("pk", "queue", "subject"):
         awaited = awaited_events(steps[run])
         if awaited and unread[run].isdisjoint(awaited):  # otherwise it is about to continue
-            words = {"unused": min(unread[run]), "events": _("” or “").join(awaited)}
+            unused, *events = (quoted(name, TASK, task) for name in [min(unread[run]), *awaited])
+            words = {"unused": unused, "events": _("” or “").join(events)}
             yield TaskWarning(UNUSED_EVENT, run, queue, task or "", text % words)

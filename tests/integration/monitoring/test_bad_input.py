@@ -8,6 +8,7 @@ import pytest
 from django_mqlite import Reject, enqueue, task
 from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.monitoring.health import health
+from django_mqlite.monitoring.inspection.privacy import OWN_REASONS
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register
 from django_mqlite.schedules.dispatcher import Dispatcher
@@ -232,6 +233,7 @@ def test_each_reason_of_the_package_is_classified():
     sources = (path.read_text(encoding="utf-8") for path in python_files(PACKAGE))
     reasons = {reason for source in sources for reason in pattern.findall(source)}
 
+    assert reasons <= OWN_REASONS
     assert reasons - {*FAULTS} == {
         "Cancelled",
         "Discarded",

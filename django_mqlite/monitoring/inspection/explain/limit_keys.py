@@ -14,6 +14,7 @@ from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....timing import iso
 from ....utils.formatting import format_rate, printable
 from ...store.key_usage import key_usage_store
+from ..privacy import hidden
 
 MAX_NAMED = 10
 """The most messages in each list of an explanation."""
@@ -59,7 +60,7 @@ def key_reason(
             "; %(before)s others of the key come first",
             len(ahead),
         )
-    shown = f"“{printable(key)}”" if quote_key else f"({_('hidden')})"
+    shown = f"“{printable(key)}”" if quote_key else hidden()
     before = f"{len(ahead)}{'+' if len(ahead) >= COUNT_KEY_AHEAD_TO else ''}"
     words = {"key": shown, "before": before}
     facts = {"limit_key": key if quote_key else None, "key_ahead": len(ahead)}

@@ -19,11 +19,13 @@ from ....queue.workers import registered_workers
 from ....store import for_connection
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, State
+from ....utils.formatting import TASK_TYPES
 from ....utils.validation import checked_id
 from ...statistics.backlog import majority_of
 from ...statistics.slots import leases_in_slots
 from ...store.explain import explain_store
 from ...store.key_usage import key_usage_store
+from ..privacy import hidden, if_fixed, reader_sees
 from ..task_warnings import warnings_about
 from .context import ExplainContext
 from .deleted import explain_deleted
@@ -34,15 +36,29 @@ from .states import explain_status
 def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = True) -> Explanation:
     """Explain why the message is waiting, who is handling it, or how it ended. Reads only.
 
-    `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it names
-    the classes of errors only, and hides the limit key.
+    `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it hides
+    all that can derive from the arguments: the texts of errors, keys, and names that are not fixed.
     """
     message = explain_store(connection).message_status(checked_id(id))
     if message is None:
         return explain_deleted(connection, int(id), now=timing.now_ms())
+    with reader_sees(lambda content_type, task: quote_errors):
+        return _explain_stored(connection, message, quote_errors)
+
+
+def _explain_stored(
+    connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
+) -> Explanation:
     if not quote_errors:
+        name = message.subject if message.content_type in TASK_TYPES else message.queue
+        reason = message.dead_letter_reason
         description = message.dead_letter_description and _("with a hidden description")
-        message = message._replace(error_message=None, dead_letter_description=description)
+        message = message._replace(
+            error_message=None,
+            dead_letter_description=description,
+            dead_letter_reason=reason and if_fixed(reason, message.content_type, name),
+            group_id=message.group_id and hidden(),
+        )
     using, context = connection.alias, _read_context(connection, message, quote_errors)
     result = explain_status(message, context)
     for app in extensions.values() if message.has_workflow_role else ():

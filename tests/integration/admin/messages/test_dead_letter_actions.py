@@ -150,7 +150,7 @@ def test_action_on_all_matching_is_one_log_entry(operator, letters, monkeypatch)
 
     assert [state_of(letter) for letter in letters["a"]] == ["gone", "gone"]
     redriven, purged = LogEntry.objects.all()
-    assert purged.object_repr == "Purged: 2 dead letters with group=a"
+    assert purged.object_repr == "Purged: 2 dead letters with group=…"
     assert (purged.content_type.model, purged.object_id) == ("message", None)
     assert purged.get_change_message() == "Purged."
     assert redriven.object_repr == "Redriven: 2 dead letters"

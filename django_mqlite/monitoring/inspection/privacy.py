@@ -1,0 +1,145 @@
+"""What a task's code says about its data: which names are sensitive, and which texts are fixed.
+
+A reason, or the name of a step or an event, can be made from the arguments, as `f"mail-{email}"`
+is. It is *fixed*, and so no secret, if the package has chosen it, or if the module of the task
+passes it to a call as a literal, as in `flow.sleep("pause", 60)`.
+"""
+
+import ast
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from functools import lru_cache
+from types import ModuleType
+from typing import Any
+
+from django.utils.translation import gettext
+from django.views.decorators import debug
+
+from ...conf import get_settings
+from ...exceptions import MqliteError
+from ...extensions.tasks import get_known_tasks
+from ...handlers import get_handlers
+from ...message import CELERY, TASK
+from ...message.former_names import all_paths
+from ...queue.support.task_names import function_of
+from ...utils.formatting import TASK_TYPES
+from ...utils.signatures import SENSITIVE_WRAPPER
+
+OWN_REASONS = frozenset({
+    "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "Discarded", "InDoubt",
+    "InstanceDoesNotExist", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
+    "MailUnconfirmed", "MaxDeliveryCountExceeded", "MessageTooLarge", "NotATask", "NotRetried",
+    "Rejected", "RetryNotSent", "ReturnValueRefused", "StepFailed", "TTLExpired", "TaskFailed",
+    "TimeLimitExceeded", "UnknownTask", "Unreadable", "WaitTimeout", "WorkerLost", "WorkflowError",
+})  # fmt: skip
+
+_rules = ContextVar[tuple[Callable[..., bool], ...]]("mqlite_reader", default=())
+
+
+def is_fixed(text: str, content_type: str | None, name: str | None) -> bool:
+    """Return whether a reason or a name is fixed. `name` is the task, or else the queue."""
+    if text in OWN_REASONS:
+        return True
+    function = None
+    if content_type in TASK_TYPES:
+        function = function_of(name or "", content_type)
+    else:
+        with suppress(MqliteError):
+            function = getattr(get_handlers().get(name or ""), "function", None)
+    module = function and inspect.getmodule(inspect.unwrap(function))
+    return bool(module and text in _literals(module))
+
+
+def hidden() -> str:
+    """Return the word that replaces a text within a sentence."""
+    return f"({gettext('hidden')})"
+
+
+def if_fixed(text: str, content_type: str | None, name: str | None) -> str:
+    """Return the text for a reader who may not see arguments."""
+    return text if is_fixed(text, content_type, name) else hidden()
+
+
+@contextmanager
+def reader_sees(rule: Callable[[str | None, str | None], bool]) -> Iterator[None]:
+    """Limit quoted() to the calls whose content type and task satisfy the rule."""
+    token = _rules.set((*_rules.get(), rule))
+    try:
+        yield
+    finally:
+        _rules.reset(token)
+
+
+def quoted(text: str, content_type: str | None, name: str | None) -> str:
+    """Return a reason or a name for a sentence, as the present reader may see it."""
+    is_seen = all(rule(content_type, name) for rule in _rules.get())
+    return text if is_seen else if_fixed(text, content_type, name)
+
+
+@lru_cache(maxsize=256)
+def _literals(module: ModuleType) -> frozenset[str]:
+    """Return only the arguments of calls: other literals may be the values of an argument."""
+    try:
+        tree = ast.parse(inspect.getsource(module))
+    except (OSError, SyntaxError, TypeError):
+        return frozenset()
+    calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
+    values = (v for call in calls for v in [*call.args, *(k.value for k in call.keywords)])
+    items = (item for value in values for item in getattr(value, "elts", [value]))
+    return frozenset(str(item.value) for item in items if isinstance(item, ast.Constant))
+
+
+def has_masks() -> bool:
+    """Return whether the settings mask all content, so that nobody may search in it."""
+    settings = get_settings()
+    return bool(settings.admin_masked_keys or settings.admin_body)
+
+
+def masks_any(queue: str | None = None) -> bool:
+    """Return whether the settings, or any task of the queue or of the project, mask something."""
+    return has_masks() or any(sensitive_tasks(queue))
+
+
+def is_masked(content_type: str | None, task: str | None) -> bool:
+    """Return whether the settings or the task itself may mask a part of its calls."""
+    return has_masks() or bool(sensitive_names(content_type, task))
+
+
+def is_masked_task(task: str) -> bool:
+    """Return is_masked() for the target of a schedule, which may be a task of any kind."""
+    return any(is_masked(content_type, task) for content_type in (TASK, CELERY))
+
+
+def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
+    """Return the names that a task marks with Django's sensitive_variables().
+
+    `kwargs` stands for a marked `**` parameter, because the body has those arguments under it.
+    """
+    function = function_of(task or "", content_type) if content_type in TASK_TYPES else None
+    if not (function and (marks := list(_marks(function)))):
+        return set()
+    parameters = inspect.signature(function).parameters
+    names = {name for mark in marks for name in mark or parameters}
+    has_rest = any(p.kind == p.VAR_KEYWORD and p.name in names for p in parameters.values())
+    return names | {"kwargs"} if has_rest else names
+
+
+def sensitive_tasks(queue: str | None = None) -> Iterator[tuple[str, set[str]]]:
+    """Yield each path of the tasks that mark names, with those names."""
+    for task in get_known_tasks().values():
+        if queue in (None, task.queue) and (names := sensitive_names(task.content_type, task.path)):
+            yield from ((path, names) for path in all_paths(task.path))
+
+
+def _marks(function: Any) -> Iterator[tuple[str, ...]]:
+    """Yield the arguments of each sensitive_variables(), for which Django has no public API."""
+    code = None
+    while function:
+        if (code := getattr(function, "__code__", None)) is SENSITIVE_WRAPPER:
+            yield function.__closure__[code.co_freevars.index("variables")].cell_contents
+        function = getattr(function, "__wrapped__", None)
+    of_coroutines = vars(debug)["coroutine_functions_to_sensitive_variables"]
+    if code and (mark := of_coroutines.get(hash(f"{code.co_filename}:{code.co_firstlineno}"))):
+        yield () if mark == "__ALL__" else mark
