@@ -112,6 +112,8 @@ class Settings:
     mail_options: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
+TENANT_MIDDLEWARE = "django_mqlite.middleware.TenantMiddleware"
+
 TASK_FLAGS = ("TYPED_ARGUMENTS", "STRICT_ARGUMENTS", "EAGER")
 TASK_OPTIONS = ("RESULT_TTL", "TIMEOUT", *TASK_FLAGS)
 """The OPTIONS of the tasks backend."""
@@ -140,7 +142,15 @@ def get_settings() -> Settings:
         values["health_slow_age_ms"] = values["health_max_age_ms"]
     if "max_body_bytes" in values:
         values["max_celery_bytes"] = values["max_body_bytes"]
+    if _has_tenants() and TENANT_MIDDLEWARE not in (listed := values.get("middleware", ())):
+        values["middleware"] = (TENANT_MIDDLEWARE, *listed)
     return Settings(**values)
+
+
+def _has_tenants() -> bool:
+    """Return whether django-tenants is in use. The app reveals a subclass of its engine."""
+    names = [database.get("ENGINE", "") for database in settings.DATABASES.values()]
+    return any(name.startswith("django_tenants") for name in (*names, *settings.INSTALLED_APPS))
 
 
 def _queues(raw: Any, where: str) -> tuple[dict[str, QueueConfig], dict[str, int]]:

@@ -1,9 +1,11 @@
 """The middleware that the package ships, for two different settings.
 
 - LocaleMiddleware wraps tasks and handlers, and belongs in MQLITE['MIDDLEWARE'].
+- TenantMiddleware does too, and is added to that list if the project uses django-tenants.
 - DeferredReadsMiddleware wraps HTTP requests, and belongs in Django's MIDDLEWARE.
 """
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime, tzinfo
@@ -11,11 +13,15 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo, available_timezones
 
+from django.apps import apps
 from django.conf import settings
-from django.db import OperationalError, connections
+from django.db import DEFAULT_DB_ALIAS, OperationalError, connections
 from django.http import HttpRequest, HttpResponse
 from django.utils import timezone, translation
+from django.utils.module_loading import import_string
 
+from .exceptions import Reject
+from .message.mail import MAIL
 from .transactions.django_internals import on_commit_first
 from .utils.foreign_code import own_wrapper
 
@@ -36,6 +42,7 @@ class LocaleMiddleware:
     """
 
     async_safe = True
+    separates_unique_keys = False
 
     def on_enqueue(self, message: "NewMessage") -> dict[str, str]:
         """Return the active language, if there is one, and the current time zone."""
@@ -87,6 +94,54 @@ def _time_zone(name: object) -> tzinfo | None:
 
 
 _zone_keys = cache(available_timezones)
+
+
+class TenantMiddleware:
+    """Run tasks and handlers as the tenant of django-tenants that was active at enqueue.
+
+    It is used whenever django-tenants is. It stores the property `schema`; without that, the
+    public schema applies. A task whose schema no longer exists fails with `UnknownTenant`.
+    """
+
+    separates_unique_keys = True
+
+    def on_enqueue(self, message: "NewMessage") -> dict[str, str] | None:
+        """Return the active schema, unless it is the public one and the caller has named none."""
+        schema = getattr(_tenants_connection(), "schema_name", _public_schema())
+        is_named = "schema" in json.loads(message.properties or "{}")
+        return {"schema": schema} if is_named or schema != _public_schema() else None
+
+    def around_delivery(self, message: "Message") -> ExitStack:
+        """Select the stored tenant. On exit, also undo what the handler has selected by hand."""
+        connection = _tenants_connection()
+        if not hasattr(connection, "set_tenant"):  # such as SQLite in the settings for tests
+            return ExitStack()
+        with ExitStack() as stack:
+            before = connection.tenant, connection.include_public_schema
+            stack.callback(connection.set_tenant, *before)
+            connection.set_schema_to_public()
+            schema = (message.properties or {}).get("schema", _public_schema())
+            if schema == _public_schema():
+                return stack.pop_all()
+            # Without its schema, a tenant's queries would silently use the public tables.
+            if import_string("django_tenants.utils.schema_exists")(schema, connection.alias):
+                # Not only the name: tenant-schemas-celery loads no tenant if the name is right.
+                tenants = apps.get_model(settings.TENANT_MODEL).objects  # type: ignore[misc]
+                if tenant := tenants.using(connection.alias).filter(schema_name=schema).first():
+                    connection.set_tenant(tenant)
+                else:
+                    connection.set_schema(schema)
+            elif message.content_type != MAIL:  # a mail may confirm that the tenant was deleted
+                raise Reject("UnknownTenant", schema)
+            return stack.pop_all()
+
+
+def _tenants_connection() -> Any:
+    return connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
+
+
+def _public_schema() -> str:
+    return getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
 
 
 class DeferredReadsMiddleware:

@@ -6,8 +6,9 @@ A middleware has one or both of these methods:
 - `around_delivery(message)` gets the claimed Message, and returns a context manager. See
   worker/running/middleware.py.
 
-With `separates_unique_keys = True`, messages with different properties from that middleware never
-have the same unique key.
+A middleware with on_enqueue() states `separates_unique_keys`. If it is True, messages with
+different properties from that middleware are never duplicates: a digest of those properties, the
+message's *scope*, becomes part of its unique key, its deduplication key and a task's chosen id.
 
 Each class is instantiated once per process, and all threads share the instance.
 """
@@ -16,6 +17,7 @@ import inspect
 import json
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from copy import copy
 from functools import cache
 from hashlib import sha256
@@ -25,7 +27,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from ..conf import get_settings
-from ..message import MAX_PROPERTIES, ORIGIN, encode_json
+from ..message import MAX_PROPERTIES, ORIGIN, TASK, encode_json
 from ..message.task_properties import WORKFLOW_ROLE
 from ..types import NewMessage
 from ..utils.error_text import text_of
@@ -80,6 +82,12 @@ def _mistake_in(kind: object) -> str | None:
             return f"has an async {name}(): define it with `def`, which also serves coroutines"
     if is_generator_function(hooks.get("around_delivery")):
         return "has a yield in around_delivery(): decorate it with @contextlib.contextmanager"
+    if "on_enqueue" in hooks and not hasattr(kind, "separates_unique_keys"):
+        return (
+            "has on_enqueue(), so it must set separates_unique_keys: True if calls with different "
+            "properties are never duplicates, as for a tenant or a user, or False, as for a "
+            "request id"
+        )
     return None
 
 
@@ -95,12 +103,58 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
     Call it once per message, outside the package's own transactions. Raises the errors of the
     middleware, and TypeError or ValueError for what it returns.
     """
-    for middleware in middleware_with("on_enqueue"):
+    message = _after_hooks(message, middleware_with("on_enqueue"))
+    if not (scope := message.scope):
+        return message
+    key, id = message.unique_key, message.message_id
+    if id and message.content_type == TASK and "first_queue" in _properties_of(message):
+        # The caller has chosen the id, by which results are read. It may be that of a result.
+        id = _with_suffix(id.removesuffix(scope), scope, "message_id")
+    return message._replace(unique_key=key and _with_suffix(key, scope), message_id=id)
+
+
+def _after_hooks(message: NewMessage, hooks: Iterable[Any]) -> NewMessage:
+    """Return the message with the properties of these middleware, and with its scope."""
+    for middleware in hooks:
         if (added := middleware.on_enqueue(message)) is not None:
             message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
-            if message.unique_key and getattr(middleware, "separates_unique_keys", False):
-                message = message._replace(unique_key=_separated_key(message, added))
+        if middleware.separates_unique_keys:
+            scope, digest = message.scope or "", "" if added is None else _digest(message, added)
+            # A project's copy of TenantMiddleware repeats a digest; stored keys have it once.
+            message = message._replace(scope=scope if digest in scope else scope + digest)
     return message
+
+
+def _digest(message: NewMessage, names: Iterable[str]) -> str:
+    """Return the suffix for these properties. The caller may have set their values."""
+    properties = _properties_of(message)
+    values = json.dumps({name: properties[name] for name in names}, sort_keys=True)
+    return f"@{sha256(values.encode()).hexdigest()[:16]}"
+
+
+def _properties_of(message: NewMessage) -> Any:
+    return json.loads(message.properties or "{}")
+
+
+def _with_suffix(text: str, suffix: str, name: str = "unique_key") -> str:
+    return checked_text(text + suffix, f"{name}, with the suffix of its middleware,")
+
+
+def _separators() -> list[Any]:
+    return [item for item in middleware_with("on_enqueue") if item.separates_unique_keys]
+
+
+def with_shared_scope(message: NewMessage) -> NewMessage:
+    """Return a message for which on_enqueue() does not run with the scope of no tenant."""
+    return message._replace(scope=message.scope or "") if _separators() else message
+
+
+def current_scope() -> str:
+    """Return the suffix that the chosen id of a task would get now."""
+    if separators := _separators():
+        with suppress(Exception):  # a middleware may require a tenant, which a reader need not have
+            return _after_hooks(NewMessage("", b"{}", TASK, subject=""), separators).scope or ""
+    return ""
 
 
 class SavedContext(NamedTuple):
@@ -112,18 +166,9 @@ class SavedContext(NamedTuple):
 
 def current_context(message: NewMessage) -> SavedContext | None:
     """Run each on_enqueue() for an example of the later messages; return None if none adds any."""
-    own, key = json.loads(message.properties or "{}"), message.queue
-    message = with_middleware_properties(message._replace(unique_key=key))
-    added = {k: v for k, v in json.loads(message.properties or "{}").items() if k not in own}
-    return SavedContext(added, str(message.unique_key).removeprefix(key)) if added else None
-
-
-def _separated_key(message: NewMessage, names: Iterable[str]) -> str:
-    """Add a digest of these properties to the unique key. The caller may have set their values."""
-    properties = json.loads(message.properties or "{}")
-    values = json.dumps({name: properties[name] for name in names}, sort_keys=True)
-    key = f"{message.unique_key}@{sha256(values.encode()).hexdigest()[:16]}"
-    return checked_text(key, "unique_key, with the suffix of its middleware,")
+    own, message = _properties_of(message), with_middleware_properties(message)
+    added = {k: v for k, v in _properties_of(message).items() if k not in own}
+    return SavedContext(added, message.scope or "") if added else None
 
 
 def separated_like(key: str, separated: str | None) -> str | None:
@@ -131,12 +176,11 @@ def separated_like(key: str, separated: str | None) -> str | None:
 
     Returns None if there may have been digests, but the earlier key is no longer known.
     """
-    middleware = middleware_with("on_enqueue")
-    count = sum(bool(getattr(item, "separates_unique_keys", False)) for item in middleware)
+    count = len(_separators())
     if count and separated is None:
         return None
     digests = re.findall(rf"(?:@[0-9a-f]{{16}}){{0,{count}}}\Z", separated or "")[0]
-    return checked_text(key + digests, "unique_key, with the suffix of its middleware,")
+    return _with_suffix(key, digests)
 
 
 def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessage:
@@ -152,7 +196,7 @@ def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessag
             raise ValueError(f"{hook} returned the reserved property {name!r}: use another name.")
     if not added:
         return message
-    properties = {**added, **json.loads(message.properties or "{}")}
+    properties = {**added, **_properties_of(message)}
     encoded = encode_json(properties, f"the result of {hook}", limit=MAX_PROPERTIES)
     if (size := len(encoded.encode())) > MAX_PROPERTIES:
         raise ValueError(

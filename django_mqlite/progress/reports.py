@@ -13,6 +13,7 @@ from ..message import CELERY, TASK
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
+from ..queue.lookup import own_ids
 from ..timing import epoch_ms
 from ..types import RunProgress, State
 from ..utils.error_text import stored_failures
@@ -92,7 +93,7 @@ def follow(result: Any, token: ProgressToken) -> ProgressToken | Report:
 def _find_call(result: Any) -> Message | None:
     """Return the message of a TaskResult, or the newest one with this result id, or None."""
     if isinstance(result, str | UUID):
-        calls = _calls_with_id(str(result))
+        calls = _calls_with_id(own_ids(Message.objects.database, [str(result)])[0])
         if len({call.queue for call in calls}) > 1:
             raise ValueError(
                 f"Tasks of several queues have the id {result!r}: pass the TaskResult to "

@@ -1,13 +1,25 @@
 """Read the message of a task, and the next messages of a queue."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from ..handlers.middleware import current_scope
 from ..store import for_connection
 from ..types import State
 from .support.base import M, checked_connection, from_rows, get_model, parsed, require_queue
 
 if TYPE_CHECKING:
     from ..models import Message
+
+
+def own_ids(using: str, ids: Sequence[str]) -> list[str]:
+    """Return these message ids, each with the current tenant's suffix if a task has that id."""
+    if not (scope := current_scope()):
+        return list(ids)
+    scoped = [id + scope for id in ids if "\0" not in id]
+    rows = for_connection(checked_connection(using)).lookup.with_message_ids(scoped, [*State], None)
+    stored = {id for _, id, _ in rows}
+    return [id + scope if id + scope in stored else id for id in ids]
 
 
 def message_of_task(using: str, task_id: str, queue: str | None = None) -> "Message | None":

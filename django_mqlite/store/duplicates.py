@@ -29,7 +29,7 @@ class Duplicates(Subject, Protocol):
     # removed.
     KNOWN_KEY: Statement = Statement("""
         SELECT message, data_sha256 FROM mqlite_dedup
-         WHERE queue = %(queue)s AND key IN (%(key)s, %(format_1_key)s) AND expires_at + 0 > %(now)s
+         WHERE queue = %(queue)s AND key IN (%(key)s, %(former_key)s) AND expires_at + 0 > %(now)s
            AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = %(queue)s AND dedup_window_ms > 0)
     """)
 
@@ -129,13 +129,26 @@ def checked_original(message: NewMessage, row: tuple[Any, ...] | None) -> int | 
 
 def deduplication_key(message: NewMessage) -> str:
     """Return the deduplication key. The prefix distinguishes a message id from a hash."""
-    return f"id:{message.message_id}" if message.message_id else f"data:{data_sha256(message)}"
+    key = _unscoped_key(message)
+    return key if message.scope is None else f"in{message.scope}:{key}"
+
+
+def _unscoped_key(message: NewMessage) -> str:
+    if id := message.message_id:
+        return f"id:{id.removesuffix(message.scope or '')}"
+    return f"data:{data_sha256(message)}"
 
 
 def possible_keys(message: NewMessage) -> dict[str, str]:
-    """Return the deduplication key, and the one that format 1 stored for the same message."""
+    """Return the deduplication key, and the one that an earlier version stored for the message.
+
+    Up to 0.8.0, keys had no scope. Even the empty scope now has a prefix, so that the key of a
+    message without a tenant is not taken for an earlier key of every tenant.
+    """
     key = deduplication_key(message)
-    return {"key": key, "format_1_key": key if message.message_id else _format_1_hash(message)}
+    if message.scope is not None:
+        return {"key": key, "former_key": _unscoped_key(message)}
+    return {"key": key, "former_key": key if message.message_id else _format_1_hash(message)}
 
 
 def _format_1_hash(message: NewMessage) -> str:
@@ -180,7 +193,7 @@ class PostgreSQLDuplicates(PostgreSQL, Duplicates):
           FROM mqlite_queues
          WHERE name = %(queue)s AND dedup_window_ms > 0 AND {QUEUE_LOCK}
            AND NOT EXISTS (SELECT 1 FROM mqlite_dedup
-                            WHERE queue = %(queue)s AND key = %(format_1_key)s
+                            WHERE queue = %(queue)s AND key = %(former_key)s
                               AND expires_at + 0 > %(now)s)
         ON CONFLICT (queue, key) DO UPDATE
            SET data_sha256 = excluded.data_sha256, message = 0, expires_at = excluded.expires_at

@@ -24,7 +24,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import FROM_OUTSIDE, ORIGIN, TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
-from ..queue.lookup import message_of_task
+from ..queue.lookup import message_of_task, own_ids
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
 from ..timing import milliseconds
@@ -273,7 +273,8 @@ class MqliteBackend(BaseTaskBackend):
 
         If this code does not have the task, calling `result.task.func` raises UnknownTask.
         """
-        message = message_of_task(message_manager().database, str(result_id))
+        using = message_manager().database
+        message = message_of_task(using, own_ids(using, [str(result_id)])[0])
         if message is None:
             raise TaskResultDoesNotExist(result_id)
         return readable_result(message)

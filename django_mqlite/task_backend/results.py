@@ -100,11 +100,14 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 
     def refresh(self) -> None:
         """Read the result again."""
-        self._copy(stored_result(self.task, self.id))
+        message = message_of_task(_model().objects.database, self.id, self.task.queue_name)
+        if message is None:
+            raise TaskResultDoesNotExist(self.id)
+        self._copy(_result_of(message))
 
     async def arefresh(self) -> None:
         """Call refresh() from async code."""
-        self._copy(await astored_result(self.task, self.id))
+        await sync_to_async(self.refresh)()
 
     def wait(self, timeout: timing.Duration | None = None) -> Self:
         """Wait until the task has succeeded or failed permanently; update and return this result.

@@ -134,6 +134,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "django_mqlite.routers.MqliteRouter": "",
         "django_mqlite.routers.MqliteOnlyRouter": "",
         "django_mqlite.middleware.LocaleMiddleware": "",
+        "django_mqlite.middleware.TenantMiddleware": "",
         "django_mqlite.logs.MessageFilter": "",
         "django_mqlite.sqlite3.sqlite_in_use": "",
         "django_mqlite.sqlite3.SQLiteInUse": "",

@@ -301,6 +301,8 @@ tenant = ContextVar("tenant")
 
 
 class TenantMiddleware:
+    separates_unique_keys = True
+
     def on_enqueue(self, message):
         return {"tenant": tenant.get()}
 

@@ -18,4 +18,4 @@ def path_to(kind: object) -> str:
 def middleware(**members: Callable[[Any], Any] | bool) -> str:
     """Return the path of a class `Custom` with these flags and hooks. Hooks take the message."""
     methods = {name: staticmethod(hook) for name, hook in members.items() if callable(hook)}
-    return path_to(type("Custom", (), {**members, **methods}))
+    return path_to(type("Custom", (), {"separates_unique_keys": False, **members, **methods}))

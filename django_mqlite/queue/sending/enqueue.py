@@ -10,7 +10,7 @@ from ...conf import declared_config, get_settings
 from ...exceptions import DuplicateConflict
 from ...extensions import new_observer
 from ...extensions.tasks import required_queues
-from ...handlers.middleware import with_middleware_properties
+from ...handlers.middleware import with_middleware_properties, with_shared_scope
 from ...message import Draft, MessageOptions, new_message
 from ...routers import PIN_DATABASE, workers_alias
 from ...store import for_connection
@@ -147,8 +147,8 @@ def checked_message(
         message = new_message(
             queue, data, max_body_bytes=settings.max_body_bytes, encoder=settings.encoder, **options
         )
-    if settings.middleware and middleware:
-        message = with_middleware_properties(message)
+    if settings.middleware:
+        message = with_middleware_properties(message) if middleware else with_shared_scope(message)
     return with_trace(message, trace) if trace else message
 
 

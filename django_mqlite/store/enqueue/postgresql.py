@@ -29,7 +29,7 @@ DRAFT_COLUMNS = (
     "body",
 )
 
-FIELDS = [name for name in NewMessage._fields if name not in ("debounce_max_ms", "former_keys")]
+FIELDS = NewMessage._fields[: NewMessage._fields.index("debounce_max_ms")]
 
 ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated"))
 

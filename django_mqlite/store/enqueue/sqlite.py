@@ -129,7 +129,7 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
         if any(message.unique_key is not None for message in messages):
             return []
         params = {"queue": messages[0].queue, "now": now}
-        keys = {pair["key"]: pair["format_1_key"] for pair in map(possible_keys, messages)}
+        keys = {pair["key"]: pair["former_key"] for pair in map(possible_keys, messages)}
         if len(keys) < len(messages) or self.ANY_KNOWN_KEY.one(
             self.connection, keys=self.array({*keys, *keys.values()}), **params
         ):

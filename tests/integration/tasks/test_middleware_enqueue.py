@@ -226,6 +226,7 @@ async def async_manager(message):
 
 class NeedsArgument:
     on_enqueue = refuse
+    separates_unique_keys = False
 
     def __init__(self, get_response): ...
 

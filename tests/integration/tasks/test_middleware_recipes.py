@@ -1,17 +1,13 @@
 """LocaleMiddleware, and the recipes of docs/middleware.md."""
 
-import sys
-from contextlib import contextmanager
 from contextvars import copy_context
 from copy import deepcopy
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 from uuid import uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
-from django.db import connection
 from django.utils import timezone, translation
 
 from django_mqlite.middleware import LocaleMiddleware
@@ -167,25 +163,3 @@ def test_request_id_reaches_a_task_that_a_task_enqueues(tasks_queue, settings, p
     perform(action)  # enqueues another call, outside the request
 
     assert calls.seen == ["r-1", "", "r-1"]
-
-
-def test_tenant_recipe_selects_only_an_existing_schema(tasks_queue, settings, monkeypatch, run_all):
-    """tests/neighbors runs the recipe with the real django-tenants."""
-
-    @contextmanager
-    def schema_context(name):
-        connection.schema_name = name
-        yield
-
-    utils = SimpleNamespace(schema_context=schema_context, schema_exists="acme".__eq__)
-    monkeypatch.setitem(sys.modules, "django_tenants.utils", utils)
-    monkeypatch.setattr(calls, "action", lambda: connection.schema_name)
-    settings.MQLITE = {"MIDDLEWARE": [path_to(run_block("class Tenant")["TenantMiddleware"])]}
-    for schema in ("acme", "deleted"):
-        monkeypatch.setattr(connection, "schema_name", schema, raising=False)
-        calls.perform.enqueue()
-
-    run_all()
-
-    ends = Message.objects.order_by("pk").values_list("result", "dead_letter_reason")
-    assert list(ends) == [("acme", None), (None, "UnknownTenant")]

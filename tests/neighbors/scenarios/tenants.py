@@ -1,13 +1,20 @@
 """Two tenants place orders with the same keys; each task must change its own tenant's order."""
 
+from io import StringIO
+from pathlib import Path
+
+from django.conf import settings
+from django.core.management import call_command
 from django.db import connection, transaction
 from django.test import Client
 from django_tenants.utils import schema_context
 
-from django_mqlite.models import Message, Queue, Schedule
+from django_mqlite.models import DeadLetter, Message, Queue, Schedule
+from django_mqlite.task_backend import Call
+from django_mqlite.workflows import batch
 from tests.neighbors.customers.models import Customer, Domain
 from tests.neighbors.shop.models import Order
-from tests.neighbors.shop.tasks import current_schema, refuse, session, ship
+from tests.neighbors.shop.tasks import current_schema, export, refuse, require_order, session, ship
 from tests.support.waiting import wait_until
 
 from .common import admin_pages, logged_in, wait_for_worker
@@ -25,6 +32,9 @@ def run():
         assert cursor.fetchall() == [("public",)]
     place_orders()
     check_reused_sessions()
+    check_duplicates()
+    check_failed_calls()
+    check_batches()
     check_schedule()
     check_schedule_of_tenant()
     client = logged_in("north.localhost")
@@ -64,6 +74,54 @@ def check_reused_sessions():
         assert not any(other in path for other in ORDERS if other != name), path
         tenants_by_pid.setdefault(pid, set()).add(name)
     assert set(ORDERS) in tenants_by_pid.values(), tenants_by_pid
+
+
+def check_duplicates():
+    """Equal calls are one for each tenant, and a schema that a task selects ends with the task."""
+    for task in (export, export.using(unique=False, message_id="export")):
+        results = {}
+        with transaction.atomic():
+            for name in [*ORDERS] * 2:
+                with schema_context(name):
+                    result = task.enqueue("gone")
+                assert results.setdefault(name, result).id == result.id
+        wait_for_worker()
+        tenant = "FakeTenant" if "MIDDLEWARE" in settings.MQLITE else "Customer"
+        for name, result in results.items():
+            result.refresh()
+            assert result.return_value == [tenant, name], result.return_value
+    for name in ORDERS:
+        with schema_context(name):
+            assert export.get_result("export").return_value == [tenant, name]
+
+
+def check_failed_calls():
+    """An operator in the public schema exports, imports, retries and edits the tenants' calls."""
+    results = {}
+    connection.set_schema_to_public()
+    for name in ORDERS:
+        with schema_context(name):
+            results[name] = require_order.using(message_id="check").enqueue("unknown")
+        assert results[name].wait(60).status == "FAILED"
+    call_command("mqlite", "export", "default", stdout=(exported := StringIO()))
+    Path("failed.jsonl").write_text(exported.getvalue())
+    DeadLetter.objects.all().delete()
+    call_command("mqlite", "import", "failed.jsonl")
+    assert DeadLetter.objects.all().retry() == len(ORDERS)
+    for name, result in results.items():
+        assert require_order.get_result(result.id).wait(60).status == "FAILED"
+        copy = DeadLetter.objects.redrive_with(result.id, {"args": [name], "kwargs": {}})
+        assert copy.unique_key.count("@") == 1, copy.unique_key
+        assert require_order.get_result(result.id).wait(60).return_value == name
+
+
+def check_batches():
+    for name in ORDERS:
+        with schema_context(name):
+            then = Call(current_schema.using(message_id="batch"))
+            result = batch([Call(current_schema)], then=then)
+        assert result.wait(60).return_value == name
+        assert [outcome.value for outcome in result.batch.outcomes()] == [name]
 
 
 def check_schedule():

@@ -47,6 +47,24 @@ def current_schema():
 
 
 @task
+@task_options(unique=True)
+def export(switch_to=None):
+    """Return the class of the active tenant, and the names of its orders."""
+    exported = [type(connection.tenant).__name__, *{order.name for order in Order.objects.all()}]
+    if switch_to:
+        connection.set_schema(switch_to)
+    return exported
+
+
+@task
+@task_options(unique="check-{name}")
+def require_order(name):
+    if not Order.objects.filter(name=name).exists():
+        raise Reject("NoOrder")
+    return connection.schema_name
+
+
+@task
 @task_options(atomic=True)
 def order_atomically(name):
     Order.objects.create(name=name)

@@ -135,7 +135,7 @@ def test_unused_limit_key_is_stored_only_with_its_message(store):
 @pytest.mark.parametrize("is_format_1", [False, True])
 def test_known_key_is_not_reserved_again(store, is_format_1):
     configure(dedup_window_ms=9)
-    key = possible_keys(NEW)["format_1_key" if is_format_1 else "key"]
+    key = possible_keys(NEW)["former_key" if is_format_1 else "key"]
     dedup_row(key, message=7, data_sha256=data_sha256(NEW))
 
     assert store.duplicates.original_of(NEW, now=NOW) == 7
