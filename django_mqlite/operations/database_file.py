@@ -113,6 +113,7 @@ def _back_up(using: str, path: Path, progress: Callable[[int, int], object]) -> 
         raise NotPossible("A backup cannot be made inside a transaction.")
     # The name is unique, so that two backups to the same path do not write to one file.
     partial = path.with_name(f"{path.name}.{os.getpid()}-{token_hex(4)}.partial")
+    partial.touch(0o600, exist_ok=False)  # SQLite gives its journal and its WAL the same mode
     try:
         damage = _copy(using, partial, progress)
         if damage:

@@ -1,5 +1,6 @@
 """mqlite backup and vacuum, beside other programs that use the file."""
 
+import os
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +13,7 @@ from django.db import connections, transaction
 from django_mqlite.operations import database_file
 from django_mqlite.operations.store import sqlite_file as store
 from django_mqlite.queue.upkeep.storage import storage
+from tests.support.systems import posix_only
 from tests.support.workers import ALIAS
 
 from .calls import answer, mqlite
@@ -49,6 +51,22 @@ def test_backup_is_a_complete_copy(database, path):
     assert files_beside(path) == ["copy.sqlite3"]
     second = path.with_name("second.sqlite3")
     assert answer("backup", second, *HERE) == {"path": str(second), "bytes": size}
+
+
+@posix_only
+def test_backup_and_its_temporary_files_are_private(database, path):
+    modes = set()
+
+    def note_modes(*_):
+        modes.update(file.stat().st_mode & 0o777 for file in path.parent.glob(f"{path.name}*"))
+
+    umask = os.umask(0)
+    try:
+        database_file.back_up(ALIAS, path, note_modes)
+    finally:
+        os.umask(umask)
+
+    assert modes == {path.stat().st_mode & 0o777} == {0o600}
 
 
 def test_backup_of_a_database_without_tables_is_refused(database, path):
