@@ -13,8 +13,7 @@ from ..conf import get_settings
 from ..store.base.rows import ServerFacts
 from ..store.database.storage import PostgreSQLStorage
 from ..transactions.notifier.postgresql import Listener
-from ..transactions.schema_check import uses_psycopg2
-from ..utils.extras import describe_extra
+from ..transactions.schema_check import psycopg2_advice, uses_psycopg2
 from . import checked_connection, queried_connection, without_opening_pool
 
 if TYPE_CHECKING:
@@ -112,8 +111,7 @@ def _check_driver(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
     if uses_psycopg2(connection):
         yield Error(
             f"Database {connection.alias!r} uses psycopg2 {version}: the queue requires psycopg 3.",
-            hint=f"Install {describe_extra('postgres')}. Django prefers psycopg 3 if both drivers "
-            "are installed.",
+            hint=psycopg2_advice(),
             id="mqlite.E014",
         )
 

@@ -41,12 +41,20 @@ def uses_psycopg2(connection: Any) -> bool:
     )
 
 
+def psycopg2_advice() -> str:
+    return (
+        f"Install {describe_extra('postgres')}, which moves your whole project to psycopg 3, so "
+        "check your own SQL first. To keep psycopg2, give the queue a second database in SQLite: "
+        'see "A second database" in docs/sqlite.md.'
+    )
+
+
 def check_driver(connection: BaseDatabaseWrapper) -> None:
     """Raise ImproperlyConfigured for psycopg2, in processes that run no system checks."""
     if uses_psycopg2(connection):
         raise ImproperlyConfigured(
             f"Database {connection.alias!r} uses psycopg2, but the queue requires psycopg 3 "
-            f"(mqlite.E014). Install {describe_extra('postgres')}."
+            f"(mqlite.E014). {psycopg2_advice()}"
         )
 
 

@@ -30,6 +30,7 @@ def test_command_reports_the_driver(manage, command):
 
     assert process.exit_code() != 0
     assert "mqlite.E014" in process.output, process.output
+    assert "To keep psycopg2, give the queue a second database" in process.output
     assert ("Traceback" in process.output) == (command == ENQUEUE or "--skip-checks" in command)
 
 
