@@ -55,9 +55,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
 
     @property
     def _keep_ms(self) -> int:
-        return min(
-            round((self.expires or 0) * 1000) or timing.MAX_DURATION_MS, timing.MAX_DURATION_MS
-        )
+        return _lifetime_ms(self.expires)
 
     def _store_result(
         self,
@@ -154,9 +152,10 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def _delete_group(self, group_id: str) -> None:
         forget("group", str(group_id))
 
-    def set(self, key: str | bytes, value: object, **_: Any) -> None:
-        """Store a value for `result_expires`, apart from the results."""
-        key_values.set_value(key, value, self._keep_ms)
+    def set(self, key: str | bytes, value: object, expires: Any = None, **_: Any) -> None:
+        """Store a value for `expires`, or else `result_expires`, apart from the results."""
+        seconds = self.expires if expires is None else self.prepare_expires(expires, float)
+        key_values.set_value(key, value, _lifetime_ms(seconds))
 
     get = staticmethod(key_values.get_value)
     delete = staticmethod(key_values.delete_value)
@@ -240,6 +239,11 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             if meta["status"] in states.READY_STATES:
                 del unfinished[task_id]
                 yield task_id, meta
+
+
+def _lifetime_ms(seconds: float | None) -> int:
+    """Return the time to keep a row. For Celery, 0 and None mean forever."""
+    return min(round((seconds or 0) * 1000) or timing.MAX_DURATION_MS, timing.MAX_DURATION_MS)
 
 
 def _is_report(run: TaskRun, state: str) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from django.db import connections
 from kombu.utils.json import dumps
 
+from .. import timing
 from ..extensions.base import Extension, FailedTask, ShutdownEvents
 from ..handlers import Handler
 from ..message import CELERY
@@ -26,7 +27,7 @@ from .models import Record
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
-from .store import ANY_DUE, RETRIES
+from .store import ANY_DUE, RETRIES, Records
 
 if TYPE_CHECKING:
     from .results import sweep
@@ -80,6 +81,12 @@ class CeleryExtension(Extension):
         """Sort in Python, so that only the index of correlation ids fits the query."""
         tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
+
+    def expected_error(self, using: str, id: int) -> str | None:
+        connection = connections[using]
+        if Record._meta.db_table not in connection.introspection.table_names():
+            return None  # other messages are explained before this app is migrated
+        return Records(connection, timing.now_ms()).get("expected", str(id))
 
     def count_retries(self, using: str, queue: str) -> int:
         return RETRIES.integer(connections[using], queue=queue) or 0

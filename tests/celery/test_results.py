@@ -11,7 +11,7 @@ from django.db import transaction
 
 from django_mqlite.celery.models import Record
 from django_mqlite.exceptions import MessageTooLarge, TransactionRefused
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
 from tests.support.engines import Running
 from tests.support.transactions import refusing
@@ -173,6 +173,35 @@ def test_value_expires_like_a_result(app, clock):
     drain()
 
     assert (app.backend.get("a"), Record.objects.exists()) == (None, False)
+
+
+@pytest.mark.parametrize("expires", [60, timedelta(minutes=1)], ids=["seconds", "timedelta"])
+def test_value_expires_at_its_own_time(app, clock, expires):
+    app.backend.set("a", "test", expires)
+    app.backend.set("b", "kept", expires=0)
+
+    clock.advance(59)
+    assert app.backend.get("a") == "test"
+    clock.advance(2)
+    assert app.backend.get("a") is None
+    clock.advance(86_400)
+    assert app.backend.get("b") == "kept"
+
+
+@pytest.mark.parametrize(("kept", "later"), [(0, 60), (7_200, 7_000)], ids=["deleted", "kept"])
+def test_why_names_an_expected_error(app, add, fail, clock, kept, later):
+    fail.throws = (LookupError,)
+    fail.delay(), add.delay(1, 2)
+    failed, succeeded = Message.objects.order_by("pk")
+    Queue.objects.configure(failed.queue, retain_completed=kept)
+    drain()
+
+    clock.advance(later)
+
+    why = Message.objects.explain(failed.pk)
+    assert why.text.startswith("failed with KeyError, which its task lists in `throws`")
+    assert why.facts["expected_error"] == "KeyError"
+    assert Message.objects.explain(succeeded.pk).text.startswith("was completed")
 
 
 def test_value_over_the_limit_is_refused(app, monkeypatch):

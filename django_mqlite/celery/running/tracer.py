@@ -20,7 +20,8 @@ from celery.worker import strategy
 from celery.worker.request import Request
 
 from ...logs import log_name
-from ...store.base.rules import MAX_UNCOUNTED_RETRIES
+from ...models import Message, Queue
+from ...store.base.rules import MAX_UNCOUNTED_RETRIES, RECEIPT_LIFE_MS
 from ...types import Abandonment, Completion, Rejection
 from ...utils.error_text import describe_error, formattable, is_error, is_too_large, text_of
 from ...utils.expansion import MAX_STORABLE
@@ -35,6 +36,7 @@ from ..results.other_backends import is_external, record
 from ..runs import CommitFailed, TaskRun, current_run, write_records
 from ..serializers.policy import writes_json
 from ..sizes import check_result
+from ..store import Records
 from .time_limits import call_within_limits
 from .worker_signals import Worker
 
@@ -281,6 +283,7 @@ def mark_as_failure(
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
     if _is_in_throws(run.task, exc):
         run.outcome = Completion()  # an expected error needs no operator
+        write_records(partial(_note_expected_error, run.message, type(exc).__name__))
     else:
         description = f"{type(exc).__name__}: {text_of(exc)}"
         run.outcome, run.error = Rejection(reason=TASK_FAILED, description=description), exc
@@ -289,6 +292,13 @@ def mark_as_failure(
         commit_with_errbacks(run, backend, request, exc, traceback)
     else:
         run.commit()
+
+
+def _note_expected_error(message: Message, name: str, records: Records) -> None:
+    """Store the error for as long as `mqlite why` would report the message as completed."""
+    queues = Queue.objects.using(message._state.db).filter(name=message.queue)
+    kept_ms = queues.values_list("retain_completed_ms", flat=True).first() or 0
+    records.put("expected", str(message.pk), name, max(kept_ms, RECEIPT_LIFE_MS))
 
 
 def commit_with_errbacks(

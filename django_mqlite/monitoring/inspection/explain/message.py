@@ -41,7 +41,8 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     """
     message = explain_store(connection).message_status(checked_id(id))
     if message is None:
-        return explain_deleted(connection, int(id), now=timing.now_ms())
+        deleted = explain_deleted(connection, int(id), now=timing.now_ms())
+        return _with_error(connection.alias, deleted)
     with reader_sees(lambda content_type, task: quote_errors):
         return _explain_stored(connection, message, quote_errors)
 
@@ -60,7 +61,7 @@ def _explain_stored(
             group_id=message.group_id and hidden(),
         )
     using, context = connection.alias, _read_context(connection, message, quote_errors)
-    result = explain_status(message, context)
+    result = _with_error(using, explain_status(message, context))
     for app in extensions.values() if message.has_workflow_role else ():
         result = app.explain(
             using, message, result, now=context.now, reaper_runs=context.reaper_runs
@@ -72,6 +73,19 @@ def _explain_stored(
         facts = {**result.facts, "warnings": list(warnings)}
         return replace(result, text=result.text + "".join(added), facts=facts)
     return result
+
+
+def _with_error(using: str, usual: Explanation) -> Explanation:
+    """Correct the explanation of a Celery task whose message was completed after a failure."""
+    for app in extensions.values() if usual.code in ("completed", "completed_and_gone") else ():
+        if error := app.expected_error(using, usual.facts["id"]):
+            text = _(
+                "failed with %(expected_error)s, which its task lists in `throws`, so it is not "
+                "kept as a failed task"
+            )
+            facts = {**usual.facts, "expected_error": error}
+            return replace(usual, text=text % facts, facts=facts)
+    return usual
 
 
 def _read_context(
