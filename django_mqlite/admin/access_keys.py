@@ -72,7 +72,10 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
     tasks = PatternsField(
         "tasks",
         label=_("Send tasks"),
-        help_text=_("Together with Send: run any task of these queues in a worker."),
+        help_text=_(
+            "Together with Send: run any task of these queues in a worker. Together with Listen: "
+            "read their tasks and mail."
+        ),
     )
     monitor = PatternsField(
         "monitor",

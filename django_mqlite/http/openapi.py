@@ -28,7 +28,8 @@ FIELDS = {
     "content_type": (
         "The media type of the body. A Python handler gets parsed JSON for `application/json` and "
         "`+json` types, a string for `text/*`, and bytes for any other type or none. Types that "
-        "begin with `application/vnd.django-mqlite.` are run as code and need the right `tasks`."
+        "begin with `application/vnd.django-mqlite.` are run as code. Sending and "
+        "reading them need the right `tasks`."
     ),
     "correlation_id": "Free text that links related messages.",
     "dead_letter_description": "The details of why the message is a dead letter, for people.",

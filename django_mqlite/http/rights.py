@@ -5,7 +5,6 @@ from typing import Any
 
 from django.db.models import QuerySet
 
-from ..models import DeadLetter
 from ..types import Right
 from .authentication import Key
 from .errors import Refusal
@@ -42,13 +41,13 @@ def is_reserved(content_type: str) -> bool:
     return RESERVED in content_type.lower()
 
 
-def check_sent_tasks(key: Key, name: str, messages: Iterable[Any]) -> None:
-    """Raise Refusal if one of the messages is a task, and the key may not send tasks there."""
-    if any(is_reserved(message.content_type) for message in messages):
+def check_tasks(key: Key, name: str, messages: Iterable[Any]) -> None:
+    """Raise Refusal if one of the messages is a task or a mail, and the key lacks that right."""
+    if any(is_reserved(message.content_type or "") for message in messages):
         check_right(key, "tasks", name)
 
 
-def check_stored_tasks(key: Key, name: str, messages: QuerySet[DeadLetter]) -> None:
-    """Raise Refusal if the query set contains a task, and the key may not send tasks there."""
+def check_stored_tasks(key: Key, name: str, messages: QuerySet[Any]) -> None:
+    """Raise Refusal if the query set contains a task or a mail, and the key lacks that right."""
     if not key.allows("tasks", name) and messages.filter(content_type__icontains=RESERVED).exists():
         raise denied(key, "tasks", repr(name))

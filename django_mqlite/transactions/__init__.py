@@ -88,11 +88,11 @@ def group_commit(using: str) -> Iterator[None]:
     """
     with write_transaction(using) as (connection, _):
         state = state_of(connection)
-        state.is_group_commit = True
+        before, state.is_group_commit = state.is_group_commit, True
         try:
             yield
         finally:
-            state.is_group_commit = False
+            state.is_group_commit = before
 
 
 def can_commit(using: str) -> bool:

@@ -5,8 +5,9 @@ import dataclasses
 import pytest
 
 from django_mqlite.http.rpcs import RPCS
-from django_mqlite.message import TASK
-from django_mqlite.models import AccessKey
+from django_mqlite.message import CELERY, TASK
+from django_mqlite.message.mail import MAIL
+from django_mqlite.models import AccessKey, Message
 from tests.http.serving import lease_of
 from tests.support.workers import ALIAS
 
@@ -159,8 +160,42 @@ def test_task_is_redriven_into_another_queue_with_the_right_tasks(client, client
     assert manager.refused("Redrive", queue=queue, target=target) == DENIED
     assert client_of(manage=["*"]).call("Redrive", queue=queue) == {"moved": 1}
     client.settle("Reject", queue, client.receive_one(queue))
-    allowed = client_of(manage=["*"], tasks=[target])
+    reader = client_of(manage=["*"], listen=[target], tasks=[target])
+    assert reader.refused("Redrive", queue=queue, target=target) == DENIED
+    allowed = client_of(manage=["*"], tasks=[queue, target])
     assert allowed.call("Redrive", queue=queue, target=target) == {"moved": 1}
+
+
+@pytest.mark.parametrize(
+    ("method", "content_type", "request_for"),
+    [
+        ("Receive", MAIL, lambda _: {"max_messages": 2}),
+        ("Receive", TASK, lambda _: {"max_messages": 2, "receive_mode": 1}),
+        ("ReceiveDeferred", TASK, lambda number: {"seq_numbers": [number]}),
+        ("Peek", CELERY, lambda _: {}),
+        ("GetMessage", MAIL, lambda number: {"seq_number": number}),
+        ("Why", TASK, lambda number: {"seq_number": number}),
+    ],
+    ids=["Receive", "receive and delete", "ReceiveDeferred", "Peek", "GetMessage", "Why"],
+)
+def test_mail_and_tasks_are_read_only_with_the_right_tasks(
+    client, client_of, method, content_type, request_for
+):
+    queue, messages = client.queue(), Message.objects.db_manager(ALIAS)
+    number = messages.enqueue(queue, b"{}", content_type=content_type).pk
+    if method == "ReceiveDeferred":
+        client.settle("Defer", queue, client.receive_one(queue))
+    messages.enqueue(queue, "plain")
+    path = next(path for path in RPCS if path.endswith(f"/{method}"))
+    before = list(messages.order_by("pk").values())
+
+    denied = post(client_of(listen=["*"], tasks=["a"]), path, queue=queue, **request_for(number))
+
+    assert (denied.status_code, denied.json()["code"]) == DENIED
+    assert "'tasks'" in denied.json()["message"]
+    assert list(messages.order_by("pk").values()) == before
+    reader = client_of(listen=[queue], tasks=[queue])
+    assert post(reader, path, queue=queue, **request_for(number)).status_code == 200
 
 
 def test_task_is_cancelled_without_the_right_tasks(client, client_of):

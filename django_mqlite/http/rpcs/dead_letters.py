@@ -41,13 +41,14 @@ def redrive(request: RedriveRequest, context: Context) -> RedriveResponse:
     """Redrive dead letters in place, or into another queue.
 
     Discarded messages are left alone, unless `reason` is "Discarded".
-    The key needs its right on both queues, and `tasks` on the target if a dead letter is a task.
+    The key needs its right on both queues, and `tasks` on both if a dead letter is a task.
     """
     check_not_negative(request, "max", "older_than_ms", "rate_per_sec")
     queue = checked_text(queue_of(request), "queue")
     into = request.target if request.target not in ("", queue) else None
     if into is not None:
-        check_stored_tasks(context.key, into, context.dead_letters.filter(queue=queue))
+        for name in (into, queue):  # the key may be able to read the target
+            check_stored_tasks(context.key, name, context.dead_letters.filter(queue=queue))
     letters = _selected(request, context)
     if request.reason:
         letters = letters.filter(dead_letter_reason=checked_text(request.reason, "reason"))

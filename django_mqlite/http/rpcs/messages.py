@@ -14,6 +14,7 @@ from ...utils.validation import checked_text, optional_error_class
 from .. import wire
 from ..errors import Refusal, invalid_argument
 from ..limits import MAX_ANSWER_BYTES, count_fitting
+from ..rights import check_stored_tasks, check_tasks
 from ..wire import Integer, OkResponse, Request, Response
 from .context import Context
 from .receive import M, MessagesResponse, milliseconds_of, to_wire
@@ -46,6 +47,7 @@ def peek(request: PeekRequest, context: Context) -> MessagesResponse:
         )
     except QueueNotFound:
         messages = []
+    check_tasks(context.key, request.queue, messages)
     count = count_fitting(len(m.body) + len(str(m.properties or "")) for m in messages)
     return MessagesResponse(messages=[_peeked(m, wire.Message) for m in messages[:count]])
 
@@ -105,6 +107,7 @@ def get_message(request: MessageRequest, context: Context) -> GetMessageResponse
     if message is None or message.queue != queue:
         context.queues.named(queue)  # raises QueueNotFound
         raise _no_message(request)
+    check_tasks(context.key, queue, [message])
     return GetMessageResponse(
         message=_peeked(
             message,
@@ -152,6 +155,7 @@ def why(request: MessageRequest, context: Context) -> WhyResponse:
     explanation = context.messages.explain(request.seq_number)
     if explanation.facts["queue"] not in (None, queue):
         raise _no_message(request)
+    check_stored_tasks(context.key, queue, context.messages.filter(pk=request.seq_number))
     return WhyResponse(
         seq_number=request.seq_number,
         code=explanation.code,

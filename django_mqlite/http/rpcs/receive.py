@@ -1,17 +1,23 @@
 """Receive and ReceiveDeferred: claim messages."""
 
+from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from typing import Any, TypeVar
 
 from django.db.models import TextField
 from django.db.models.functions import Cast, Coalesce, Length
 
 from ...models import Message
+from ...queue.support.decorator import operation
 from ...timing import epoch_ms
+from ...transactions import group_commit
 from ...types import State
 from ...utils.validation import checked_text, optional_text
 from .. import wire
+from ..authentication import Key
 from ..limits import MAX_ANSWER_BYTES, count_fitting
+from ..rights import check_tasks
 from ..wire import Integer, Request, Response
 from .context import Context
 from .services import ORDERS, QUEUE_SERVICE, rpc
@@ -55,16 +61,29 @@ def receive(request: ReceiveRequest, context: Context) -> MessagesResponse:
     queue = queue_of(request)
     limit = min(request.max_messages, MAX_MESSAGES) if request.max_messages > 0 else 1
     attempt_id = optional_text(request.receive_attempt_id or None, "receive_attempt_id")
-    claim: dict[str, Any] = {
+    options: dict[str, Any] = {
         "limit": limit,
         "attempt_id": attempt_id,
         "max_bytes": MAX_ANSWER_BYTES,
     }
     if request.receive_mode == RECEIVE_AND_DELETE:
-        messages = context.messages.claim_and_delete(queue, **claim)
+        claim = partial(context.messages.claim_and_delete, queue, **options)
     else:
-        messages = context.messages.claim(queue, worker=f"http:{context.key.name}", **claim)
+        claim = partial(context.messages.claim, queue, worker=f"http:{context.key.name}", **options)
+    messages = _claim_as(context.using, context.key, queue, claim)
     return MessagesResponse(messages=[_received(message) for message in messages])
+
+
+@operation(retries=True)
+def _claim_as(
+    using: str, key: Key, queue: str, claim: Callable[[], list[Message]]
+) -> list[Message]:
+    """Claim; undo the claim and raise Refusal if it has a task that the key may not read."""
+    if key.allows("tasks", queue):
+        return claim()
+    with group_commit(using):
+        check_tasks(key, queue, messages := claim())
+    return messages
 
 
 def wait_seconds(wait_time_ms: int) -> float:
@@ -84,7 +103,9 @@ def receive_deferred(request: ReceiveDeferredRequest, context: Context) -> Messa
     numbers = list(dict.fromkeys(request.seq_numbers))
     sizes = _deferred_sizes(context, queue, numbers)
     numbers = numbers[: count_fitting(sizes.get(number, 0) for number in numbers)]
-    messages = context.messages.claim_deferred(queue, numbers, worker=f"http:{context.key.name}")
+    worker = f"http:{context.key.name}"
+    claim = partial(context.messages.claim_deferred, queue, numbers, worker=worker)
+    messages = _claim_as(context.using, context.key, queue, claim)
     by_id = {message.pk: message for message in messages}
     return MessagesResponse(
         messages=[_received(by_id[number]) for number in numbers if number in by_id]

@@ -9,7 +9,7 @@ from ...types import Right
 from ...utils.tracing import within_trace
 from ..authentication import Key
 from ..limits import MAX_ITEMS
-from ..rights import check_right, check_sent_tasks
+from ..rights import check_right, check_tasks
 from ..wire import Decoder, Request, Response
 from .context import Context
 
@@ -69,7 +69,7 @@ class Rpc:
             if name != "" and not (self.or_right and key.allows(self.or_right, name)):
                 check_right(key, self.right, name)
         if self.right == "send":
-            check_sent_tasks(key, request.queue, getattr(request, "messages", ()))
+            check_tasks(key, request.queue, getattr(request, "messages", ()))
 
 
 RPCS: dict[str, Rpc] = {}

@@ -33,7 +33,7 @@ def _add_arguments(parser: ArgumentParser) -> None:
         ("send", "send to these queues and topics; may be repeated"),
         ("listen", "receive from these queues and report the outcomes"),
         ("manage", "configure, pause, retry, purge and delete these queues"),
-        ("tasks", "with --send, also send tasks, which the workers of these queues run"),
+        ("tasks", "with --send, send tasks and mail, which workers run; with --listen, read them"),
         ("monitor", "read the counts of these queues; with '*' also the status and the metrics"),
         ("call", "call these tasks by name and read their results, such as 'shop.tasks.*'"),
     ):
