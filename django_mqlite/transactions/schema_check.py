@@ -44,8 +44,8 @@ def uses_psycopg2(connection: Any) -> bool:
 def psycopg2_advice() -> str:
     return (
         f"Install {describe_extra('postgres')}, which moves your whole project to psycopg 3, so "
-        "check your own SQL first. To keep psycopg2, give the queue a second database in SQLite: "
-        'see "A second database" in docs/sqlite.md.'
+        "check your own SQL first. To keep psycopg2, give the queue a second database in SQLite, "
+        "with django_mqlite.routers.MqliteOnlyRouter and MQLITE['DATABASE']."
     )
 
 

@@ -29,7 +29,7 @@ WRAPPER = re.compile(r"(self\._)?(\w+_)?connection|connections\[.*\]|outer|.*\.d
 OTHER_CONNECTIONS = ("sqlite3/connection.py", "mail/sending.py", "celery/transport.py")
 """The files in which `connection` belongs to a driver, to smtplib or to kombu."""
 
-FOREIGN = {"search_path_set_schemas", "closeall", "engine", "is_open"}
+FOREIGN = {"search_path_set_schemas", "set_tenant", "closeall", "engine", "is_open"}
 """Attributes of django-tenants, of django-db-geventpool, and of the wrapper classes of drain()."""
 
 
