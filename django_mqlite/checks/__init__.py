@@ -13,8 +13,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import get_settings
 from ..routers import queue_alias
+from ..transactions import own_settings
 from ..transactions.django_internals import is_test_run
-from ..transactions.own_connections import own_settings
 from ..transactions.schema_check import uses_psycopg2
 
 _checked: ContextVar[str | None] = ContextVar("mqlite_checked", default=None)

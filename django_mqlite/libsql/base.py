@@ -30,7 +30,11 @@ NAMESAKES = frozenset({
 })  # fmt: skip
 """The server has functions of these names that are not Django's. Its MD5() returns bytes."""
 
-_shared_server = cache(LibsqlServer)
+
+@cache
+def _shared_server(address: str, alias: str) -> LibsqlServer:
+    """Return one server for each alias, because aliases may have different tokens."""
+    return LibsqlServer(address)
 
 
 class DatabaseFeatures(features.DatabaseFeatures):
@@ -92,15 +96,21 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 "must be a libsql://, https:// or http:// address without a user or a query; "
                 "the token belongs in PASSWORD",
             )
-        if not TOKEN.fullmatch(self._token):
-            self._refuse("PASSWORD", "must be a token of ASCII characters without spaces")
         if unknown := sorted(self.settings_dict["OPTIONS"].keys() - {"timeout"}):
             self._refuse("OPTIONS", f"has {unknown[0]!r}, but libSQL's only option is 'timeout'")
         timeout = self.settings_dict["OPTIONS"].get("timeout", TIMEOUT)
         if type(timeout) not in (int, float) or not 0 < timeout <= 86_400:
             self._refuse("OPTIONS", "needs a 'timeout' above 0 and of at most 86,400 seconds")
-        server = _shared_server(address, self._token)
+        server = _shared_server(address, self.alias)
+        self._update_token(server)
         return {"server": server, "timeout": min(timeout, self.max_timeout)}
+
+    def _update_token(self, server: LibsqlServer) -> None:
+        """Follow PASSWORD, because every request needs a token that has not expired."""
+        if server.token != self._token:
+            if not TOKEN.fullmatch(self._token):
+                self._refuse("PASSWORD", "must be a token of ASCII characters without spaces")
+            server.token = self._token
 
     @property
     def _token(self) -> str:
@@ -120,6 +130,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         return Connection(**conn_params)
 
     def create_cursor(self, name: str | None = None) -> Any:
+        self._update_token(self.connection.server)
         return DjangoCursor(self.connection.run)
 
     def execute_later(self, sql: str, params: dict[str, object]) -> None:

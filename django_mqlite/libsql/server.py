@@ -59,13 +59,10 @@ def http_address(name: object) -> str | None:
 class LibsqlServer:
     """A database's address, token, sockets and clock, which the threads of a process share."""
 
-    def __init__(self, address: str, token: str) -> None:
+    def __init__(self, address: str) -> None:
         self.address = address
         self.clock = SystemClock()
-        self._token = token
-        self._headers = {"Content-Type": "application/json"}
-        if token:
-            self._headers["Authorization"] = f"Bearer {token}"
+        self.token = ""
         self._pool: urllib3.PoolManager | None = None
         self._pid, self._used_at = 0, 0.0
 
@@ -77,7 +74,7 @@ class LibsqlServer:
         limits = urllib3.Timeout(connect=min(timeout, CONNECT_TIMEOUT), read=timeout)
         try:
             reply = self._sockets().urlopen(
-                "POST", url, body=body, headers=self._headers, timeout=limits, redirect=False
+                "POST", url, body=body, headers=self._headers(), timeout=limits, redirect=False
             )
         except urllib3.exceptions.HTTPError as error:
             failure = self._failure_of(error)
@@ -89,6 +86,10 @@ class LibsqlServer:
             )
         raise failure
 
+    def _headers(self) -> dict[str, str]:
+        authorization = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        return {"Content-Type": "application/json", **authorization}
+
     def _sockets(self) -> urllib3.PoolManager:
         before, self._used_at = self._used_at, time.monotonic()
         if self._pool is None or self._pid != os.getpid() or self._used_at - before > MAX_IDLE:
@@ -97,7 +98,7 @@ class LibsqlServer:
         return self._pool
 
     def _masked(self, text: bytes) -> bytes:
-        return text.replace(self._token.encode(), b"[token]") if self._token else text
+        return text.replace(self.token.encode(), b"[token]") if self.token else text
 
     def _failure_of(self, error: Exception) -> RequestFailure:
         cause = error.__cause__ or error

@@ -4,6 +4,7 @@
 when it waits for other writers, and which clock counts.
 """
 
+from collections import ChainMap
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cache, partial
@@ -24,8 +25,8 @@ from .ids import prepare_write
 from .own_connections import (
     SHORT_LOCK_TIMEOUT,
     end_short_waits,
+    is_read_only,
     leave_standby,
-    own_settings,
     second_connection,
     short_lock_waits,
     through_wrappers,
@@ -183,6 +184,32 @@ def yield_to_other_writers(using: str) -> AbstractContextManager[None]:
 
 
 @contextmanager
+def own_settings(connection: Any) -> Iterator[None]:
+    """Connect only to a primary, and bypass Django's pool.
+
+    Handlers can take all connections of the pool, and the worker could then not renew their leases.
+    The settings are never copied, because projects assign short-lived passwords to them.
+    """
+    attributes, shared = vars(connection), connection.settings_dict  # all threads use this dict
+    is_nested = "get_new_connection" in attributes
+    if connection.vendor != "postgresql" or connection.in_atomic_block or is_nested:
+        yield
+        return
+    if is_pooled := shared["OPTIONS"].get("pool"):
+        connection.close()
+        options = ChainMap({"pool": None}, shared["OPTIONS"])
+        connection.settings_dict = ChainMap({"OPTIONS": options}, shared)
+    attributes["get_new_connection"] = partial(engine_module(connection).new_connection, connection)
+    try:
+        yield
+    finally:
+        del attributes["get_new_connection"]
+        if is_pooled:
+            connection.close()
+        connection.settings_dict = shared
+
+
+@contextmanager
 def service_connection(using: str, *, lock_timeout: float = 5) -> Iterator[None]:
     """Make this thread's connection a *service connection*, for a loop such as a worker's.
 
@@ -246,7 +273,7 @@ def close_broken_connection(using: str) -> bool:
     """
     connection = connections[using]
     if connection.connection is not None and connection.is_usable():
-        return leave_standby(connection)
+        return leave_standby(connection, is_read_only)
     connection.close()
     return True
 

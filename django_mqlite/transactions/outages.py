@@ -10,8 +10,14 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
 from ..store.base.connection_state import state_of
 from ..utils.foreign_code import get_logger
-from . import can_commit, close_broken_connection, engine_module, is_lock_conflict, vendor_module
-from .own_connections import own_settings
+from . import (
+    can_commit,
+    close_broken_connection,
+    engine_module,
+    is_lock_conflict,
+    own_settings,
+    vendor_module,
+)
 
 logger = get_logger("django_mqlite")
 

@@ -1,4 +1,4 @@
-"""Adjust a connection for the package's own queries: its pool, timeouts, logs and wrappers."""
+"""Adjust a connection for the package's own queries: its timeouts, logs and wrappers."""
 
 import sys
 from collections import deque
@@ -20,33 +20,6 @@ T = TypeVar("T")
 
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
-
-DEFAULT_OPTIONS = {"connect_timeout": 10, "target_session_attrs": "read-write"}
-"""The defaults of the package's own connections. They avoid a standby, which refuses writes, and
-whose reads may be old enough to make a lease look lost."""
-
-
-@contextmanager
-def own_settings(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Connect only to a primary, and bypass Django's pool.
-
-    Handlers can take all connections of the pool, and the worker could then not renew their leases.
-    """
-    if connection.vendor != "postgresql" or connection.in_atomic_block:
-        yield
-        return
-    shared = connection.settings_dict  # all threads use this dict
-    options = {**DEFAULT_OPTIONS, **shared["OPTIONS"]}
-    is_pooled = bool(options.pop("pool", None))
-    if is_pooled:
-        connection.close()
-    connection.settings_dict = {**shared, "OPTIONS": options}
-    try:
-        yield
-    finally:
-        if is_pooled:
-            connection.close()
-        connection.settings_dict = shared
 
 
 @contextmanager
@@ -163,18 +136,30 @@ def end_short_waits(connection: BaseDatabaseWrapper) -> None:
         state.lock_timeout, state.has_short_waits = state.usual_lock_timeout, False
 
 
-def leave_standby(connection: BaseDatabaseWrapper) -> bool:
+def reports_read_only(driver: Any) -> bool:
+    """Return whether the server has reported that it accepts no writes. This costs no query."""
+    names = ("in_hot_standby", "default_transaction_read_only")
+    return "on" in map(driver.info.parameter_status, names)
+
+
+def is_read_only(driver: Any) -> bool:
+    """Query the server, because PgBouncer repeats the reports of its first connection."""
+    with driver.cursor() as cursor:
+        cursor.execute("SHOW transaction_read_only")
+        return bool(cursor.fetchone()[0] == "on")
+
+
+def leave_standby(connection: Any, is_standby: Callable[[Any], bool] = reports_read_only) -> bool:
     """Close the connection if its server accepts no writes; return whether it was closed.
 
-    After a failover, a new connection may reach the primary. The server reports both settings
-    when they change, so this costs no query.
+    After a failover, a new connection may reach the primary.
     """
     driver = connection.connection if connection.vendor == "postgresql" else None
     if driver is None or driver.closed:
         return False
-    names = ("in_hot_standby", "default_transaction_read_only")
-    if "on" not in map(driver.info.parameter_status, names):
-        return False
+    with suppress(connection.Database.Error):  # a connection that has just broken is closed too
+        if not is_standby(driver):
+            return False
     driver.close()  # otherwise a pool would keep it
     with suppress(Error):
         connection.close()

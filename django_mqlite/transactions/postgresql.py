@@ -5,8 +5,8 @@ statement sees what was committed before it began.
 """
 
 import time
-from collections.abc import Generator, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -31,13 +31,16 @@ from ..utils.cursor_observers import is_unobserved
 from ..utils.foreign_code import without_proxies
 from .clocks import follows_server
 from .conflicts import TransactionConflict
-from .own_connections import past_wrappers
+from .own_connections import is_read_only, past_wrappers, reports_read_only
 from .reused_cursor import ReusedCursor
 
 CONFLICTS = ("40001", "40P01")
 """The SQLSTATEs of a serialization failure and of a deadlock."""
 
 READ_ONLY = "25006"
+
+CONNECT_TIMEOUT = 10
+"""Seconds, unless OPTIONS of the database has a `connect_timeout`."""
 
 ANSWER_TIMEOUT = 10
 """Seconds that a service waits for the server, and the server for a service in a transaction."""
@@ -147,6 +150,31 @@ def _now(connection: DatabaseWrapper, *, is_outermost: bool) -> int:
     if not follows_server(clock):
         return set_time(connection, clock.now_ms())
     return sample_time(connection) if is_outermost else set_time(connection, None)
+
+
+def new_connection(connection: DatabaseWrapper, conn_params: dict[str, Any]) -> Any:
+    """Replace the get_new_connection() of one of the package's own connections."""
+    connect = partial(type(connection).get_new_connection, connection)
+    return connect_to_primary(connect, {"connect_timeout": CONNECT_TIMEOUT, **conn_params})
+
+
+def connect_to_primary(connect: Callable[[dict[str, Any]], Any], parameters: dict[str, Any]) -> Any:
+    """Avoid a standby, which refuses writes, and whose old rows could make a lease look lost.
+
+    `target_session_attrs` makes libpq try the other hosts, or raise an error. It is only the second
+    attempt, because libpq would refuse a promoted standby that PgBouncer still reports as one.
+    """
+    driver = connect(parameters)
+    if not reports_read_only(driver):
+        return driver
+    with ExitStack() as refused:
+        refused.callback(driver.close)
+        limit_silence(driver)  # a pooler without a free session holds the first statement
+        if not is_read_only(driver):
+            driver.rollback()
+            refused.pop_all()
+            return driver
+    return connect({"target_session_attrs": "read-write", **parameters})
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 from django.core.management import call_command
-from django.db import connections
+from django.db import OperationalError, connections
 
 from django_mqlite.checks import checking
 from django_mqlite.checks.postgresql import check_server
@@ -20,7 +20,7 @@ from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
 from django_mqlite.store.base.postgresql_locks import LISTENERS
-from django_mqlite.transactions import service_connection
+from django_mqlite.transactions import close_broken_connection, service_connection
 from django_mqlite.transactions.notifier.postgresql import FAST_POLL, SLOW_POLL
 from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.types import Completion
@@ -191,9 +191,16 @@ def pooler_log(port: int) -> Path:
 @pytest.fixture
 def pooler(request, tmp_path) -> Iterator[int]:
     """The port of a PgBouncer that, by default, gives each transaction another connection."""
-    mode, _, order = getattr(request, "param", "transaction").partition(" ")
-    port, configuration = free_port(), tmp_path / "pgbouncer.ini"
-    server, log = postgresql.socket_directory(), pooler_log(port)
+    kind = getattr(request, "param", "transaction")
+    with running_pooler(postgresql.socket_directory(), kind, tmp_path) as port:
+        yield port
+
+
+@contextmanager
+def running_pooler(server: object, kind: str, directory: Path) -> Iterator[int]:
+    mode, _, order = kind.partition(" ")
+    port, configuration = free_port(), directory / "pgbouncer.ini"
+    log = pooler_log(port)
     configuration.write_text(
         POOLER.format(server=server, port=port, log=log, mode=mode, rotates=order != "LIFO")
     )
@@ -440,6 +447,52 @@ def test_worker_reconnects_past_a_standby(database, standby):
 
     database.wait_gone(database.enqueue("noop"), seconds=PATIENCE / 2)
     worker.stop()
+
+
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+@pytest.mark.parametrize(
+    "mode", ["session", pytest.param("transaction", marks=pytest.mark.exhaustive)]
+)
+def test_worker_accepts_a_promoted_standby_behind_a_pooler(database, standby, tmp_path, mode):
+    """PgBouncer tells every client the `in_hot_standby` of its first connection to the server."""
+    connection = connections[ALIAS]
+    standby.start(*postgresql.OPTIONS, *postgresql.UNSAFE)
+    with running_pooler(standby.directory, mode, tmp_path) as port:
+        connection.close()
+        connection.settings_dict.update(HOST="127.0.0.1", PORT=port)
+        with service_connection(ALIAS), pytest.raises(OperationalError, match="read-only"):
+            connection.ensure_connection()
+
+        standby.run("pg_ctl", "promote", "-w", "-D", standby.data)
+
+        message = database.enqueue("atomic")
+        assert not close_broken_connection(ALIAS)  # or every error would count as an outage
+        connection.close()
+        with closing(Wakeup(ALIAS)) as wakeup:
+            assert wakeup._notifier.is_listening == (mode == "session")
+        worker = database.start(
+            *("--burst", "--threads=1"),
+            MQLITE_TEST_PROXY_PORT=str(port),
+            MQLITE_TEST_OPTIONS='{"LISTEN": false}',
+        )
+        assert worker.ended_well()
+        assert database.handled() == [message.pk]
+        assert connection.connection.info.parameter_status("in_hot_standby") == "on"
+
+
+@pytest.mark.skipif(not PGBOUNCER, reason="POOLER NOT TESTED: pgbouncer was not found")
+def test_service_leaves_a_read_only_server_that_a_pooler_reports_as_writable(database, pooler):
+    connection = connections[ALIAS]
+    with connection.Database.connect(host="127.0.0.1", port=pooler, dbname=database.name):
+        database.rows(f"ALTER DATABASE {database.name} SET default_transaction_read_only = on")
+    end_connections(database)
+    connection.close()
+    connection.settings_dict.update(HOST="127.0.0.1", PORT=pooler)
+    connection.ensure_connection()
+    assert connection.connection.info.parameter_status("default_transaction_read_only") == "off"
+    assert database.scalar("SHOW transaction_read_only") == "on"
+
+    assert close_broken_connection(ALIAS)
 
 
 @pytest.fixture

@@ -65,6 +65,14 @@ def test_token_is_sent_but_in_no_error_and_no_log(remote, stub, caplog, fault):
     assert TOKEN not in report_of(raised.value) + caplog.text
 
 
+def test_open_connection_sends_a_refreshed_token(remote, stub):
+    for token in ("first", "second"):
+        remote.settings_dict["PASSWORD"] = token
+        execute(remote, "SELECT 1")
+
+    assert [request["token"] for request in stub.requests] == ["Bearer first", "Bearer second"]
+
+
 def test_interrupted_request_does_not_show_the_token(remote, monkeypatch):
     remote.settings_dict["PASSWORD"] = TOKEN
     monkeypatch.setattr("http.client.HTTPResponse.begin", sys.exit)

@@ -106,16 +106,13 @@ class Listener:
         self._can_mute = self._is_muted = self._awaits_answer = False
         self._busy_since, self._switched_at = math.inf, -math.inf
         self._errors = connection.Database.Error
-        parameters = {
-            "connect_timeout": CONNECT_TIMEOUT,
-            "target_session_attrs": "read-write",  # a standby has no notifications
-            **connection.get_connection_params(),
-        }
+        parameters = {"connect_timeout": CONNECT_TIMEOUT, **connection.get_connection_params()}
         for name in ("MAX_CONNS", "REUSE_CONNS"):  # django-db-geventpool's, which psycopg refuses
             parameters.pop(name, None)
         if not isinstance(address := get_settings().listen, bool):
             parameters |= {PARAMETERS[name]: value for name, value in address.items()}
-        connect = partial(_connect, connection, parameters)
+        connect_to_primary = vendor_module("postgresql").connect_to_primary
+        connect = partial(connect_to_primary, partial(_connect, connection), parameters)
         self._connection = connect()
         try:
             has_no_pooler = is_direct(self._connection)

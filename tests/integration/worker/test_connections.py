@@ -13,7 +13,7 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed
-from django_mqlite.transactions import close_broken_connection, service_connection
+from django_mqlite.transactions import close_broken_connection, own_settings, service_connection
 from django_mqlite.transactions.notifier import wakeup as wakeup_module
 from django_mqlite.transactions.notifier.postgresql import FAST_POLL
 from django_mqlite.transactions.notifier.wakeup import Wakeup
@@ -28,6 +28,8 @@ pytestmark = [
     pytest.mark.postgresql_only("SQLite has no server"),
     pytest.mark.django_db(transaction=True),
 ]
+
+POSTGRESQL = "django_mqlite.transactions.postgresql"
 
 
 def backend_pid() -> int:
@@ -125,6 +127,45 @@ def receiving(signal, receiver):
         signal.disconnect(receiver)
 
 
+# Settings that change at run time
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+@pytest.mark.parametrize("key", ["PASSWORD", "password"])
+def test_service_and_its_listener_connect_with_the_current_password(
+    request, settings, monkeypatch, is_pooled, key
+):
+    if is_pooled:
+        request.getfixturevalue("pool")
+    database = settings.DATABASES["default"]
+
+    with service_connection("default"):
+        monkeypatch.setitem(database if key.isupper() else database["OPTIONS"], key, "refreshed")
+        connection.close()
+        connection.ensure_connection()
+        with closing(Wakeup("default")) as wakeup:
+            drivers = connection.connection, wakeup._notifier._connection
+
+            assert [driver.info.password for driver in drivers] == ["refreshed"] * 2
+        assert connection.connection.info.get_parameters()["connect_timeout"] == "10"
+    connection.close()
+
+
+def test_handler_takes_no_spare_session_with_an_old_password(queue, settings, monkeypatch):
+    Message.objects.enqueue_many("jobs", ["first", "second"])
+    passwords = []
+
+    def work(message):
+        monkeypatch.setitem(settings.DATABASES["default"], "PASSWORD", message.data)
+        connection.close()
+        connection.ensure_connection()
+        passwords.append(connection.connection.info.password)
+
+    run_handler(work)
+
+    assert passwords == ["first", "second"]
+
+
 # Servers that accept no writes
 
 
@@ -163,6 +204,27 @@ def test_service_does_not_connect_to_a_server_that_accepts_no_writes(monkeypatch
 
     with service_connection("default"), pytest.raises(OperationalError, match="read-only"):
         connection.ensure_connection()
+
+
+def test_service_does_not_wait_forever_to_learn_whether_a_server_accepts_writes(monkeypatch):
+    monkeypatch.setattr(f"{POSTGRESQL}.ANSWER_TIMEOUT", 0.01)
+    monkeypatch.setattr(f"{POSTGRESQL}.reports_read_only", bool)
+    monkeypatch.setattr(
+        f"{POSTGRESQL}.is_read_only", lambda driver: driver.execute("SELECT pg_sleep(1)")
+    )
+    connection.close()
+
+    with service_connection("default"), pytest.raises(OperationalError, match="was silent"):
+        connection.ensure_connection()
+
+
+def test_service_keeps_its_settings_after_a_nested_block():
+    with service_connection("default"):
+        with own_settings(connections["default"]):
+            connection.close()
+        connection.ensure_connection()
+
+        assert connection.connection.info.get_parameters()["connect_timeout"] == "10"
 
 
 # Notifications
