@@ -213,7 +213,7 @@ def _check_isolation(connection: "DatabaseWrapper", facts: ServerFacts) -> Itera
 
 
 def _check_durability(alias: str, facts: ServerFacts) -> Iterator[CheckMessage]:
-    if not facts.fsync:
+    if not (facts.fsync or facts.is_neon):  # Neon's storage servers sync each commit instead
         yield Warning(
             f"The server of database {alias!r} runs with fsync=off: a power failure can lose "
             "committed work and corrupt the database.",

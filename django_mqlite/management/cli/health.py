@@ -197,6 +197,8 @@ def _server_facts(server: DatabaseServer) -> Iterator[str]:
         f"{format_duration(facts.oldest_transaction * 1000)}"
     )
     yield f"connections: {facts.connections} of {facts.max_connections}"
+    if kind := facts.limited_by:
+        yield f"connections of the {kind}: {facts.limited_connections} of {facts.connection_limit}"
     yield (
         f"isolation: {facts.isolation}, synchronous_commit: {facts.synchronous_commit}, fsync: "
         f"{'on' if facts.fsync else 'off'}"

@@ -280,3 +280,8 @@ class ServerFacts(NamedTuple):
     isolation: str
     fsync: bool
     synchronous_commit: str
+    is_neon: bool
+    limited_by: str | None
+    """The "role" or the "database", whichever is closer to its CONNECTION LIMIT."""
+    connection_limit: int | None
+    limited_connections: int

@@ -79,6 +79,16 @@ CLIENTS = """pg_stat_activity
              WHERE datid IS NOT NULL AND usesysid IS NOT NULL
                AND coalesce(backend_type, 'client backend') = 'client backend'"""
 
+# These limits do not apply to a superuser.
+CLOSEST_LIMIT = f"""
+    SELECT limits.* FROM pg_roles AS r, pg_database AS d, LATERAL (VALUES
+           ('role', rolconnlimit, (SELECT count(*) FROM {CLIENTS} AND usesysid = r.oid)),
+           ('database', datconnlimit, (SELECT count(*) FROM {CLIENTS} AND datid = d.oid))
+           ) AS limits (kind, allowed, used)
+     WHERE rolname = session_user AND d.datname = current_database()
+       AND allowed >= 0 AND NOT rolsuper
+     ORDER BY allowed - used LIMIT 1"""
+
 
 class PostgreSQLStorage(PostgreSQL, Storage):
     SERVER_FACTS = Statement(f"""
@@ -92,7 +102,9 @@ class PostgreSQLStorage(PostgreSQL, Storage):
                (SELECT count(*) FROM {CLIENTS}),
                current_setting('max_connections')::int,
                current_setting('default_transaction_isolation'),
-               current_setting('fsync')::bool, current_setting('synchronous_commit')
+               current_setting('fsync')::bool, current_setting('synchronous_commit'),
+               coalesce(current_setting('neon.timeline_id', true), '') <> '',
+               limits.kind, limits.allowed, coalesce(limits.used, 0)
           FROM (SELECT coalesce(sum(n_live_tup), 0)::bigint AS live_rows,
                        coalesce(sum(n_dead_tup), 0)::bigint AS dead_rows,
                        (extract(epoch FROM max(greatest(last_vacuum, last_autovacuum)))
@@ -100,6 +112,7 @@ class PostgreSQLStorage(PostgreSQL, Storage):
                            AS vacuumed_at
                   FROM pg_stat_user_tables
                  WHERE relid = to_regclass('mqlite_messages')) AS messages
+          LEFT JOIN ({CLOSEST_LIMIT}) AS limits ON true
     """)
 
     def facts(self) -> ServerFacts:

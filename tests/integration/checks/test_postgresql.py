@@ -1,17 +1,24 @@
 """System checks of PostgreSQL."""
 
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
+from io import StringIO
 from types import SimpleNamespace
 
 import pytest
 from django.core.checks import run_checks
+from django.core.management import CommandError, call_command
 from django.db import connections
 from django.db.backends.postgresql.psycopg_any import IsolationLevel
 
 from django_mqlite.checks.postgresql import check_pools, checking_threads
 from django_mqlite.store.database.storage import PostgreSQLStorage
+from tests.support.engines import execute
+from tests.support.waiting import wait_until
+from tests.support.workers import ALIAS
 
 pytestmark = pytest.mark.postgresql_only("the checks are about PostgreSQL")
+
+SESSIONS = "SELECT 1 FROM pg_stat_activity WHERE datname = %s"
 
 
 def ids(databases=()) -> list[str]:
@@ -50,6 +57,14 @@ def test_setting_of_the_server_is_checked(db, reported, facts, id):
 
     assert ids(["default"]) == ([id] if id else [])
     assert ids([]) == []
+
+
+@pytest.mark.parametrize(("commit", "warnings"), [("on", []), ("off", ["mqlite.W008"])])
+def test_neon_needs_no_fsync(db, reported, commit, warnings):
+    reported(fsync=False, synchronous_commit=commit)
+    execute(connections["default"], "SET LOCAL neon.timeline_id = 'b93d7329'")
+
+    assert ids(["default"]) == warnings
 
 
 @pytest.mark.parametrize(
@@ -160,3 +175,27 @@ def test_psycopg2_is_an_error(monkeypatch):
     )
 
     assert ids() == ["mqlite.E014"]
+
+
+@pytest.mark.parametrize(
+    ("role_limit", "database_limit", "kind", "warns"),
+    [(1, 50, "role", True), (50, 1, "database", True), (20, -1, "role", False)],
+)
+def test_doctor_reports_the_connection_limit_of_the_role_or_the_database(
+    transactional_db, database, role_limit, database_limit, kind, warns
+):
+    role, connection = f"limited_{database.name}", connections[ALIAS]
+    database.rows(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT {role_limit}")
+    database.rows(f"GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}")
+    database.rows(f"ALTER DATABASE {database.name} CONNECTION LIMIT {database_limit}")
+    assert PostgreSQLStorage(connection).facts().connection_limit is None  # of a superuser
+    connection.close()
+    connection.settings_dict["USER"] = role
+    wait_until(lambda: not execute(connections["default"], SESSIONS, [database.name]), "its end")
+
+    output = StringIO()
+    with suppress(CommandError):
+        call_command("mqlite", "doctor", "--quick", "--database", ALIAS, stdout=output)
+
+    assert f"connections of the {kind}: 1 of {1 if warns else 20}" in output.getvalue()
+    assert (f"1 of 1 connections of the {kind} are in use" in output.getvalue()) == warns
