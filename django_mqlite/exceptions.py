@@ -368,16 +368,18 @@ class MoveUnfinished(MqliteError):
 class CopiedDatabase(MqliteError):
     """The database seems to be a copy, whose work the original may run. Nothing was claimed."""
 
-    def __init__(self, database: str, *, home: str, location: str) -> None:
+    def __init__(self, database: str, *, home: str, location: str, debug: bool = False) -> None:
         self.database = database
         option = "" if database == "default" else f" --database {database}"
         original = "" if home in ("", location) else f" of {home}"
+        change = "DEBUG was turned on" if debug else "so has SECRET_KEY"
+        old_key = "" if debug else "add the old key to SECRET_KEY_FALLBACKS, or "
         super().__init__(
-            f"Database {database!r} ({location}) seems to be a copy{original}: both its location "
-            "and SECRET_KEY have changed. Its work is not run, because the original may run it "
-            "too. If it is the original or replaces it, add the old key to SECRET_KEY_FALLBACKS, "
-            f"or run `manage.py mqlite adopt-copy{option}`. If it is a copy for staging or "
-            f"development, `manage.py mqlite clear-copy{option}` deletes the original's work in it."
+            f"Database {database!r} ({location}) seems to be a copy{original}: its location has "
+            f"changed, and {change}. Its work is not run, because the original may run it too. "
+            f"If it is the original or replaces it, {old_key}run "
+            f"`manage.py mqlite adopt-copy{option}`. If it is a copy for staging or development, "
+            f"`manage.py mqlite clear-copy{option}` deletes the original's work in it."
         )
 
 

@@ -20,7 +20,7 @@ from ..terminal.output import Output, cell, plural
 
 
 def _add_clear_arguments(parser: ArgumentParser) -> None:
-    text = "also clear a copy whose location or SECRET_KEY is that of the original"
+    text = "also clear a copy that cannot be told from the original"
     parser.add_argument("--force", action="store_true", help=text)
     add_yes(parser)
 

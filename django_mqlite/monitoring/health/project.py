@@ -49,8 +49,8 @@ LITESTREAM_ADVICE = (
 def copied_database(survey: Survey) -> Iterator[Symptom]:
     if copy := refusal(survey.using):
         advice = _(
-            "If processes of one site differ in both SECRET_KEY and the database's address, set "
-            "MQLITE['REFUSE_COPIES'] to False."
+            "If processes of one site differ in the database's address and in SECRET_KEY or DEBUG, "
+            "set MQLITE['REFUSE_COPIES'] to False."
         )
         yield Symptom(str(copy), advice)
 
@@ -149,6 +149,12 @@ def dead_rows(survey: Survey) -> Iterator[Symptom]:
 
 def few_connections(survey: Survey) -> Iterator[Symptom]:
     facts = survey.database.facts if isinstance(survey.database, DatabaseServer) else None
-    if facts and facts.connections > facts.max_connections * CONNECTIONS_RATIO:
+    if facts is None:
+        return
+    used, limit = facts.limited_connections, facts.connection_limit
+    if facts.connections > facts.max_connections * CONNECTIONS_RATIO:
         text = f"{facts.connections} of {facts.max_connections} connections are in use."
         yield Symptom(text, "Use fewer worker threads, a pooler, or a larger max_connections.")
+    elif limit is not None and used > limit * CONNECTIONS_RATIO:
+        text = f"{used} of {limit} connections of the {facts.limited_by} are in use."
+        yield Symptom(text, "Use fewer worker threads, a pooler, or a larger CONNECTION LIMIT.")

@@ -1,6 +1,6 @@
 """Keep a copy of the database from running the original's work; clear or adopt the copy.
 
-A database counts as a copy if both its location and SECRET_KEY differ from its fingerprint.
+A database counts as a copy if its location is new, and SECRET_KEY is new or DEBUG was turned on.
 Processes that run work update the record after a single change, so two changes do not add up.
 """
 
@@ -67,7 +67,12 @@ def _refusal(using: str, recorded: Fingerprint, location: Location) -> CopiedDat
         return None
     # A snapshot of the server is never adopted, because it may be the original behind a tunnel.
     if recorded.location.shares_storage(location) or store.has_work(connections[using]):
-        return CopiedDatabase(using, home=recorded.location.address, location=location.address)
+        return CopiedDatabase(
+            using,
+            home=recorded.location.address,
+            location=location.address,
+            debug=recorded.is_debug_turned_on,
+        )
     return None
 
 
@@ -116,10 +121,11 @@ def _take_over(using: str, recorded: Fingerprint, location: Location) -> Fingerp
         return None
     if get_settings().refuse_copies:
         logger.warning(
-            "database %r has a new location and SECRET_KEY, and was adopted because it has no "
+            "database %r has a new location and %s, and was adopted because it has no "
             "unfinished work; if it is a copy, delete the original's failed work and access keys: "
             "stop this process and run `manage.py mqlite clear-copy --force`",
             using,
+            "DEBUG turned on" if recorded.is_debug_turned_on else "SECRET_KEY",
         )
     return _write(using, Fingerprint.new(location))
 
@@ -129,7 +135,7 @@ def check_clearable(using: str, *, force: bool = False) -> None:
     recorded, location = _read(using), location_of(using)
     _check_not_in_use(using, recorded, location)
     if not (recorded and recorded.is_foreign(location)):
-        cause = "it counts as a copy only if both its location and SECRET_KEY have changed"
+        cause = "a copy has a new location, and either a new SECRET_KEY or DEBUG turned on"
     elif recorded.location.shares_storage(location):
         cause = "a snapshot of the server looks like the original under another address"
     else:
@@ -174,7 +180,7 @@ def needs_adoption(using: str) -> bool:
 
 
 def adopt_copy(using: str) -> None:
-    """Record the current location and key, so that workers run the unfinished work."""
+    """Record the current location and settings, so that workers run the unfinished work."""
     with write_transaction(using):
         if needs_adoption(using):
             _write(using, Fingerprint.new(location_of(using)))

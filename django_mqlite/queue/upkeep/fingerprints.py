@@ -1,4 +1,4 @@
-"""The database fingerprint: its location, and a digest of the SECRET_KEY that is used with it."""
+"""The database fingerprint: its location, and the DEBUG and the digest of the key used with it."""
 
 import json
 import secrets
@@ -67,12 +67,13 @@ class Fingerprint:
     location: Location
     salt: str = field(default_factory=lambda: secrets.token_hex(16))
     digest: str = ""
+    debug: bool | None = None
+    """The value of DEBUG; None in a record of 0.8.0 or earlier."""
 
     @classmethod
     def new(cls, location: Location) -> Self:
-        """Return a record of this location and the current key."""
-        fingerprint = cls(location=location)
-        return replace(fingerprint, digest=fingerprint._digest_of(_secret_key()))
+        """Return a record of this location and the current settings."""
+        return cls(location=location).followed(location)
 
     @classmethod
     def parse(cls, text: str | None) -> Self | None:
@@ -83,9 +84,11 @@ class Fingerprint:
                     "location": {"address": str(address), "storage": [*storage]},
                     "salt": str(salt),
                     "digest": str(digest),
+                    **others,
                 }:
                     location = Location(address, list(map(str, storage)))
-                    return cls(location=location, salt=salt, digest=digest)
+                    debug = bool(others["debug"]) if "debug" in others else None
+                    return cls(location=location, salt=salt, digest=digest, debug=debug)
         return None
 
     def to_json(self) -> str:
@@ -96,13 +99,20 @@ class Fingerprint:
         """True if the digest is that of SECRET_KEY or of one of SECRET_KEY_FALLBACKS."""
         return self.digest in map(self._digest_of, [_secret_key(), *settings.SECRET_KEY_FALLBACKS])
 
+    @property
+    def is_debug_turned_on(self) -> bool:
+        """True on a developer's machine, which may have the same SECRET_KEY as production."""
+        return self.debug is False and bool(settings.DEBUG)
+
     def is_foreign(self, location: Location) -> bool:
-        """Return whether both the location and the key have changed."""
-        return not (self.location.matches(location) or self.has_this_key)
+        """Return whether the location is new, and either the key is new or DEBUG was turned on."""
+        is_other_site = self.is_debug_turned_on or not self.has_this_key
+        return is_other_site and not self.location.matches(location)
 
     def followed(self, location: Location) -> Self:
-        """Return the record with this location and the current key."""
-        return replace(self, location=location, digest=self._digest_of(_secret_key()))
+        """Return the record with this location and the current settings."""
+        digest = self._digest_of(_secret_key())
+        return replace(self, location=location, digest=digest, debug=bool(settings.DEBUG))
 
     def _digest_of(self, key: str | bytes) -> str:
         """Return 32 bits, which tell keys apart but cannot identify one."""

@@ -249,6 +249,52 @@ def test_worker_with_an_empty_key_runs_and_is_protected(production, move):
     assert is_refused()
 
 
+def test_copy_with_the_same_key_is_refused_if_debug_is_turned_on(production, move, settings):
+    production.enqueue("jobs")
+    move()
+    settings.DEBUG = True
+
+    with pytest.raises(CopiedDatabase, match="DEBUG was turned on") as raised:
+        start()
+
+    assert "SECRET_KEY" not in str(raised.value)
+    assert answer("clear-copy", "--yes")["deleted"] == 1
+    production.enqueue("jobs")
+    move()  # as a developer moves the project's folder
+    assert not is_refused()
+
+
+@pytest.mark.any_database
+@pytest.mark.parametrize("debug_after_move", [True, False])
+def test_database_that_is_used_with_debug_can_move(production, move, settings, debug_after_move):
+    production.enqueue("jobs")
+    settings.DEBUG = True
+    assert not is_refused()
+
+    move()
+    settings.DEBUG = debug_after_move
+
+    assert not is_refused()
+
+
+@pytest.mark.any_database
+@pytest.mark.parametrize("has_started", [True, False])
+def test_fingerprint_of_0_8_0_gets_debug_from_the_next_worker(
+    production, move, settings, has_started
+):
+    production.enqueue("jobs")
+    record = json.loads(fingerprint())
+    del record["debug"]
+    MetaEntry.objects.filter(key="home").update(value=json.dumps(record))
+    if has_started:
+        start()
+
+    move()
+    settings.DEBUG = True
+
+    assert is_refused() == has_started
+
+
 @pytest.mark.any_database
 def test_fallback_counts_as_the_same_key(copy, settings):
     settings.SECRET_KEY_FALLBACKS = ["older", "not a secret"]

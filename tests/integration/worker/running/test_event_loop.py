@@ -162,6 +162,7 @@ def test_descriptors_and_memory_do_not_grow_with_the_messages(database, count):
     queues = ("noop", "noop-async")
     database.queue("noop-async", lock_duration=60)
     worker = database.start(f"--queues=jobs,{','.join(queues)}", MQLITE_TEST_DEBUG="1")
+    worker.wait_ready()  # with DEBUG, it adopts this copy of the database only while that is empty
     process = psutil.Process(worker.pid)
     database.enqueue_waiting(quiet=True)  # the lease renewer connects when it sees a handler run
     wait_until(
