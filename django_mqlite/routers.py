@@ -18,10 +18,16 @@ from .extensions import optional_apps
 
 APP_LABEL = "django_mqlite"
 
+LIST_ROUTER = (
+    "list 'django_mqlite.routers.MqliteOnlyRouter' first in DATABASE_ROUTERS. If that database is "
+    "not 'default' and has your own tables too, list MqliteRouter instead, followed by a router "
+    "whose allow_migrate() admits only their apps there."
+)
+
 PIN_DATABASE = (
     "If you run workers for each database, set MQLITE['WORKERS_PER_DATABASE'] to True to silence "
     "this warning. To keep the queue in one database instead, set MQLITE['DATABASE'] to its alias, "
-    "and list 'django_mqlite.routers.MqliteRouter' first in DATABASE_ROUTERS."
+    f"and {LIST_ROUTER}"
 )
 
 _startup_aliases: dict[tuple[type, ...], str | None] = {}
@@ -35,13 +41,13 @@ class MqliteRouter:
     """
 
     def db_for_read(self, model: type[Model], **hints: Any) -> str | None:
-        return get_settings().database if _is_own(model._meta.app_label) else None
+        return get_settings().database if is_own_app(model._meta.app_label) else None
 
     def db_for_write(self, model: type[Model], **hints: Any) -> str | None:
         return self.db_for_read(model, **hints)
 
     def allow_migrate(self, db: str, app_label: str, **hints: Any) -> bool | None:
-        if not _is_own(app_label):
+        if not is_own_app(app_label):
             return None
         try:
             database = get_settings().database
@@ -57,13 +63,13 @@ class MqliteOnlyRouter(MqliteRouter):
     """
 
     def allow_migrate(self, db: str, app_label: str, **hints: Any) -> bool | None:
-        if _is_own(app_label):
+        if is_own_app(app_label):
             return super().allow_migrate(db, app_label, **hints)
         is_reserved = db != DEFAULT_DB_ALIAS and super().allow_migrate(db, APP_LABEL)
         return False if is_reserved else None
 
 
-def _is_own(app_label: str) -> bool:
+def is_own_app(app_label: str) -> bool:
     return app_label == APP_LABEL or app_label in optional_apps()
 
 
@@ -84,7 +90,7 @@ def queue_alias() -> str:
 
 def record_startup_alias() -> set[str]:
     """Record and return the routers' choice, before a request or a command can select a tenant."""
-    with suppress(Exception):  # mqlite.E028 reports a router that cannot be imported
+    with suppress(Exception):  # mqlite.W028 reports a router that cannot be imported
         return _record_choice(ConnectionRouter())  # Django's own would ignore later changes
     return set()
 
@@ -105,7 +111,7 @@ def _choices(routers: ConnectionRouter, models: list[type[Model]]) -> set[str]:
     aliases: set[str] = set()
 
     def choose() -> None:
-        with suppress(Exception):  # a router may require a tenant, which mqlite.E028 reports
+        with suppress(Exception):  # a router may require a tenant, which mqlite.W028 reports
             aliases.update(map(routers.db_for_write, models))
 
     thread = Thread(target=Context().run, args=[choose])
@@ -154,7 +160,7 @@ def app_migrated_twice() -> str | None:
     if alias is None or alias == DEFAULT_DB_ALIAS:
         return None
     for app in apps.get_app_configs():
-        models = [] if _is_own(app.label) else list(app.get_models())
+        models = [] if is_own_app(app.label) else list(app.get_models())
         with suppress(Exception):  # a router may require hints, or a tenant
             is_migrated = models and router.allow_migrate(alias, app.label)
             if is_migrated and alias not in _choices(router, models):

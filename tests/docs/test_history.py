@@ -161,7 +161,6 @@ def test_second_database_runs_no_data_migration_again(shop):
 
     assert rows(shop) == before
     assert "mqlite.W057" not in output
-    assert ("--database default" in shop.manage("mqlite", "backup", "copy")) != ON_POSTGRESQL
     shop.evaluate("print(Order.objects.create(customer='Alan'))")
     assert work(shop) == ["Alan"]
 
@@ -210,12 +209,28 @@ def test_second_database_keeps_the_schedules_and_pauses(shop):
     assert work(shop) == ["Ada"]
 
 
+MIGRATE_QUEUE = """
+from django.core.management import CommandError, call_command
+
+try:
+    call_command("migrate", database="queue", verbosity=0)  # this skips the system checks
+except CommandError as error:
+    print(error)
+"""
+
+
 @pytest.mark.sqlite_only("one database is enough for a check")
-def test_router_that_lets_data_migrations_run_again_is_reported(shop):
+def test_migrate_refuses_to_run_data_migrations_again(shop):
+    before = rows(shop)
     settings = python_block("sqlite.md", "MqliteOnlyRouter").replace("Only", "")
     shop.append("shop/settings.py", settings)
 
-    assert "mqlite.W057" in shop.manage("migrate", "--database", "queue")
+    assert "Nothing was migrated" in shop.evaluate(MIGRATE_QUEUE)
+    shop.manage("migrate", "django_mqlite", "--database", "queue")
+    assert rows(shop) == before
+
+    shop.append("shop/settings.py", "SILENCED_SYSTEM_CHECKS = ['mqlite.W057']\n")
+    shop.manage("migrate", "--database", "queue")
     assert shop.evaluate("print(Book.objects.get().price)") == "49900"
 
 

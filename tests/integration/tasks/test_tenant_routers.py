@@ -59,7 +59,7 @@ def warnings(caplog):
 
 
 def reported():
-    return {message.id for message in run_checks(tags=["mqlite"])} & {"mqlite.E028", "mqlite.W048"}
+    return {message.id for message in run_checks(tags=["mqlite"])} & {"mqlite.W028", "mqlite.W048"}
 
 
 def output_of(command):
@@ -171,7 +171,7 @@ def test_startup_does_not_pin_the_thread_to_the_primary(router):
 def test_router_that_requires_a_tenant_has_a_warning(router, settings):
     router.db_for_write = lambda model, **hints: router.state.tenant
 
-    assert reported() == {"mqlite.E028"}
+    assert reported() == {"mqlite.W028"}
     assert not any(message.is_serious() for message in run_checks(tags=["mqlite"]))
     pin(settings)
     assert not reported()
