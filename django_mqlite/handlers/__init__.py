@@ -123,7 +123,7 @@ def handler(
     runs again.
 
     With `atomic=True` the handler and the completion are one transaction on the queue's database:
-    its writes there happen exactly once, or not at all.
+    its writes there happen exactly once, or not at all. A failure also rolls back `default`.
 
     After `timeout` (a timedelta or seconds) the delivery fails with TimeoutError. A coroutine is
     cancelled, and a thread can check `message.lease.lost`. Its queries and subprocesses are

@@ -1,13 +1,15 @@
 """Apply `atomic=True` under the framework's immediate backend, the default without TASKS."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import cache, wraps
 from typing import Any
 
 from django.apps import apps
-from django.db import transaction
+from django.db import DEFAULT_DB_ALIAS, transaction
 
 from ..queue.support.base import get_model
+from ..transactions import is_beside_default
 from .compat import AnyTask, ImmediateBackend, Task
 
 
@@ -24,7 +26,11 @@ def patch_call(is_atomic: Callable[[AnyTask], bool]) -> None:
         if not (is_atomic(task) and isinstance(task.get_backend(), ImmediateBackend)):
             return call(task, *args, **kwargs)
         is_installed = apps.is_installed("django_mqlite")
-        with transaction.atomic(get_model("Message").objects.database if is_installed else None):
+        using = get_model("Message").objects.database if is_installed else DEFAULT_DB_ALIAS
+        with (
+            transaction.atomic() if is_beside_default(using) else nullcontext(),
+            transaction.atomic(using),
+        ):
             return call(task, *args, **kwargs)
 
     Task.call = call_atomically  # type: ignore[assignment,method-assign]

@@ -111,8 +111,8 @@ def task_options(  # noqa: PLR0913 - the options of a task
     "report-{0}" or "report-{customer}".
     `timeout`: a timedelta or seconds; an attempt that takes longer fails, as with @handler. It
     replaces the timeout of the queue's handler and the backend's TIMEOUT; False means none.
-    `atomic`: run the task and store its result in one transaction on the queue's database. Not for
-    async tasks.
+    `atomic`: run the task and store its result in one transaction on the queue's database. A second
+    transaction covers `default`, if that is another database. Not for async tasks.
     `schedulable`: let users of the admin create recurring schedules for the task.
     `limit_key`: the key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`. It is a
     format string, such as "tenant-{tenant_id}"; write a literal brace twice. Tasks of one queue

@@ -11,7 +11,7 @@ from functools import cache, partial
 from importlib import import_module
 from typing import Any
 
-from django.db import DataError, IntegrityError, connections
+from django.db import DEFAULT_DB_ALIAS, DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..libsql.errors import TransactionTooLarge
@@ -42,6 +42,7 @@ __all__ = [
     "can_commit",
     "group_commit",
     "in_callers_transaction",
+    "is_beside_default",
     "is_in_transaction",
     "leave_standby",
     "one_statement",
@@ -79,6 +80,19 @@ def write_transaction(using: str) -> Transaction:
     prepare_write(connection)
     begun: Transaction = engine_module(connection).write_transaction(connection)
     return begun
+
+
+def is_beside_default(using: str) -> bool:
+    """Return whether atomic code needs a second transaction, for the rows in `default`.
+
+    `default` may be empty, or another alias of the same SQLite file, which has one write lock.
+    """
+    if using == DEFAULT_DB_ALIAS:
+        return False
+    default, queue = connections[DEFAULT_DB_ALIAS], connections[using]
+    names = {str(connection.settings_dict["NAME"]) for connection in (default, queue)}
+    is_same_file = default.vendor == "sqlite" and len(names) == 1
+    return default.features.supports_transactions and not is_same_file
 
 
 @contextmanager

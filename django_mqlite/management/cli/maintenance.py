@@ -4,6 +4,7 @@ from argparse import ArgumentParser
 from functools import partial
 from pathlib import Path
 
+from django.core.management import CommandError
 from django.db import DEFAULT_DB_ALIAS
 
 from django_mqlite.operations.database_file import (
@@ -16,7 +17,6 @@ from django_mqlite.operations.database_file import (
 )
 from django_mqlite.operations.move import Move
 from django_mqlite.routers import queue_alias
-from django_mqlite.transactions.notifier import database_path
 
 from ..terminal.arguments import Options, Subcommand, add_yes
 from ..terminal.output import Output, cell
@@ -28,14 +28,15 @@ def _add_backup_arguments(parser: ArgumentParser) -> None:
 
 def _backup(options: Options, output: Output) -> None:
     using, path = options["database"] or queue_alias(), options["path"]
+    if using != DEFAULT_DB_ALIAS and not options["database"]:
+        raise CommandError(
+            "Nothing was written, because a backup has only one database, and the queue is in a "
+            f"second one. Pass --database {using} for the queue, and back up your own rows "
+            "separately: on SQLite, with --database default."
+        )
     size = require_file(using, BACKUP_ADVICE).size
     with output.progress("bytes", size) as update:
         written = back_up(using, path, lambda done, total: update(size * done // (total or 1)))
-    if using != DEFAULT_DB_ALIAS and not options["database"] and database_path(DEFAULT_DB_ALIAS):
-        output.note(
-            f"This backup has only the queue's database, {using!r}. For your own rows, also run "
-            "the command with --database default."
-        )
     output.answer(
         {"path": str(path), "bytes": written}, f"{cell(path)} written: {written:,} bytes."
     )

@@ -13,14 +13,14 @@ from threading import get_ident
 from typing import TYPE_CHECKING, TypeVar
 
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import Error, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...exceptions import LockLost
 from ...logs import log_name
 from ...store import for_connection
-from ...transactions import write_transaction
+from ...transactions import is_beside_default, write_transaction
 from ...transactions.django_internals import check_before_next_query
 from ...transactions.outages import (
     LOCK_TIMEOUT,
@@ -75,10 +75,10 @@ def retrying(
         if not delivery.claim.is_in_worker or _is_in_transaction(using):
             result = query()
         elif connections[using].vendor == "sqlite":
-            result = _repeat(message, query, find)
+            result = _repeat(message, using, query, find)
         else:
             with _borrowing(connections[using]), limited_waits(using, lock_timeout=lock_timeout):
-                result = _repeat(message, query, find)
+                result = _repeat(message, using, query, find)
     delivery.raise_interruption()  # a loop of such queries offers no other safe moment
     return result
 
@@ -102,14 +102,16 @@ def _is_in_transaction(using: str) -> bool:
     return connection.in_atomic_block or is_manual
 
 
-def _repeat(message: "Message", query: Callable[[], T], find: Callable[[], T | None] | None) -> T:
+def _repeat(
+    message: "Message", using: str, query: Callable[[], T], find: Callable[[], T | None] | None
+) -> T:
     pause, without_files = 0.0, 0
     while True:
         try:
             earlier = _find_committed(message, find) if find and pause else None
             return query() if earlier is None else earlier
         except Error as error:
-            if not is_outage(str(message._state.db), error):
+            if not is_outage(using, error):
                 raise
             without_files = 0 if can_open_files() else without_files + 1
             if without_files >= MAX_ATTEMPTS_WITHOUT_FILES:
@@ -193,6 +195,7 @@ def run_atomically(
     5. If an outage has hidden the reply to the commit, `find` determines whether it took effect.
 
     Django's `Atomic.__exit__()` commits and runs the hooks, so no `with` block ends between them.
+    If the queue is in a second database, the transaction on `default` commits just before step 3's.
     """
     using, has_committed = str(message._state.db), False
     committing = ExitStack()
@@ -202,7 +205,19 @@ def run_atomically(
         has_committed = True
         committing.close()
 
-    with ExitStack() as atomic:
+    def commit_queue() -> None:
+        try:
+            atomic.close()  # commits, and runs the hooks
+        except Error as error:
+            if has_committed or _is_in_transaction(using) or not is_outage(using, error):
+                raise
+            if retrying(message, partial(_find_committed, message, find)) is None:
+                raise
+
+    with ExitStack() as on_default, ExitStack() as atomic:
+        if has_second := is_beside_default(using):
+            _begin_on_default(message, on_default)
+            transaction.on_commit(commit_queue)  # the project's hooks may be slow, or raise
         retrying(message, lambda: atomic.enter_context(write_transaction(using)), lock_timeout=None)
         transaction.on_commit(end_commit, using=using)
         value = function()
@@ -210,14 +225,28 @@ def run_atomically(
             committing.enter_context(message.delivery.querying())
             now = committing.enter_context(limited_end(using))
             result = record(value, now)
-            try:
-                atomic.close()  # commits, and runs the hooks
-            except Error as error:
-                if has_committed or _is_in_transaction(using) or not is_outage(using, error):
-                    raise
-                if retrying(message, partial(_find_committed, message, find)) is None:
-                    raise
+            if has_second:
+                _commit_on_default(on_default)
+            commit_queue()  # does nothing if the hook has run
     return result
+
+
+def _begin_on_default(message: "Message", stack: ExitStack) -> None:
+    """Begin before the queue's transaction, as a request does, or the two could deadlock."""
+    begin = partial(stack.enter_context, transaction.atomic())
+    if message.delivery.claim.is_in_worker:
+        with message.delivery.querying():
+            _repeat(message, DEFAULT_DB_ALIAS, begin, None)
+    else:
+        begin()
+
+
+def _commit_on_default(stack: ExitStack) -> None:
+    """Query first, because atomic() silently rolls back if the code has caught a database error."""
+    connection = connections[DEFAULT_DB_ALIAS]
+    with connection.cursor() as cursor:
+        cursor.execute(f"SELECT 1{connection.features.bare_select_suffix}")
+    stack.close()
 
 
 def settle_in_transaction(settlement: Settlement, *, now: int) -> None:

@@ -14,7 +14,7 @@ from django_mqlite.operations import database_file
 from django_mqlite.operations.store import sqlite_file as store
 from django_mqlite.queue.upkeep.storage import storage
 from tests.support.systems import posix_only
-from tests.support.workers import ALIAS
+from tests.support.workers import ALIAS, WorkerRouter
 
 from .calls import answer, mqlite
 
@@ -38,6 +38,16 @@ def files_beside(path):
 
 
 # backup
+
+
+def test_backup_needs_a_database_if_the_queue_is_in_a_second_one(database, path, settings):
+    settings.DATABASE_ROUTERS = [WorkerRouter()]
+
+    with pytest.raises(CommandError, match=f"--database {ALIAS}.*--database default"):
+        mqlite("backup", path)
+
+    assert not path.exists()
+    assert answer("backup", path, *HERE)["bytes"]
 
 
 def test_backup_is_a_complete_copy(database, path):
