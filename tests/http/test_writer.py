@@ -24,7 +24,7 @@ from django_mqlite.http.rpcs.send import SendRequest
 from django_mqlite.http.writer import Job, Writer
 from django_mqlite.models import Message, Queue
 from django_mqlite.store import for_connection
-from django_mqlite.transactions import write_transaction
+from django_mqlite.transactions import group_commit, write_transaction
 from tests.support.waiting import PATIENCE
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("19.5")]
@@ -105,6 +105,17 @@ def test_failing_job_undoes_only_itself(group):
     assert isinstance(results[1], ValueError)
     assert isinstance(results[2], QueueNotFound)
     assert stored() == [1, 3]
+
+
+def test_claim_can_follow_one_whose_rights_were_checked_in_its_group(group):
+    def checked_claim():
+        with group_commit("default"):
+            return Message.objects.claim("jobs")
+
+    for claim in (checked_claim, checked_claim, partial(Message.objects.claim, "jobs")):
+        group.add(claim)
+
+    assert group.run() == [[], [], []]
 
 
 def test_claims_of_a_group_are_leases_of_different_messages(group):
