@@ -81,7 +81,7 @@ CLIENTS = """pg_stat_activity
 
 # These limits do not apply to a superuser.
 CLOSEST_LIMIT = f"""
-    SELECT limits.* FROM pg_roles AS r, pg_database AS d, LATERAL (VALUES
+    SELECT kind, allowed, used FROM pg_roles AS r, pg_database AS d, LATERAL (VALUES
            ('role', rolconnlimit, (SELECT count(*) FROM {CLIENTS} AND usesysid = r.oid)),
            ('database', datconnlimit, (SELECT count(*) FROM {CLIENTS} AND datid = d.oid))
            ) AS limits (kind, allowed, used)
