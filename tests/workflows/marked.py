@@ -6,7 +6,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from django_mqlite import Reject, task
 from django_mqlite.testing import drain
-from django_mqlite.workflows import Call, workflow
+from django_mqlite.workflows import Call, StepFailed, workflow
 
 SETTINGS = {"TASK_MODULES": [__name__]}
 
@@ -67,6 +67,24 @@ def failing(flow, email):
     flow.call(f"mail-{email}", Call(grouped.using(group_id=f"other-{email}"), email))
 
 
+@workflow
+@sensitive_variables("email")
+def undone(flow, email):
+    try:
+        flow.step(f"pay-{email}", grouped.func, email)
+    except StepFailed:
+        flow.step("refund", str, 1)
+        raise
+
+
+@task(group_id="inbox-{user}")
+def follower(user): ...
+
+
+def handle(message):
+    raise Reject("NoAddress")
+
+
 def passing_on(function):
     @functools.wraps(function)
     def wrapper(*args, **kwargs):
@@ -102,4 +120,4 @@ async def all_marked_async(user, pin): ...
 
 
 def run():
-    drain("default", raise_errors=False)
+    drain("default", retries=False)

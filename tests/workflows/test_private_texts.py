@@ -11,20 +11,26 @@ from django.contrib.auth.models import Permission
 from django.urls import resolve, reverse
 
 from django_mqlite.admin.messages.masking import MASK
+from django_mqlite.admin.messages.model_admin import MessageAdmin
+from django_mqlite.handlers import Handler
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health.failures import task_fails
 from django_mqlite.monitoring.health.survey import Survey
 from django_mqlite.monitoring.inspection import privacy
+from django_mqlite.monitoring.statistics.task_counter import TaskCounter
 from django_mqlite.monitoring.store.health import FailedMessage
+from django_mqlite.timing import now_ms
 from django_mqlite.workflows import send
+from django_mqlite.workflows.models import Step
+from django_mqlite.workflows.store import STATE
 from tests.integration.admin.conftest import make_staff  # noqa: F401 - a fixture
+from tests.integration.admin.messages.test_dead_letter_actions import answer, ask
 from tests.integration.admin.pages import (
     ACROSS,
     DEAD_LETTERS,
     MESSAGES,
     QUEUES,
     action_of,
-    confirmation,
     groups,
     hidden_in,
     listed,
@@ -33,6 +39,7 @@ from tests.integration.admin.pages import (
     words_of,
 )
 from tests.integration.admin.test_links import links_of
+from tests.support import task_runs
 from tests.support.operations import claim_one, state_of
 from tests.support.runs import mqlite
 from tests.support.schedulable import dispatch
@@ -80,13 +87,18 @@ def in_doubt():
 def plant():
     in_doubt()
     Schedule.objects.create_schedule("s", every=60, task=marked.echo.module_path, args=[EMAIL])
-    for flow in (marked.sleeping, marked.gathering, marked.failing):
+    for flow in (marked.sleeping, marked.gathering, marked.failing, marked.undone):
         flow.enqueue(EMAIL)
     send(marked.waiting.enqueue(EMAIL), f"payed-{EMAIL}", EMAIL)
     marked.grouped.enqueue(EMAIL)
     marked.retried.enqueue(EMAIL)
     marked.grouped.enqueue(EMAIL)  # it waits behind the retry
     marked.run()
+    marked.echo.enqueue(EMAIL)
+    (letter := claim_one("default")).reject(EMAIL)  # without an error, its task shows the reason
+    counter = TaskCounter()
+    counter.add(letter.subject, "default", (now_ms(), letter.pk, "dead_lettered", 5, 5))
+    task_runs.write(counter)
     marked.limited.enqueue(email=EMAIL)
     claim_one("limited", lock_duration=36_000)
     marked.echo.using(queue_name="ids", message_id=EMAIL, group_id=EMAIL).enqueue(EMAIL)
@@ -112,9 +124,6 @@ def test_no_page_has_the_mark_without_view_body(staff, admin_client, clock):
     clock.advance(900)  # the overview has problems and warnings
     run = Message.objects.get(subject=marked.waiting.module_path)
     admin_client.post(url_of(run, "send"), {"name": f"other-{EMAIL}"})
-    for query in (f"group=inbox-{EMAIL}", f"q=user-{EMAIL}", f"contains={EMAIL}"):
-        fields = {"action": "reschedule", "index": 0} | ACROSS | confirmation()
-        admin_client.post(f"{MESSAGES}?{query}&state=blocked", fields)
 
     found = dict(pages(staff))
 
@@ -263,6 +272,9 @@ def test_marked_argument_is_not_searched_or_edited_but_the_others_are(admin_clie
     def found(**query):
         return listed(admin_client.get(MESSAGES, query))
 
+    marked.all_marked.enqueue("bob", other=MARK)
+
+    assert found(argument=f"other={MARK}") == []
     assert found(contains=MARK) == found(argument=f"pin={MARK}") == []
     assert found(contains="ann") == found(contains="user='ann'") == [secret.pk]
     assert found(argument="user=ann") == [secret.pk]
@@ -317,3 +329,73 @@ def test_health_names_only_a_fixed_reason():
         ]
 
     assert [text.rpartition(" with ")[2] for text in texts] == ["(hidden).", "Rejected."]
+
+
+@pytest.mark.usefixtures("unmarked")
+@pytest.mark.parametrize(
+    ("query", "logged"),
+    [
+        (f"q=user-{EMAIL}", "search=…"),
+        (f"group=inbox-{EMAIL}", "group=…"),
+    ],
+)
+def test_log_has_no_filter_that_can_derive_from_arguments(admin_client, query, logged):
+    marked.grouped.enqueue(EMAIL)
+    marked.run()
+
+    answer(admin_client, ask(admin_client, "purge", query), query)
+
+    assert LogEntry.objects.get().object_repr.endswith(logged)
+
+
+def test_call_does_not_quote_the_error_of_a_masked_one_before_it(admin_client):
+    marked.retried.using(group_id="both").enqueue(EMAIL)
+    marked.run()
+    result = marked.follower.using(group_id="both").enqueue("ann")
+
+    page = words_of(admin_client.get(page_of(message_of(result))))
+
+    assert "failed with OSError" in page
+    assert MARK not in page
+
+
+def test_warning_of_a_run_is_hidden_because_it_names_a_step(staff):
+    result = marked.sleeping.enqueue(EMAIL)
+    marked.run()
+    state = Step.objects.filter(name=STATE)
+    state.update(value=json.dumps(json.loads(state.get().value) | {"warning": EMAIL}))
+
+    page = text_of(staff.get(page_of(message_of(result))))
+
+    assert "postponed. (hidden)" in page
+    assert MARK not in page
+
+
+@pytest.mark.usefixtures("unmarked")
+def test_advice_follows_a_project_that_hides_the_body_of_one_run(admin_client, monkeypatch):
+    result = marked.undone.enqueue(EMAIL)
+    marked.run()
+    url = page_of(message_of(result))
+    assert f"--step=pay-{EMAIL}" in text_of(admin_client.get(url))
+
+    monkeypatch.setattr(
+        MessageAdmin, "has_view_body_permission", lambda self, request, obj=None: not obj
+    )
+
+    assert MARK not in text_of(admin_client.get(url))
+
+
+def test_literal_reason_of_a_handler_is_shown(staff, monkeypatch):
+    handlers = {"ids": Handler(queue="ids", function=marked.handle)}
+    monkeypatch.setattr("django_mqlite.handlers._handlers", handlers)
+    Message.objects.enqueue("ids", 1)
+    claim_one("ids").reject("NoAddress")
+
+    assert groups(staff.get(DEAD_LETTERS)) == ["1 × NoAddress"]
+
+
+def test_key_that_matches_a_mask_is_hidden(admin_client, settings):
+    settings.MQLITE = settings.MQLITE | {"ADMIN_MASKED_KEYS": ["token"]}
+    result = marked.follower.using(group_id=f"token={EMAIL}").enqueue("ann")
+
+    assert MARK not in text_of(admin_client.get(page_of(message_of(result))))

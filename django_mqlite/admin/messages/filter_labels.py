@@ -11,7 +11,6 @@ from ..base import BaseAdmin
 from ..formatting import LazyText, printable
 from ..words import shown_name
 from .causes import CAUSE, chosen_cause, failure_names, has_private_names, task_name, with_cause
-from .search_by_task import searched_tasks_of
 from .tabs import STATE_LABELS
 
 
@@ -30,8 +29,7 @@ def looked_for(
         values[CAUSE] = _cause(model_admin, request, for_log=for_log)
     if for_log:
         private = {f.parameter_name for f in filters if getattr(f, "is_private", False)}
-        private |= set() if searched_tasks_of(request).paths else {SEARCH_VAR}
-        values |= dict.fromkeys(values.keys() & {*private, "reason"}, "…")
+        values |= dict.fromkeys(values.keys() & {*private, "reason", SEARCH_VAR}, "…")
     return [(labels[name], value) for name, value in values.items()]
 
 

@@ -145,6 +145,8 @@ def test_hidden_argument_appears_nowhere(app, login, echo, client, admin_user, s
     drain()
     echo.delay(SECRET)
     claim_one("celery").set_progress(0.5, SECRET)
+    echo.delay(SECRET)
+    claim_one("celery").reject(SECRET)
     views = ("change", "body") if masks else ("change",)
     paths = [f"message/{m.pk}/{view}/" for m in Message.objects.all() for view in views]
 
