@@ -26,6 +26,7 @@ from ..shortcuts import enqueue_many, message_manager
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
+from ..utils.loop_marks import without_mark
 from ..utils.validation import MAX_TEXT
 from .mailers import (
     PRIORITY,
@@ -81,6 +82,7 @@ class EmailBackend(QueueingBackend):
         if self._direct:
             self._direct.close()
 
+    @without_mark
     def send_messages(self, email_messages: Iterable[EmailMessage]) -> int:
         """Queue all of the mails or none; return their number."""
         emails = [email for email in email_messages or () if email.recipients()]

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from ..handlers.middleware import current_scope
 from ..store import for_connection
 from ..types import State
+from ..utils.loop_marks import without_mark
 from .support.base import M, checked_connection, from_rows, get_model, parsed, require_queue
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ def own_ids(using: str, ids: Sequence[str]) -> list[str]:
     return [id + scope if id + scope in stored else id for id in ids]
 
 
+@without_mark
 def message_of_task(using: str, task_id: str, queue: str | None = None) -> "Message | None":
     """Return the newest message of the task with this id, or None if there is none.
 

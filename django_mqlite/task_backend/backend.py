@@ -32,6 +32,7 @@ from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.local_time import aware_time
+from ..utils.loop_marks import without_mark
 from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
 from ..utils.validation import checked_text, suggestion_sentence
 from .calls import Draft
@@ -214,6 +215,7 @@ class MqliteBackend(BaseTaskBackend):
                 invalid.add_note("A decorator below @task must use functools.wraps().")
             raise invalid from None
 
+    @without_mark
     def enqueue(self, task: AnyTask, args: Any, kwargs: Any) -> MqliteTaskResult:  # type: ignore[override]
         """Enqueue one call, in the caller's transaction if there is one, and return its TaskResult.
 
@@ -250,6 +252,7 @@ class MqliteBackend(BaseTaskBackend):
 
         return enqueue
 
+    @without_mark
     def enqueue_many(self, task: AnyTask, drafts: Iterable[Draft]) -> list[MqliteTaskResult]:
         """Enqueue all calls or none, in one statement, and return their TaskResults in order."""
         task = as_of_now(task)
@@ -268,6 +271,7 @@ class MqliteBackend(BaseTaskBackend):
             run_when_committed(manager.database, results)
         return results
 
+    @without_mark
     def get_result(self, result_id: str) -> MqliteTaskResult:
         """Return the TaskResult with this id. Raises TaskResultDoesNotExist.
 

@@ -17,6 +17,7 @@ from ..transactions import after_commit, write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
+from ..utils.loop_marks import without_mark
 from ..utils.tracing import current_trace, traced, with_trace
 from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
 from .calls import Call
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
+@without_mark
 def enqueue_tasks(calls: Iterable[Call]) -> list[MqliteTaskResult]:
     """Enqueue the calls atomically, in the caller's transaction; return their TaskResults in order.
 

@@ -22,6 +22,7 @@ from ..transactions import in_callers_transaction, is_in_transaction
 from ..transactions.django_internals import is_test_run
 from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
+from ..utils.loop_marks import without_mark
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
 from .compat import AnyResult, TaskResultDoesNotExist, TaskResultStatus
 
@@ -53,6 +54,7 @@ class Waiting:
         """The seconds left for pauses. The deadline never comes if freezegun stops monotonic()."""
         self._is_in_test_case = False
 
+    @without_mark
     @async_unsafe("wait() would block the event loop: use `await result.await_finished()`.")
     def wait(self) -> None:
         """Block until the task has ended, and update the result."""

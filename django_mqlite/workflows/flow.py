@@ -15,6 +15,7 @@ from ..task_backend.bulk import checked_calls
 from ..task_backend.compat import Task
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
+from ..utils.loop_marks import without_mark
 from ..utils.validation import checked_integer
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
 from .replaying.look_ahead import STAND_IN, unknown_version
@@ -106,6 +107,7 @@ class Flow:
         finally:
             self._replay.shields.depth -= 1
 
+    @without_mark
     def version(self, name: str, number: int, *, retired: bool = False) -> int:
         """Return `number`, or 1 if the run passed this point before the call was added.
 
@@ -133,6 +135,7 @@ class Flow:
         digest = sha256((prefix + checked_name(name)).encode()).hexdigest()
         return f"{self.context.message.idempotency_key}-{digest[:16]}"
 
+    @without_mark
     def _step(self, name: str, function: Any, args: Any, kwargs: Any, *, atomic: bool) -> Any:
         if done := self._replay.pass_done(name, "step"):
             return self._value_of(done)
@@ -156,6 +159,7 @@ class Flow:
             outcomes = _outcomes([step])
         return self._values(step, outcomes)[0]
 
+    @without_mark
     def _gather(self, name: str, given: object, caller: str) -> list[Any]:
         replay = self._replay
         if replay.skips(name, "gather"):
@@ -198,6 +202,7 @@ class Flow:
             children = Children(calls, caller)
             return record_gather(self._journal, step._replace(value=digests_of(calls)), children)
 
+    @without_mark
     def _wait(
         self,
         name: str,

@@ -1,26 +1,16 @@
 """The system's Chromium as a browser, and the server of the example project."""
 
 import os
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.chromium import ARGUMENTS, CHROMIUM
 from tests.support.waiting import PATIENCE
 
 from .site import PASSWORD, Site, running_site
 
-CHROMIUM = os.environ.get("MQLITE_TEST_CHROMIUM") or shutil.which("chromium") or ""
-ARGUMENTS = [
-    "--no-sandbox",
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-first-run",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-]
 SCREENSHOTS = os.environ.get("MQLITE_SCREENSHOTS")
 """Where the screenshots of the documentation are written, if anywhere: `docs/screenshots`."""
 

@@ -28,7 +28,7 @@ class Pool:
     name: str
     database: workers.WorkerDatabase
 
-    def start(self, *more, **options):
+    def start(self, *more, starts=None, **options):
         arguments = [*ARGUMENTS[self.name], *more]
         if self.name == "pid 1":
             skip_without_containers()
@@ -38,7 +38,7 @@ class Pool:
             worker = self.database.run(*command, *arguments, module="celery", **options)
         else:
             worker = self.database.start("--queues=default", "--skip-checks", *arguments, **options)
-        return worker.wait_ready(2 if self.name in WITH_CHILDREN else 1)
+        return worker.wait_ready(starts or (2 if self.name in WITH_CHILDREN else 1))
 
     def call(self, function, *arguments):
         """Enqueue a call of the function, as the pool's own kind of task."""

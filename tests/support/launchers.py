@@ -45,6 +45,21 @@ def skip_without_containers() -> None:
         pytest.skip("PID 1 NOT TESTED: this system does not allow new PID namespaces")
 
 
+def only_loopback(arguments: list[str]) -> None:
+    """Run the program in a new network namespace."""
+    os.execvp("unshare", [*_unshare_network(), sys.executable, *arguments])
+
+
+def _unshare_network() -> list[str]:
+    as_user = () if os.geteuid() == 0 else ("--map-current-user", "--keep-caps")
+    return ["unshare", "--net", *as_user, "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+
+
+def skip_without_network_namespaces() -> None:
+    if not shutil.which("unshare") or subprocess.call([*_unshare_network(), "true"]):
+        pytest.skip("NOT TESTED: this system lacks `ip`, or allows no new network namespaces")
+
+
 def full_pipe(arguments: list[str]) -> None:
     """Become the program, whose output blocks once it has filled a pipe that nobody reads."""
     reader, writer = os.pipe()
@@ -97,7 +112,10 @@ def machine(arguments: list[str]) -> None:
     execute_from_command_line(arguments[1:])
 
 
-LAUNCHERS = (own_group, child, container, full_disk, full_pipe, file_modes, constants, machine)
+LAUNCHERS = (
+    *(own_group, child, container, only_loopback, full_disk, full_pipe, file_modes),
+    *(constants, machine),
+)
 
 if __name__ == "__main__":
     launch = {launcher.__name__: launcher for launcher in LAUNCHERS}

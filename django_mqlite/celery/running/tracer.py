@@ -27,6 +27,7 @@ from ...utils.error_text import describe_error, formattable, is_error, is_too_la
 from ...utils.expansion import MAX_STORABLE
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
+from ...utils.loop_marks import call_with_mark
 from ...utils.tracebacks import task_exc_info
 from ...worker.stop_signals import interrupt_if_stopped
 from ..backend import ResultBackend
@@ -129,7 +130,7 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
             return call(task, *args, **kwargs)
         run.has_started = run.is_in_body = True
         try:
-            result = call_within_limits(run, partial(call, task, *args, **kwargs))
+            result = call_within_limits(run, partial(call_with_mark, call, task, *args, **kwargs))
         except Exception as error:
             is_failure = not isinstance(error, TaskPredicate)  # Retry, Ignore and Reject
             if is_failure and is_repeatable(task) and interrupt_if_stopped(error):

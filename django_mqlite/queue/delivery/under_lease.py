@@ -32,6 +32,7 @@ from ...transactions.outages import (
 from ...types import Completion, Rejection, State
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger
+from ...utils.loop_marks import without_mark
 from ..support.base import get_model
 from ..support.decorator import operation
 from .ordering_groups import end_without_waiting
@@ -55,6 +56,7 @@ MAX_ATTEMPTS_WITHOUT_FILES = 60
 """About a minute. A process whose handler has leaked all descriptors can never connect again."""
 
 
+@without_mark
 def retrying(
     message: "Message",
     query: Callable[[], T],
@@ -178,6 +180,7 @@ def has_other_messages(message: "Message") -> bool:
     return retrying(message, partial(queues.has_others, message.queue, message.pk))
 
 
+@without_mark
 def run_atomically(
     message: "Message",
     function: Callable[[], V],
@@ -262,6 +265,7 @@ def settle_in_transaction(settlement: Settlement, *, now: int) -> None:
         raise LockLost(message.queue, message.pk, "complete")
 
 
+@without_mark
 def commit(settlement: Settlement, write: Callable[[int], object] | None = None) -> None:
     """Settle exactly once. A `write` receives the time, and must call settle_in_transaction().
 

@@ -21,6 +21,7 @@ from ...models import Message
 from ...queue.delivery.state import Delivery
 from ...transactions import leave_standby
 from ...utils.foreign_code import run_guarded
+from ...utils.loop_marks import hide_mark
 from ...utils.tracing import delivery_span
 from ..shutdown import Shutdown
 from ..stop_signals import watch_delivery
@@ -88,12 +89,14 @@ class Executor:
         own_thread = self.contexts.enter(message)
         watch_delivery(message.delivery, self.shutdown)
         message.delivery.code.use_this_thread()
+        hide_mark()  # left by the import of the task's module
         close_old_connections()
         with delivery_span(message) as finish:
             if self._start(message, handler.timeout_among(self.handlers)):
                 result = self._handle_interruptibly(handler, message)
             else:
                 result = handle(handler, message, self.using)
+            hide_mark()  # left by a middleware or a hook
             result = _clean_up(handler, result)
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(_clean_up, handler, result)).result()
@@ -113,6 +116,7 @@ class Executor:
         """Call receivers in the surroundings of a delivery, and clean up after them."""
         close_old_connections()
         self.contexts.call(run_guarded, send)
+        hide_mark()
         clean_up_connections()
 
     def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:

@@ -10,6 +10,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import close_old_connections, transaction
 
 from ...conf import get_settings
+from ...extensions.tasks import extension_for
 from ...handlers import Handler, check_has_run
 from ...models import Message
 from ...queue.delivery.late_returns import accept_late_return
@@ -23,6 +24,7 @@ from ...queue.delivery.under_lease import (
 )
 from ...types import HandlerResult, State
 from ...utils.foreign_code import is_interrupt
+from ...utils.loop_marks import call_with_mark
 from ..stop_signals import ainterrupt_if_stopped, interrupt_if_stopped
 from ..surroundings.cleanup import end_sessions_if_stopped
 from ..surroundings.forks import ForkGuard, end_forked_children
@@ -166,7 +168,10 @@ def _counts_although_late(message: Message) -> bool:
 
 
 def _call(handler: Handler, message: Message) -> object:
-    result = handler.function(message)
+    if extension_for(message.content_type):  # it restores the mark only for the task's own code
+        result = handler.function(message)
+    else:
+        result = call_with_mark(handler.function, message)
     if result is not None and type(result) is not HandlerResult and inspect.isawaitable(result):
         return async_to_sync(_wait_for)(result)
     return result

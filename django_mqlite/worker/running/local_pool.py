@@ -8,6 +8,7 @@ from ...extensions import extensions
 from ...handlers import Handler
 from ...logs import filter_task_logs
 from ...utils.foreign_code import get_logger
+from ...utils.loop_marks import hide_mark
 from ..options import WorkerOptions
 from ..shutdown import Shutdown
 from ..subprocesses import watch_subprocesses
@@ -42,6 +43,7 @@ def local_pool(
     with ExitStack() as stack:
         for extension in extensions.values():
             stack.enter_context(extension.serving(options.name, shutdown))
+        hide_mark()  # a receiver of worker_process_init may have started a browser
         filter_task_logs()
         track_subprocesses()
         end_subprocesses = watch_subprocesses(mark or options.name)

@@ -3,11 +3,12 @@
 import asyncio
 import os
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
@@ -17,6 +18,7 @@ import psutil
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...logs import current_message
 from ...queue.delivery.state import Delivery
 from ...utils.foreign_code import get_logger, own_wrapper
 from ..stop_signals import watch_process
@@ -217,8 +219,21 @@ def _track_after(kind: type, method: str) -> None:
             kwargs["env"] = {**kwargs["env"], MARK: os.environ[MARK]}
         start(process, *args, **kwargs)
         started_processes[process.pid] = process
-        watch_process(process)
-        if (activity := current_activity.get()) is not None:
+        context = _context_of_delivery()
+        context.run(watch_process, process)
+        if (activity := context.get(current_activity)) is not None:
             activity.add_process(process.pid)
 
     setattr(kind, method, start_tracked)
+
+
+def _context_of_delivery() -> Context:
+    """Return a copy of the current context, or of that of the greenlet which runs the delivery.
+
+    A new greenlet has an empty context, and Playwright starts its driver in one.
+    """
+    context, module = copy_context(), sys.modules.get("greenlet")
+    greenlet = module and module.getcurrent()
+    while current_message not in context and greenlet and (greenlet := greenlet.parent):
+        context = greenlet.gr_context or context
+    return context.copy()

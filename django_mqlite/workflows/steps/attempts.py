@@ -18,6 +18,7 @@ from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
 from ...utils.error_text import is_interruption, stored_failures
+from ...utils.loop_marks import call_with_mark
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
@@ -152,7 +153,7 @@ class Attempts:
 
     def _call(self, step: Row, function: Callable[[], object]) -> object:
         try:
-            value = function()
+            value = call_with_mark(function)
         finally:
             self._replay.raise_if_ending()
         if not accept_late_return(self._message):
