@@ -14,8 +14,10 @@ under_each = under(Datadog, NewRelic, Elastic, OpenTelemetry)
 @under_each
 @pytest.mark.parametrize("pool", POOLS)
 def test_tasks_of_every_kind_leave_their_rows(site, pool):
-    with site.worker(pool):
+    with site.worker(pool) as worker:
         site.play("every_kind")
+
+    assert "at import" not in worker.output  # the agent's connection does not count as shared
 
 
 @under_each
