@@ -60,10 +60,10 @@ class Shutdown:
     def requested(self) -> bool:
         return self._event.is_set()
 
-    def request(self, *, failed: bool = False) -> None:
-        """Request shutdown; if `failed` is true, the process exits with code 1."""
+    def request(self, *, failed: bool = False, at: float = math.inf) -> None:
+        """Request shutdown, now or as of the earlier time `at`. With `failed`, exit with code 1."""
         self.failed = self.failed or failed
-        self.requested_at = min(self.requested_at, time.monotonic())
+        self.requested_at = min(self.requested_at, at, time.monotonic())
         self._event.set()
         for wake in self._wake_callbacks:
             wake()

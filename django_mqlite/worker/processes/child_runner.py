@@ -160,8 +160,8 @@ class ChildRunner:
                 self._end_lease(order)
             case protocol.Exit():
                 self._may_exit, self._waiting_since = True, time.monotonic()
-            case protocol.Stop():
-                self._shutdown.request()
+            case protocol.Stop(requested_at):
+                self._shutdown.request(at=requested_at)
 
     def _start(self, order: protocol.Start) -> None:
         if isinstance(clock := timing.clock_in_use(), timing.SystemClock):

@@ -3,6 +3,7 @@
 A delivery is identified by its lock token. Must not import models.
 """
 
+import math
 import struct
 from collections.abc import Sequence
 from datetime import datetime
@@ -75,7 +76,9 @@ class Exit(NamedTuple):
 
 
 class Stop(NamedTuple):
-    """Start the shutdown timeout."""
+    """Start the shutdown timeout, which must end at the same moment in all children."""
+
+    requested_at: float = math.inf
 
 
 # Reports

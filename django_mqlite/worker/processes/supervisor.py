@@ -363,7 +363,7 @@ class Supervisor:
         if self._shutdown.requested and not self._has_stopped:
             self._has_stopped = True
             for child in self.children:
-                child.channel.send(protocol.Stop())
+                child.channel.send(protocol.Stop(self._shutdown.requested_at))
                 child.retire()
             self._deliveries.on_change()
         if self._is_closing:

@@ -34,7 +34,14 @@ def ending_late_transactions(pool: Pool, shutdown: Shutdown, timeout: float) -> 
     A separate thread does this, because the main loop may be waiting for one of their locks.
     """
     is_stopping, has_ended = Event(), Event()
-    shutdown.on_request(is_stopping.set)
+
+    def on_request() -> None:
+        # Another child may roll back before this one's next check, and so pass on the write lock.
+        for message in pool.running:
+            message.delivery.begin_only_if(lambda: shutdown.seconds_left(timeout) > 0)
+        is_stopping.set()
+
+    shutdown.on_request(on_request)
     context_connections.clear()  # an earlier drain() may have added the caller's own connection
 
     def watch() -> None:

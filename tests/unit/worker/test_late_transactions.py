@@ -76,3 +76,18 @@ def test_handler_pauses_after_its_block_and_never_goes_on(scene, step, seconds, 
         steps["cursor" if "query" in step else step]()
 
     assert scene.pauses == ([] if step == "query" else [pause])
+
+
+@pytest.mark.parametrize(("timeout", "may_begin"), [(0, False), (3_600, True)])
+def test_no_handler_begins_between_the_timeout_and_the_next_check(
+    scene, monkeypatch, timeout, may_begin
+):
+    """Another child may roll back first, and so pass the write lock to a task of this one."""
+    monkeypatch.setattr(module, "CHECK_INTERVAL", 3_600)
+    shutdown, delivery = Shutdown(), scene.pool.running[0].delivery
+
+    with module.ending_late_transactions(scene.pool, shutdown, timeout):
+        shutdown.request()
+
+        assert delivery.begin() == may_begin
+        assert delivery.withdraw() != may_begin

@@ -55,6 +55,8 @@ class Delivery:
 
     _has_begun = _is_withdrawn = False
 
+    _may_begin: Callable[[], bool] | None = None
+
     _on_deadline: "Callable[[Delivery], object] | None" = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
@@ -104,8 +106,12 @@ class Delivery:
     def begin(self) -> bool:
         """Record that the handler itself is about to be called; return False if it must not be."""
         with self.guard:
-            self._has_begun = not self._is_withdrawn
+            is_allowed = self._may_begin is None or self._may_begin()
+            self._has_begun = is_allowed and not self._is_withdrawn
             return self._has_begun
+
+    def begin_only_if(self, condition: Callable[[], bool]) -> None:
+        self._may_begin = condition
 
     def withdraw(self) -> bool:
         """Keep the handler from being called; return False if it is too late for that."""

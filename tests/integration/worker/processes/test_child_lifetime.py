@@ -217,6 +217,15 @@ def test_replacement_gets_the_slots_that_are_left(make_worker, options, events, 
     assert worker.pool.free == (free or 0)
 
 
+def test_children_learn_when_the_shutdown_was_requested(make_worker):
+    worker = make_worker()
+    after("shutdown", worker)
+
+    worker.wait(1)
+
+    assert orders(worker, protocol.Stop) == [protocol.Stop(worker.now - 1)]
+
+
 def test_stuck_children_are_replaced_up_to_a_limit(make_worker):
     worker = make_worker(children=2)
 

@@ -294,6 +294,14 @@ def test_child_exits_after_its_work_or_its_timeout(child, orders, work, seconds)
     assert (protocol.Retiring(is_stuck=True) in child.reports) == ("stuck" in work)
 
 
+def test_shutdown_timeout_of_a_child_counts_from_the_request_to_its_worker(child):
+    child.order()
+
+    child.follow(protocol.Stop(requested_at=child.now - 5))
+
+    assert child.seconds_until_exit() == 20
+
+
 def test_worker_replaces_spent_children_until_the_queue_is_empty(
     transactional_db, queue, monkeypatch, tmp_path
 ):
