@@ -36,9 +36,14 @@ def echo(email):
 
 @task
 def unmarked(kind):
-    if kind == "diagnosis":
-        raise Reject(kind)
-    raise Reject("NoAddress")
+    if kind.startswith("diagnosis"):
+        raise Reject(kind, "diagnosis")
+    raise Reject(reason="NoAddress")
+
+
+@workflow
+def deciding(flow):
+    flow.receive("decision", "approved", "rejected")
 
 
 @workflow

@@ -201,10 +201,12 @@ def test_keys_and_properties_of_a_plain_message_are_hidden(staff):
 
 def test_literals_and_random_ids_are_shown_to_everyone(staff):
     letter, run = marked.unmarked.enqueue("other"), marked.waiting.enqueue(EMAIL)
-    marked.unmarked.enqueue("diagnosis")  # a literal that the task compares an argument with
+    marked.unmarked.enqueue("diagnosis")  # a literal, but not as a reason
+    marked.deciding.enqueue()
     marked.run()
 
     assert sorted(groups(staff.get(DEAD_LETTERS))) == ["1 × (hidden)", "1 × NoAddress"]
+    assert "“approved” or “rejected”" in words_of(staff.get(MESSAGES))
     assert letter.id in words_of(staff.get(page_of(message_of(letter))))
     steps = re.findall("<strong>(.*?)</strong>", text_of(staff.get(page_of(message_of(run)))))
     assert steps[-4:-1] == ["charge", "(hidden)", "(hidden)"]

@@ -2,7 +2,7 @@
 
 A reason, or the name of a step or an event, can be made from the arguments, as `f"mail-{email}"`
 is. It is *fixed*, and so no secret, if the package has chosen it, or if the module of the task
-passes it to a call as a literal, as in `flow.sleep("pause", 60)`.
+has it as a literal, as in `flow.sleep("pause", 60)`.
 """
 
 import ast
@@ -34,6 +34,12 @@ OWN_REASONS = frozenset({
     "Rejected", "RetryNotSent", "ReturnValueRefused", "StepFailed", "TTLExpired", "TaskFailed",
     "TimeLimitExceeded", "UnknownTask", "Unreadable", "WaitTimeout", "WorkerLost", "WorkflowError",
 })  # fmt: skip
+
+NAMING_CALLS = {
+    "Reject", "__init__", "atomic_step", "call", "gather", "receive", "reject", "sleep", "step",
+    "version", "wait",
+}  # fmt: skip
+"""The calls that take a reason or a name. A subclass of Reject passes its own to `__init__`."""
 
 _rules = ContextVar[tuple[Callable[..., bool], ...]]("mqlite_reader", default=())
 
@@ -80,15 +86,22 @@ def quoted(text: str, content_type: str | None, name: str | None) -> str:
 
 @lru_cache(maxsize=256)
 def _literals(module: ModuleType) -> frozenset[str]:
-    """Return only the arguments of calls: other literals may be the values of an argument."""
+    """Return only reasons and names, because another literal may be the value of an argument."""
     try:
         tree = ast.parse(inspect.getsource(module))
     except (OSError, SyntaxError, TypeError):
         return frozenset()
     calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
-    values = (v for call in calls for v in [*call.args, *(k.value for k in call.keywords)])
-    items = (item for value in values for item in getattr(value, "elts", [value]))
-    return frozenset(str(item.value) for item in items if isinstance(item, ast.Constant))
+    values = (value for call in calls for value in _naming_arguments(call))
+    return frozenset(str(value.value) for value in values if isinstance(value, ast.Constant))
+
+
+def _naming_arguments(call: ast.Call) -> list[ast.expr]:
+    name = getattr(call.func, "attr", None) or getattr(call.func, "id", None)
+    if name not in NAMING_CALLS:
+        return []
+    named = [keyword.value for keyword in call.keywords if keyword.arg in ("name", "reason")]
+    return [*(call.args if name == "receive" else call.args[:1]), *named]
 
 
 def has_masks() -> bool:
