@@ -31,6 +31,8 @@ def get(name):
         return client.recv(1_000).decode().rpartition("\n")[2]
     if KIND == "boto3":
         return client.get_object(Bucket="files", Key=name)["Body"].read().decode()
+    if KIND == "httpx":
+        return client.get(f"/{name}").text
     return client.request("GET", f"/{name}").data.decode()
 
 
@@ -59,6 +61,11 @@ if KIND == "boto3":
         aws_access_key_id="test",
         aws_secret_access_key="test",
     )
+elif KIND == "httpx":
+    import httpx
+
+    limits = httpx.Limits(keepalive_expiry=None)  # a slow start must not end the connection
+    client = httpx.Client(base_url=f"http://127.0.0.1:{PORT}", limits=limits, trust_env=False)
 elif KIND == "raw":
     client = socket.create_connection(ADDRESS)
 else:

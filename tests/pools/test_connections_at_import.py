@@ -28,7 +28,9 @@ def start(pool, monkeypatch):
     monkeypatch.setattr(workers, "SETTINGS", "tests.pools.connected_settings")
     with ThreadingHTTPServer(("127.0.0.1", 0), Files) as stub:
         Thread(target=stub.serve_forever, args=[0.01], daemon=True).start()
-        yield lambda kind: pool.start(MQLITE_TEST_CLIENT=f"{kind} {stub.server_port}")
+        yield lambda kind, *flags, **options: pool.start(
+            *flags, **options, MQLITE_TEST_CLIENT=f"{kind} {stub.server_port}"
+        )
         stub.shutdown()
 
 
@@ -70,6 +72,21 @@ def test_forked_children_reconnect_their_http_clients(pool, start, kind):
     assert "at import" not in worker.output
 
 
+@pools("celery prefork")
+def test_celery_worker_closes_other_connections_in_its_children(pool, start):
+    worker = start("httpx")
+
+    assert_each_child_has_its_own_connection(pool)
+
+    assert "which was opened at import, is closed in the children" in worker.output
+
+
 @pools(rarely=["celery prefork"])
-def test_celery_worker_names_a_connection_that_its_children_share(start):
-    assert "children share the connection to 127.0.0.1:" in start("raw").output
+def test_only_child_of_celery_worker_keeps_the_connection(pool, start):
+    worker = start("raw", "-c1", starts=1)
+
+    connected.fetch_file_in_celery.delay("a")
+
+    wait_until(notes, "the reply")
+    assert notes()[0].startswith("a a ")
+    assert "at import" not in worker.output

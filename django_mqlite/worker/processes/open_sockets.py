@@ -4,10 +4,11 @@ Processes that read from one connection get each other's replies, such as anothe
 """
 
 import gc
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from socket import socket
+from socket import socket, socketpair
 from typing import Any, NamedTuple
 
 import psutil
@@ -33,10 +34,23 @@ STANDARD_STREAMS = 3
 
 
 class OpenSockets(NamedTuple):
-    shared: str
-    """The addresses of the connections that are unsafe in a fork; empty if there are none."""
+    unsafe: dict[int, str]
+    """The peer of each connection that is unsafe in a fork, by its descriptor."""
     replaceable: list[tuple[object, str, socket]]
     """The sockets that a fork can drop, each with its client and the name of its attribute."""
+
+    @property
+    def shared(self) -> str:
+        """The peers of the unsafe connections, for a log."""
+        return ", ".join(sorted(set(self.unsafe.values())))
+
+    def break_unsafe(self) -> None:
+        """Call this in the fork. To their clients, the connections then seem closed by the peer."""
+        ended, peer = socketpair()
+        with ended:
+            peer.close()
+            for descriptor in self.unsafe:
+                os.dup2(ended.fileno(), descriptor, inheritable=False)
 
     def drop_replaceable(self) -> None:
         """Call this in the fork, because a thread of its parent may be using the client."""
@@ -48,7 +62,7 @@ class OpenSockets(NamedTuple):
 def open_sockets() -> OpenSockets:
     """Find the connections. The caller closes those to databases first."""
     if not _addresses():  # the search below takes long
-        return OpenSockets("", [])
+        return OpenSockets({}, [])
     for alias in caches:  # tasks get their own clients, and pylibmc's ignore close()
         with suppress(AttributeError):
             del caches[alias]
@@ -57,7 +71,7 @@ def open_sockets() -> OpenSockets:
     unencrypted = [stream for *_, stream in _sockets_of(WRITE_ONLY) if type(stream) is socket]
     for stream in (*unencrypted, *(stream for *_, stream in replaceable)):
         addresses.pop(stream.fileno(), None)
-    return OpenSockets(", ".join(sorted(set(addresses.values()))), replaceable)
+    return OpenSockets(addresses, replaceable)
 
 
 def _addresses() -> dict[int, str]:
