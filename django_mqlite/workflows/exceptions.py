@@ -39,7 +39,8 @@ class StepFailed(_RunError, JudgedError):
         share = f" in {len(failures)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
         first, error = failures[0].id, str(failures[0].error)
         if first is not None:  # only the child's own page can mask the text of its error
-            error = f"{error.partition(': ')[0]} in #{first}"
+            name = error.partition(": ")[0]  # a class, or a reason, which may be a sentence
+            error = f"{name if name.isidentifier() else 'Reject'} in #{first}"
         super().__init__("StepFailed", f"step {step!r} failed{share}: {error}")
 
 

@@ -82,6 +82,17 @@ def undone(flow, email):
         raise
 
 
+@workflow(correlation_id="of-{email}")
+@sensitive_variables("email")
+def delegating(flow, email):
+    flow.call("one", Call(unmarked.using(group_id=f"with-{email}"), "other"))
+
+
+@workflow
+def looking_up(flow, parts):
+    flow.call("one", Call(grouped, "".join(parts)))
+
+
 @task(group_id="inbox-{user}")
 def follower(user): ...
 

@@ -205,7 +205,7 @@ def test_literals_and_random_ids_are_shown_to_everyone(staff):
     marked.deciding.enqueue()
     marked.run()
 
-    assert sorted(groups(staff.get(DEAD_LETTERS))) == ["1 × (hidden)", "1 × NoAddress"]
+    assert sorted(groups(staff.get(DEAD_LETTERS))) == ["1 × (hidden) · Reject", "1 × NoAddress"]
     assert "“approved” or “rejected”" in words_of(staff.get(MESSAGES))
     assert letter.id in words_of(staff.get(page_of(message_of(letter))))
     steps = re.findall("<strong>(.*?)</strong>", text_of(staff.get(page_of(message_of(run)))))
@@ -401,3 +401,13 @@ def test_key_that_matches_a_mask_is_hidden(admin_client, settings):
     result = marked.follower.using(group_id=f"token={EMAIL}").enqueue("ann")
 
     assert MARK not in text_of(admin_client.get(page_of(message_of(result))))
+
+
+def test_parent_and_child_do_not_reveal_each_others_arguments(admin_client):
+    marked.delegating.enqueue(EMAIL)
+    marked.looking_up.enqueue(list(EMAIL))
+    marked.run()
+
+    for url in (DEAD_LETTERS, *map(page_of, Message.objects.all())):
+        assert MARK not in text_of(admin_client.get(url))
+    assert "failed: NoAddress in #" in words_of(admin_client.get(DEAD_LETTERS))

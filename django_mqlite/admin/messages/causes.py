@@ -59,7 +59,8 @@ def failure_names(cause: Cause, example: Message | None) -> list[str]:
     reason = cause.reason and (
         content_of(example).reason if example else if_fixed(cause.reason, cause.kind, cause.name)
     )
-    names = [reason, None if cause.error_class == "Reject" else cause.error_class]
+    repeats_reason = cause.error_class == "Reject" and reason == cause.reason
+    names = [reason, None if repeats_reason else cause.error_class]
     if cause.reason in BY_ERROR:
         names.reverse()
     if cause.kind or has_task_words():

@@ -30,10 +30,10 @@ from ...conf import get_settings
 from ...message import CELERY, decode
 from ...message.mail import MAIL, masked_mail, recipients_of
 from ...message.opaque import describe_result, shown_envelope
-from ...message.task_properties import CELERY_OWN
+from ...message.task_properties import CELERY_OWN, REPLY_TO
 from ...message.typed_json import plain_value
 from ...models import Message
-from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, sensitive_names
+from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, masks_any, sensitive_names
 from ...monitoring.inspection.shown_calls import format_call
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
@@ -74,6 +74,8 @@ class ContentView:
 
     def may_show(self, text: str) -> bool:
         """Return whether the user may see a text that can derive from the body, such as a key."""
+        if (self._message.reply_to or "").startswith(REPLY_TO) and masks_any():
+            return False  # a child's keys can derive from the arguments of its parent
         return self.is_unmasked or (self._is_whole and self._shown_text(text) == text)
 
     def key(self, text: str | None) -> str:
