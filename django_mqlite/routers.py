@@ -1,5 +1,6 @@
 """The database that has the queue's tables, and routers that give them their own."""
 
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from contextvars import Context
 from threading import Thread
@@ -9,6 +10,8 @@ from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections, router
+from django.db.migrations import RunPython
+from django.db.migrations.loader import MigrationLoader
 from django.db.models import Model
 from django.db.utils import ConnectionRouter
 from django.dispatch import receiver
@@ -155,14 +158,37 @@ def undecided_aliases() -> list[str]:
 
 
 def app_migrated_twice() -> str | None:
-    """Return an app that is migrated in the queue's database although its rows are elsewhere."""
+    """Return an app whose data migrations also run in the queue's database, with rows elsewhere."""
     alias = workers_alias()
     if alias is None or alias == DEFAULT_DB_ALIAS:
         return None
-    for app in apps.get_app_configs():
-        models = [] if is_own_app(app.label) else list(app.get_models())
-        with suppress(Exception):  # a router may require hints, or a tenant
-            is_migrated = models and router.allow_migrate(alias, app.label)
-            if is_migrated and alias not in _choices(router, models):
-                return app.label
+    labels = {
+        app.label
+        for app in apps.get_app_configs()
+        if not is_own_app(app.label)
+        and alias in _migrated_in(app.label, {})
+        and _choices(router, list(app.get_models())) != {alias}
+    }
+    if labels:  # importing the migrations is slow
+        loader = MigrationLoader(None, load=False)
+        loader.load_disk()
+        for (label, _), migration in loader.disk_migrations.items():
+            if label in labels and _runs_twice(alias, label, migration.operations):
+                return label
     return None
+
+
+def _runs_twice(alias: str, label: str, operations: Iterable[object]) -> bool:
+    """Look for a RunPython, whose queries follow the routers and not the migrated database."""
+    return any(
+        _migrated_in(label, operation.hints) > {alias}
+        if isinstance(operation, RunPython)
+        else _runs_twice(alias, label, getattr(operation, "database_operations", ()))
+        for operation in operations
+    )
+
+
+def _migrated_in(label: str, hints: Mapping[str, Any]) -> set[str]:
+    with suppress(Exception):  # a router may require hints, or a tenant
+        return {alias for alias in connections if router.allow_migrate(alias, label, **hints)}
+    return set()
