@@ -149,7 +149,12 @@ def is_read_only(driver: Any) -> bool:
         return bool(cursor.fetchone()[0] == "on")
 
 
-def leave_standby(connection: Any, is_standby: Callable[[Any], bool] = reports_read_only) -> bool:
+def _confirms_read_only(driver: Any) -> bool:
+    """Query only after a report, and only if that leaves no transaction open."""
+    return reports_read_only(driver) and (not driver.autocommit or is_read_only(driver))
+
+
+def leave_standby(connection: Any, is_standby: Callable[[Any], bool] = _confirms_read_only) -> bool:
     """Close the connection if its server accepts no writes; return whether it was closed.
 
     After a failover, a new connection may reach the primary.

@@ -187,6 +187,24 @@ def test_failed_handler_does_not_keep_a_read_only_connection(queue, monkeypatch,
     assert written == [3]
 
 
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_failed_handler_checks_a_stale_report_unless_that_begins_a_transaction(
+    queue, monkeypatch, autocommit
+):
+    monkeypatch.setattr("django_mqlite.transactions.own_connections.reports_read_only", bool)
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", None)
+    message = enqueue_and_claim(queue)
+    connection.close()
+    monkeypatch.setitem(connection.settings_dict, "AUTOCOMMIT", autocommit)
+    connection.ensure_connection()
+    driver, handler = connection.connection, Handler(queue="jobs", function=lambda _: 1 / 0)
+
+    assert Executor(handlers={"jobs": handler}, using="default").run(message).error
+
+    assert driver.closed != autocommit
+    connection.close()
+
+
 def test_service_leaves_a_server_that_accepts_no_writes():
     execute(connection, "SELECT 1")
     assert not close_broken_connection("default")
