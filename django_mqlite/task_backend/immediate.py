@@ -10,6 +10,7 @@ from django.db import DEFAULT_DB_ALIAS, transaction
 
 from ..queue.support.base import get_model
 from ..transactions import is_beside_default
+from ..transactions.late_lock import atomic_without_lock
 from .compat import AnyTask, ImmediateBackend, Task
 
 
@@ -28,7 +29,7 @@ def patch_call(is_atomic: Callable[[AnyTask], bool]) -> None:
         is_installed = apps.is_installed("django_mqlite")
         using = get_model("Message").objects.database if is_installed else DEFAULT_DB_ALIAS
         with (
-            transaction.atomic() if is_beside_default(using) else nullcontext(),
+            atomic_without_lock(using) if is_beside_default(using) else nullcontext(),
             transaction.atomic(using),
         ):
             return call(task, *args, **kwargs)

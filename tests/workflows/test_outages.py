@@ -40,7 +40,7 @@ def work():
 def lossy(request, monkeypatch):
     repeat = under_lease._repeat
 
-    def repeat_after_a_loss(message, query, find):
+    def repeat_after_a_loss(message, using, query, find):
         attempts = count()
 
         def lose_first():
@@ -50,7 +50,7 @@ def lossy(request, monkeypatch):
                 query()
             raise outage()
 
-        return repeat(message, lose_first, find)
+        return repeat(message, using, lose_first, find)
 
     monkeypatch.setattr(under_lease, "_repeat", repeat_after_a_loss)
 

@@ -22,6 +22,7 @@ from ...logs import log_name
 from ...store import for_connection
 from ...transactions import is_beside_default, write_transaction
 from ...transactions.django_internals import check_before_next_query
+from ...transactions.late_lock import atomic_without_lock
 from ...transactions.outages import (
     LOCK_TIMEOUT,
     is_outage,
@@ -230,13 +231,17 @@ def run_atomically(
             result = record(value, now)
             if has_second:
                 _commit_on_default(on_default)
-            commit_queue()  # does nothing if the hook has run
+            else:
+                commit_queue()
     return result
 
 
 def _begin_on_default(message: "Message", stack: ExitStack) -> None:
-    """Begin before the queue's transaction, as a request does, or the two could deadlock."""
-    begin = partial(stack.enter_context, transaction.atomic())
+    """Connect before the queue is locked, because that may have to wait for an outage to end."""
+
+    def begin() -> None:
+        stack.enter_context(atomic_without_lock(str(message._state.db)))
+
     if message.delivery.claim.is_in_worker:
         with message.delivery.querying():
             _repeat(message, DEFAULT_DB_ALIAS, begin, None)

@@ -1,20 +1,28 @@
 """With the queue in a second database, atomic code also has a transaction on `default`."""
 
+import time
 from contextlib import suppress
 
 import pytest
 from django.contrib.auth.models import Group
-from django.db import DatabaseError, OperationalError, connections, transaction
+from django.core.management import call_command
+from django.db import DatabaseError, connections, transaction
 from django.db.utils import load_backend
 
 from django_mqlite import task
 from django_mqlite.handlers import Handler
+from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.state import ClaimState
 from django_mqlite.routers import MqliteOnlyRouter
 from django_mqlite.task_backend.compat import ImmediateBackend
+from django_mqlite.testing import drain
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.running.handler_calls import handle
+from django_mqlite.workflows import StepFailed
 from tests.support.engines import execute
+from tests.support.operations import outage
+from tests.support.runs import start, value_of
+from tests.support.transactions import another_writer_gets_in
 from tests.support.workers import ALIAS
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("3.10")]
@@ -113,25 +121,116 @@ def test_handler_completes_inside_a_transaction_of_its_caller(database):
         assert (Group.objects.count(), database.left()) == (1, 0)
 
 
-@pytest.mark.sqlite_only("has one write lock")
 @pytest.mark.parametrize("is_in_worker", [True, False])
 def test_worker_waits_for_the_default_database_before_it_locks_the_queue(
     deliver, monkeypatch, is_in_worker
 ):
     monkeypatch.setattr(ClaimState, "is_in_worker", is_in_worker)
-    queue_was_locked = []
+    queue_was_locked, enter = [], under_lease.atomic_without_lock
 
-    def refuse_first_begin(execute, sql, *arguments):
-        if sql.startswith("BEGIN"):
-            queue_was_locked.append(connections[ALIAS].in_atomic_block)
-            if len(queue_was_locked) == 1:
-                raise OperationalError("database is locked")
-        return execute(sql, *arguments)
+    def refuse_first(using):
+        queue_was_locked.append(connections[ALIAS].in_atomic_block)
+        if len(queue_was_locked) == 1:
+            raise outage()
+        return enter(using)
 
-    with connections["default"].execute_wrapper(refuse_first_begin):
-        assert (deliver(lambda message: None).error is None) == is_in_worker
+    monkeypatch.setattr(under_lease, "atomic_without_lock", refuse_first)
 
+    assert (deliver(lambda message: None).error is None) == is_in_worker
     assert queue_was_locked == [False] * (2 if is_in_worker else 1)
+
+
+def run(database, function):
+    database.enqueue("jobs")
+    handler = Handler(queue="jobs", function=lambda _: function(), atomic=True)
+    return handle(handler, database.claim("jobs")[0], ALIAS).error
+
+
+def read_in_own_block():
+    with transaction.atomic(savepoint=False):
+        Group.objects.count()
+
+
+@pytest.mark.sqlite_only("has one write lock")
+@pytest.mark.parametrize("is_immediate", [False, True])
+@pytest.mark.parametrize("lock", [write, read_in_own_block])
+def test_default_database_is_locked_only_from_the_first_write(
+    database, set_tasks, lock, is_immediate
+):
+    set_tasks(BACKEND=f"{ImmediateBackend.__module__}.ImmediateBackend")
+    steps[:] = [Group.objects.count, lock, write_other]
+    was_free.clear()
+
+    task(take_steps, atomic=True).enqueue() if is_immediate else run(database, take_steps)
+
+    assert was_free == [True, False, False]
+    assert Group.objects.filter(name="other").exists()
+
+
+steps, was_free = [], []
+
+
+def take_steps():
+    for step in steps:
+        step()
+        was_free.append(another_writer_gets_in())
+
+
+def write_other():
+    Group.objects.create(name="other")
+
+
+def test_own_blocks_and_hooks_before_the_first_write_are_rolled_back(database):
+    hooks = []
+
+    def work():
+        transaction.on_commit(lambda: hooks.append("has run"))
+        list(Group.objects.select_for_update())
+        with transaction.atomic():
+            write()
+        fail()
+
+    assert isinstance(run(database, work), ValueError)
+    assert (Group.objects.count(), hooks) == (0, [])
+
+
+@pytest.mark.sqlite_only("has one write lock")
+@pytest.mark.parametrize("engine", ["django.db.backends.sqlite3", "django_mqlite.sqlite3"])
+def test_handler_gives_way_to_a_request_that_has_written_and_may_enqueue(
+    database, monkeypatch, engine
+):
+    monkeypatch.setitem(connections[ALIAS].settings_dict["OPTIONS"], "timeout", 0.02)
+    request = connections["default"]
+    values = request.settings_dict | {"ENGINE": engine, "OPTIONS": {"timeout": 9}}
+    other = load_backend(engine).DatabaseWrapper(values)
+    other.ensure_connection()
+    other.transaction_mode = "IMMEDIATE"  # as in a worker
+    with transaction.atomic():
+        write()
+        connections["default"], started = other, time.monotonic()
+        try:
+            assert "locked" in str(run(database, write_other))
+            assert time.monotonic() - started < 4
+            ((milliseconds,),) = execute(other, "PRAGMA busy_timeout")
+            assert getattr(other.connection, "timeout", milliseconds / 1_000) == 9
+        finally:
+            other.close()
+            connections["default"] = request
+
+
+def test_atomic_step_that_fails_keeps_no_row(database, settings):
+    def steps(flow):
+        flow.atomic_step("kept", write_other)
+        with suppress(StepFailed):
+            flow.atomic_step("undone", write_and_fail)
+        return list(Group.objects.values_list("name", flat=True))
+
+    call_command("migrate", "mqlite_workflows", database=ALIAS, verbosity=0)
+    settings.MQLITE = {"DATABASE": ALIAS, "QUEUES": {"default": {}}}
+    result = start(steps, max_attempts=1)
+    drain()
+
+    assert value_of(result) == ["other"]
 
 
 @pytest.mark.parametrize("engine", ["django.db.backends.dummy", "that of the queue"])
