@@ -47,7 +47,13 @@ def check_tasks(key: Key, name: str, messages: Iterable[Any]) -> None:
         check_right(key, "tasks", name)
 
 
+def has_hidden_tasks(key: Key, name: str, messages: QuerySet[Any]) -> bool:
+    """Return whether the query set contains a task or a mail, and the key lacks that right."""
+    tasks = messages.filter(content_type__icontains=RESERVED)
+    return not key.allows("tasks", name) and tasks.exists()
+
+
 def check_stored_tasks(key: Key, name: str, messages: QuerySet[Any]) -> None:
-    """Raise Refusal if the query set contains a task or a mail, and the key lacks that right."""
-    if not key.allows("tasks", name) and messages.filter(content_type__icontains=RESERVED).exists():
+    """Raise Refusal if has_hidden_tasks() is true."""
+    if has_hidden_tasks(key, name, messages):
         raise denied(key, "tasks", repr(name))

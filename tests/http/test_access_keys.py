@@ -198,6 +198,25 @@ def test_mail_and_tasks_are_read_only_with_the_right_tasks(
     assert post(reader, path, queue=queue, **request_for(number)).status_code == 200
 
 
+@pytest.mark.parametrize(
+    ("content_type", "tasks", "is_shown"),
+    [(TASK, ["a"], False), (TASK, ["*"], True), (None, ["a"], True)],
+)
+def test_error_of_a_task_ahead_is_explained_only_with_the_right_tasks(
+    client, client_of, content_type, tasks, is_shown
+):
+    queue, messages = client.queue(), Message.objects.db_manager(ALIAS)
+    messages.enqueue(queue, b"{}", content_type=content_type, group_id="g")
+    number = messages.enqueue(queue, "plain", group_id="g").pk
+    messages.claim(queue)[0].abandon(delay=600, error=ValueError("reset link"))
+    path = next(path for path in RPCS if path.endswith("/Why"))
+
+    answer = post(client_of(listen=["*"], tasks=tasks), path, queue=queue, seq_number=number).json()
+
+    assert answer["code"] == "behind_head"
+    assert ("reset link" in str(answer)) == is_shown
+
+
 def test_task_is_cancelled_without_the_right_tasks(client, client_of):
     queue = client.queue()
     later = {"messages": [{"content_type": TASK}, {}], "scheduled_enqueue_time_ms": 4 * 10**12}

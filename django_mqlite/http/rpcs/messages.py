@@ -14,7 +14,7 @@ from ...utils.validation import checked_text, optional_error_class
 from .. import wire
 from ..errors import Refusal, invalid_argument
 from ..limits import MAX_ANSWER_BYTES, count_fitting
-from ..rights import check_stored_tasks, check_tasks
+from ..rights import check_stored_tasks, check_tasks, has_hidden_tasks
 from ..wire import Integer, OkResponse, Request, Response
 from .context import Context
 from .receive import M, MessagesResponse, milliseconds_of, to_wire
@@ -156,6 +156,9 @@ def why(request: MessageRequest, context: Context) -> WhyResponse:
     if explanation.facts["queue"] not in (None, queue):
         raise _no_message(request)
     check_stored_tasks(context.key, queue, context.messages.filter(pk=request.seq_number))
+    head = explanation.facts.get("head")
+    if head and has_hidden_tasks(context.key, queue, context.messages.filter(pk=head)):
+        explanation = context.messages.explain(request.seq_number, quote_errors=False)
     return WhyResponse(
         seq_number=request.seq_number,
         code=explanation.code,
