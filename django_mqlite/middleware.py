@@ -106,10 +106,10 @@ class TenantMiddleware:
     separates_unique_keys = True
 
     def on_enqueue(self, message: "NewMessage") -> dict[str, str] | None:
-        """Return the active schema, unless it is the public one and the caller has named none."""
+        """Return the active schema. The public one is left out if no key depends on it."""
         schema = getattr(_tenants_connection(), "schema_name", _public_schema())
-        is_named = "schema" in json.loads(message.properties or "{}")
-        return {"schema": schema} if is_named or schema != _public_schema() else None
+        is_needed = message.scope or "schema" in json.loads(message.properties or "{}")
+        return {"schema": schema} if is_needed or schema != _public_schema() else None
 
     def around_delivery(self, message: "Message") -> ExitStack:
         """Select the stored tenant. On exit, also undo what the handler has selected by hand."""

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple, TypeVar
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
-from ..conf import get_settings
+from ..conf import TENANT_MIDDLEWARE, get_settings
 from ..message import MAX_PROPERTIES, ORIGIN, TASK, encode_json
 from ..message.task_properties import WORKFLOW_ROLE
 from ..types import NewMessage
@@ -114,22 +114,36 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
 
 
 def _after_hooks(message: NewMessage, hooks: Iterable[Any]) -> NewMessage:
-    """Return the message with the properties of these middleware, and with its scope."""
+    """Return the message with the properties of these middleware, and with its scope.
+
+    TenantMiddleware comes last, so that it extends the scope that the others gave in 0.8.0.
+    """
+    last = None
     for middleware in hooks:
-        if (added := middleware.on_enqueue(message)) is not None:
-            message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
-        if middleware.separates_unique_keys:
-            scope, digest = message.scope or "", "" if added is None else _digest(message, added)
-            # A project's copy of TenantMiddleware repeats a digest; stored keys have it once.
-            message = message._replace(scope=scope if digest in scope else scope + digest)
-    return message
+        if path_of(middleware) == TENANT_MIDDLEWARE:
+            last = middleware
+        else:
+            message = _after_hook(message, middleware)
+    if last is None:
+        return message
+    former, message = message.scope or "", _after_hook(message, last)
+    return message if message.scope == former else message._replace(former_scope=former)
 
 
-def _digest(message: NewMessage, names: Iterable[str]) -> str:
-    """Return the suffix for these properties. The caller may have set their values."""
-    properties = _properties_of(message)
-    values = json.dumps({name: properties[name] for name in names}, sort_keys=True)
-    return f"@{sha256(values.encode()).hexdigest()[:16]}"
+def _after_hook(message: NewMessage, middleware: Any) -> NewMessage:
+    if (added := middleware.on_enqueue(message)) is not None:
+        message = _with_properties(message, added, f"{path_of(middleware)}.on_enqueue()")
+    if not middleware.separates_unique_keys:
+        return message
+    scope = message.scope or ""
+    if added is None:
+        return message._replace(scope=scope)
+    properties = _properties_of(message)  # the caller may have set the values
+    values = {name: properties[name] for name in added}
+    digest = f"@{sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]}"
+    # A project's copy of TenantMiddleware repeats a digest; stored keys have it once.
+    scope += "" if digest in scope else digest
+    return message._replace(scope=scope, tenant=json.dumps(json.loads(message.tenant) | values))
 
 
 def _properties_of(message: NewMessage) -> Any:
@@ -140,21 +154,22 @@ def _with_suffix(text: str, suffix: str, name: str = "unique_key") -> str:
     return checked_text(text + suffix, f"{name}, with the suffix of its middleware,")
 
 
-def _separators() -> list[Any]:
+def separators() -> list[Any]:
+    """Return the middleware that separate keys."""
     return [item for item in middleware_with("on_enqueue") if item.separates_unique_keys]
 
 
 def with_shared_scope(message: NewMessage) -> NewMessage:
     """Return a message for which on_enqueue() does not run with the scope of no tenant."""
-    return message._replace(scope=message.scope or "") if _separators() else message
+    return message._replace(scope=message.scope or "") if separators() else message
 
 
-def current_scope() -> str:
-    """Return the suffix that the chosen id of a task would get now."""
-    if separators := _separators():
-        with suppress(Exception):  # a middleware may require a tenant, which a reader need not have
-            return _after_hooks(NewMessage("", b"{}", TASK, subject=""), separators).scope or ""
-    return ""
+def current_tenant(queue: str, subject: str | None, content_type: str | None) -> NewMessage:
+    """Return an empty message with the `scope` and the `tenant` that it would get now."""
+    message = NewMessage(queue, b"{}", content_type, subject=subject)
+    with suppress(Exception):  # a middleware may require a tenant, which a reader need not have
+        return _after_hooks(message, separators())
+    return message
 
 
 class SavedContext(NamedTuple):
@@ -176,7 +191,7 @@ def separated_like(key: str, separated: str | None) -> str | None:
 
     Returns None if there may have been digests, but the earlier key is no longer known.
     """
-    count = len(_separators())
+    count = len(separators())
     if count and separated is None:
         return None
     digests = re.findall(rf"(?:@[0-9a-f]{{16}}){{0,{count}}}\Z", separated or "")[0]

@@ -13,7 +13,7 @@ from ..message import CELERY, TASK
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
-from ..queue.lookup import own_ids
+from ..queue.lookup import depends_on_tenant, with_own_ids
 from ..timing import epoch_ms
 from ..types import RunProgress, State
 from ..utils.error_text import stored_failures
@@ -93,7 +93,10 @@ def follow(result: Any, token: ProgressToken) -> ProgressToken | Report:
 def _find_call(result: Any) -> Message | None:
     """Return the message of a TaskResult, or the newest one with this result id, or None."""
     if isinstance(result, str | UUID):
-        calls = _calls_with_id(own_ids(Message.objects.database, [str(result)])[0])
+        calls = _calls_with_id(str(result))
+        if depends_on_tenant(calls[0] if calls else None):
+            own = with_own_ids(Message.objects.database, [str(result)])
+            calls = list(_tasks().filter(pk__in=[number for number, *_ in own]))
         if len({call.queue for call in calls}) > 1:
             raise ValueError(
                 f"Tasks of several queues have the id {result!r}: pass the TaskResult to "
@@ -111,7 +114,7 @@ def _calls_with_id(id: str) -> list[Message]:
         checked_text(id, "id")
     except ValueError:  # it may come from a URL
         return []
-    return list(_tasks().filter(message_id=id).only("queue", "enqueued_at"))
+    return list(_tasks().filter(message_id=id).only("queue", "enqueued_at", "properties"))
 
 
 def _tasks() -> QuerySet[Message]:

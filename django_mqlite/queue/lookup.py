@@ -1,10 +1,15 @@
 """Read the message of a task, and the next messages of a queue."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Collection, Sequence
+from functools import cache
 from typing import TYPE_CHECKING
 
-from ..handlers.middleware import current_scope
+from ..handlers.middleware import current_tenant, separators
+from ..message import CELERY, TASK
 from ..store import for_connection
+from ..store.duplicates import has_tenant_of, properties_in
+from ..store.lookup import Candidate
 from ..types import State
 from ..utils.loop_marks import without_mark
 from .support.base import M, checked_connection, from_rows, get_model, parsed, require_queue
@@ -13,14 +18,44 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
-def own_ids(using: str, ids: Sequence[str]) -> list[str]:
-    """Return these message ids, each with the current tenant's suffix if a task has that id."""
-    if not (scope := current_scope()):
-        return list(ids)
-    scoped = [id + scope for id in ids if "\0" not in id]
-    rows = for_connection(checked_connection(using)).lookup.with_message_ids(scoped, [*State], None)
-    stored = {id for _, id, _ in rows}
-    return [id + scope if id + scope in stored else id for id in ids]
+def with_own_ids(
+    using: str, ids: Sequence[str], states: Collection[str] = tuple(State), queue: str | None = None
+) -> list[tuple[int, str, str]]:
+    """Return number, given id and queue of the messages with these ids for the current tenant."""
+    lookup = for_connection(checked_connection(using)).lookup
+    if not separators():
+        return lookup.with_message_ids(ids, states, queue)
+    reader_of = cache(current_tenant)
+
+    def is_own(row: Candidate) -> bool:
+        stored = properties_in(row.properties)
+        is_exact = row.message_id == row.given
+        is_generated = row.content_type in (TASK, CELERY) and "first_queue" not in stored
+        if is_generated or (is_exact and re.search(r"@[0-9a-f]{16}\Z", row.given)):
+            return is_exact  # such an id is valid everywhere
+        first_queue = str(stored.get("first_queue", row.queue))
+        reader = reader_of(first_queue, row.subject, row.content_type)
+        if is_exact:
+            return has_tenant_of(reader, stored)
+        return row.message_id == row.given + (reader.scope or "")
+
+    rows = lookup.with_any_suffix([id for id in ids if "\0" not in id])
+    return [r[:3] for r in rows if r.state in states and queue in (None, r.queue) and is_own(r)]
+
+
+def depends_on_tenant(newest: "Message | None") -> bool:
+    """Return whether an id may mean another call than the newest one that has exactly that id."""
+    return bool(separators()) and (newest is None or "first_queue" in str(newest.properties))
+
+
+@without_mark
+def own_task(using: str, task_id: str, queue: str | None = None) -> "Message | None":
+    """Return message_of_task() for an id that the current tenant may have chosen."""
+    if not depends_on_tenant(message := message_of_task(using, task_id, queue)):
+        return message
+    numbers = [number for number, *_ in with_own_ids(using, [task_id])]
+    tasks = get_model("Message").objects.using(using).filter(pk__in=numbers, content_type=TASK)
+    return max(tasks, key=lambda task: (task.queue == queue, task.pk), default=None)
 
 
 @without_mark

@@ -4,8 +4,10 @@ A duplicate never causes a database error, which would spoil the caller's transa
 outlives its message, because a repeated request often arrives after the first has been handled.
 """
 
+import json
 from abc import abstractmethod
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from hashlib import sha256
 from typing import Any, Protocol
 
@@ -32,6 +34,26 @@ class Duplicates(Subject, Protocol):
          WHERE queue = %(queue)s AND key IN (%(key)s, %(former_key)s) AND expires_at + 0 > %(now)s
            AND EXISTS (SELECT 1 FROM mqlite_queues WHERE name = %(queue)s AND dedup_window_ms > 0)
     """)
+
+    PROPERTIES_OF_KEY: Statement = Statement("""
+        SELECT CAST(properties AS text) FROM mqlite_messages
+         WHERE id = (SELECT message FROM mqlite_dedup WHERE queue = %(queue)s AND key = %(key)s)
+    """)
+
+    def own_keys(self, message: NewMessage) -> dict[str, str]:
+        """Return possible_keys(), without a former key that may be another tenant's.
+
+        Its tenant is unknown if its message is gone, or has a property that this one lacks.
+        """
+        keys = possible_keys(message)
+        if message.scope is None:
+            return keys
+        row = self.PROPERTIES_OF_KEY.one(
+            self.connection, queue=message.queue, key=keys["former_key"]
+        )
+        stored, own = properties_in(row[0] if row else None), properties_in(message.properties)
+        is_own = row and has_tenant_of(message, stored) and stored.keys() <= own.keys()
+        return keys if is_own else keys | {"former_key": keys["key"]}
 
     @abstractmethod
     def original_of(self, message: NewMessage, *, now: int) -> int | None:
@@ -127,6 +149,23 @@ def checked_original(message: NewMessage, row: tuple[Any, ...] | None) -> int | 
     return int(original)
 
 
+def properties_in(text: str | None) -> dict[str, Any]:
+    """Return stored properties, or none if another program has stored something else."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(properties := json.loads(text or "{}"), dict):
+            return properties
+    return {}
+
+
+def has_tenant_of(message: NewMessage, stored: Mapping[str, Any]) -> bool:
+    """Return whether stored properties name the message's tenant, or the message has none.
+
+    They may lack those of a middleware that was added later.
+    """
+    tenant = json.loads(message.tenant)
+    return not tenant or {stored[k] == v for k, v in tenant.items() if k in stored} == {True}
+
+
 def deduplication_key(message: NewMessage) -> str:
     """Return the deduplication key. The prefix distinguishes a message id from a hash."""
     key = _unscoped_key(message)
@@ -169,7 +208,7 @@ def data_sha256(message: NewMessage) -> str:
 class SQLiteDuplicates(SQLite, Duplicates):
     def original_of(self, message: NewMessage, *, now: int) -> int | None:
         row = self.KNOWN_KEY.one(
-            self.connection, queue=message.queue, now=now, **possible_keys(message)
+            self.connection, queue=message.queue, now=now, **self.own_keys(message)
         )
         return checked_original(message, row)
 
@@ -208,7 +247,7 @@ class PostgreSQLDuplicates(PostgreSQL, Duplicates):
         deleted, because the window outlives the message. Raises DuplicateConflict if the key was
         used with different data.
         """
-        keys = possible_keys(message)
+        keys = self.own_keys(message)
         is_new = self.RESERVE_KEY.one(
             self.connection, queue=message.queue, data_sha256=data_sha256(message), now=now, **keys
         )

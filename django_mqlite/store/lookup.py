@@ -1,7 +1,7 @@
 """Look up messages by their message id, their task or their queue. Reads only."""
 
 from collections.abc import Collection, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from ..message import TASK
 from .base import postgresql, sqlite
@@ -19,9 +19,23 @@ SAMPLE = 1_000
 """The number of a subject's messages that decide whether it is the path of a task."""
 
 
+class Candidate(NamedTuple):
+    """A message whose `message_id` is the `given` one, with or without a suffix."""
+
+    id: int
+    given: str
+    queue: str
+    state: str
+    message_id: str
+    subject: str | None
+    content_type: str | None
+    properties: str | None
+
+
 class Lookup(Subject, Protocol):
     NEWEST_TASK: Statement
     WITH_MESSAGE_IDS: Statement
+    WITH_ANY_SUFFIX: Statement
     TASK_PATHS: Statement
     TOTAL_BYTES: Statement
     NEWEST_ID: Statement
@@ -42,6 +56,11 @@ class Lookup(Subject, Protocol):
             queue=queue,
         )
         return sorted((id, message_id, name) for id, message_id, name in rows)
+
+    def with_any_suffix(self, message_ids: Sequence[str]) -> list[Candidate]:
+        """Return the messages that may have these message ids for some tenant, sorted."""
+        rows = self.WITH_ANY_SUFFIX.all(self.connection, message_ids=self.array(message_ids))
+        return sorted(map(Candidate._make, rows))
 
     def task_paths(self, name: str, *, lowest: str, limit: int) -> tuple[set[str], str | None]:
         """Return the paths of tasks that end with the name, among `limit` different subjects.
@@ -99,6 +118,14 @@ class SQLiteLookup(SQLite, Lookup):
            AND (%(queue)s IS NULL OR m.queue = %(queue)s)
     """)
 
+    # "A" follows "@", with which a suffix begins.
+    WITH_ANY_SUFFIX = Statement("""
+        SELECT m.id, value, queue, state, message_id, subject, content_type, properties
+          FROM json_each(%(message_ids)s)
+         CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_message_id
+            ON message_id = value OR message_id > value || '@' AND message_id < value || 'A'
+    """)
+
     # Served by mqlite_messages_subject, with one search for each different subject.
     TASK_PATHS = Statement(f"""
         WITH RECURSIVE subjects(name, number) AS (
@@ -145,6 +172,17 @@ class PostgreSQLLookup(PostgreSQL, Lookup):
         SELECT id, message_id, queue FROM mqlite_messages
          WHERE message_id = ANY(%(message_ids)s::text[]) AND state || '' = ANY(%(states)s::text[])
            AND (%(queue)s::text IS NULL OR queue = %(queue)s)
+    """)
+
+    # Served by mqlite_messages_message_id (message_id). OFFSET keeps the searches apart.
+    WITH_ANY_SUFFIX = Statement("""
+        SELECT id, value, queue, state, message_id, subject, content_type, properties::text
+          FROM unnest(%(message_ids)s::text[]) AS value,
+               LATERAL (SELECT id, queue, state, message_id, subject, content_type, properties
+                          FROM mqlite_messages
+                         WHERE message_id = value
+                            OR message_id > value || '@' AND message_id < value || 'A'
+                        OFFSET 0) AS m
     """)
 
     # Served by mqlite_messages_subject, with one search for each different subject. The open range

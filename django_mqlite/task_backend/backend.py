@@ -24,7 +24,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
 from ..message import FROM_OUTSIDE, ORIGIN, TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
-from ..queue.lookup import message_of_task, own_ids
+from ..queue.lookup import own_task
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
 from ..timing import milliseconds
@@ -277,8 +277,7 @@ class MqliteBackend(BaseTaskBackend):
 
         If this code does not have the task, calling `result.task.func` raises UnknownTask.
         """
-        using = message_manager().database
-        message = message_of_task(using, own_ids(using, [str(result_id)])[0])
+        message = own_task(message_manager().database, str(result_id))
         if message is None:
             raise TaskResultDoesNotExist(result_id)
         return readable_result(message)

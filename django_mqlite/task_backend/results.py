@@ -16,7 +16,7 @@ from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
-from ..queue.lookup import message_of_task
+from ..queue.lookup import message_of_task, own_task
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
 from ..utils.first_use import LazyModule
@@ -285,7 +285,7 @@ def _of_own_queue(task: AnyTask, result: Any) -> MqliteTaskResult:
         isinstance(result, MqliteTaskResult) and result.task.queue_name != task.queue_name
     )
     if is_elsewhere and (
-        message := message_of_task(_model().objects.database, result.id, task.queue_name)
+        message := own_task(_model().objects.database, result.id, task.queue_name)
     ):
         return _result_of(message)
     return cast(MqliteTaskResult, result)

@@ -16,7 +16,7 @@ from ..models import DeadLetter, Message
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.delivery.late_returns import accept_late_return
-from ..queue.lookup import message_of_task, own_ids
+from ..queue.lookup import message_of_task, own_task
 from ..queue.support.conditions import HasId, among
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask, Task
@@ -168,7 +168,7 @@ def _message_of(run: Any) -> Message | None:
         raise TypeError(f"run must be a TaskResult or its id, not {safe_repr(run)}")
     queue = getattr(getattr(run, "task", None), "queue_name", None)
     using = Message.objects.database
-    return message_of_task(using, str(run_id) if queue else own_ids(using, [str(run_id)])[0], queue)
+    return message_of_task(using, str(run_id), queue) if queue else own_task(using, str(run_id))
 
 
 def progress_of(message: Message) -> RunProgress | None:

@@ -168,6 +168,11 @@ EXPECTED = {
     "retention.COMPLETED_TO_PRUNE": {KEPT_LONG_ENOUGH},
     "retention.DEAD_LETTER_BOUNDS": {"INDEX mqlite_messages_dead (queue>?)"},
     "retention.PRUNE_COMPLETED": {BY_ID},
+    "lookup.WITH_ANY_SUFFIX": {
+        "INDEX mqlite_messages_message_id (message_id=?)",
+        "INDEX mqlite_messages_message_id (message_id>? AND message_id<?)",
+    },
+    "duplicates.PROPERTIES_OF_KEY": {BY_ID},
     "lookup.NEWEST_TASK": {"INDEX mqlite_messages_message_id (message_id=?)"},
     "retention.DEAD_UNTIL": {DEAD_SINCE, DEAD_AT},
     "retention.SIZES_BEFORE": {DEAD_SINCE, DEAD_AT},

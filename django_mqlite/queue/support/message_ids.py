@@ -7,11 +7,10 @@ from contextlib import suppress
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...extensions import extensions
-from ...store import for_connection
 from ...types import State
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_id, checked_text
-from ..lookup import own_ids
+from ..lookup import with_own_ids
 from .batches import BATCH
 
 MAX_LISTED = 10
@@ -70,10 +69,8 @@ def _look_up(
     matches: dict[str, dict[int, str]] = defaultdict(dict)
     for start in range(0, len(message_ids), BATCH):
         batch = message_ids[start : start + BATCH]
-        given = dict(zip(own_ids(connection.alias, batch), batch, strict=True))
-        rows = for_connection(connection).lookup.with_message_ids([*given], states, queue)
-        for number, message_id, its_queue in rows:
-            matches[given[message_id]][number] = its_queue
+        for number, message_id, its_queue in with_own_ids(connection.alias, batch, states, queue):
+            matches[message_id][number] = its_queue
         if others := set(batch) - matches.keys():
             matches |= _messages_of_tasks(connection, others, states, queue)
     for message_id, queues in matches.items():

@@ -104,14 +104,164 @@ def test_result_of_another_tenant_is_not_found_by_its_chosen_id(as_tenant, id):
         calls.note.get_result(id)
 
 
-def test_deduplication_key_of_0_8_0_stays_in_effect(as_tenant, settings):
-    settings.MQLITE = {}
-    first, message = welcome(), enqueue("default", 1)
-    settings.MQLITE = {"MIDDLEWARE": [TENANT_MIDDLEWARE]}
+@contextmanager
+def as_in_0_8_0(settings, separates=False, **properties):
+    """Store properties without TenantMiddleware, and so without a suffix for ids or windows."""
+    current, own = settings.MQLITE, lambda _: properties
+    settings.MQLITE = {"MIDDLEWARE": [middleware(on_enqueue=own, separates_unique_keys=separates)]}
+    yield
+    settings.MQLITE = current
+
+
+def own_middleware(settings, on_enqueue):
+    own = middleware(on_enqueue=on_enqueue, separates_unique_keys=True)
+    settings.MQLITE = {"MIDDLEWARE": [TENANT_MIDDLEWARE, own]}
+
+
+@pytest.mark.parametrize("properties", [{}, {"schema": "acme"}], ids=["public", "acme in 0.8.0"])
+def test_id_without_a_suffix_is_not_found_by_another_tenant(as_tenant, settings, properties):
+    with as_in_0_8_0(settings, **properties):
+        result = welcome()
+
+    with as_tenant("globex"):
+        with pytest.raises(TaskResultDoesNotExist):
+            calls.note.get_result("welcome-7")
+        assert _find_call("welcome-7") is _message_of("welcome-7") is None
+        assert not Message.objects.discard("welcome-7")
+    assert calls.note.get_result("welcome-7").id == result.id
+
+
+def test_tenant_reads_its_call_of_0_8_0_beside_newer_ones(as_tenant, settings, make_queue):
+    make_queue("other", dedup_window=60)
+    with as_in_0_8_0(settings, schema="acme"):
+        welcome()
+    Message.objects.all().reschedule(queue="other")
+    calls.note.using(message_id="welcome-7").enqueue("public")
 
     with as_tenant("acme"):
+        assert calls.note.get_result("welcome-7").args == [7]
+
+
+def test_tenant_reads_the_result_from_the_queue_of_its_task(as_tenant, make_queue, settings):
+    make_queue("other", dedup_window=60)
+    settings.MQLITE = {**settings.MQLITE, "QUEUES": {"other": {"dedup_window": 60}}}
+    with as_tenant("acme"):
+        welcome()
+        calls.note.using(message_id="welcome-7", queue_name="other").enqueue("newer")
+
+        assert calls.note.get_result("welcome-7").args == [7]
+
+
+def test_tenants_with_one_message_id_discard_their_own_messages(as_tenant):
+    with as_tenant("acme"):
+        enqueue("default", 1, message_id="m")
+    with as_tenant("globex"):
+        assert not Message.objects.discard("m")
+        own = enqueue("default", 1, message_id="m")
+        assert not Message.objects.discard("m", queue="other")
+        assert Message.objects.discard("m")
+
+    assert Message.objects.get(state="dead_lettered").pk == own.pk
+    assert Message.objects.discard("m")  # outside any tenant, and only one is unfinished
+
+
+def test_message_with_foreign_properties_belongs_to_no_tenant(as_tenant):
+    enqueue("default", 1, message_id="m")
+    with connections["default"].cursor() as cursor:
+        cursor.execute("UPDATE mqlite_messages SET properties = '5'")
+
+    with as_tenant("acme"):
+        assert not Message.objects.discard("m")
+
+
+def test_id_of_a_tenants_result_is_valid_for_other_tenants(as_tenant):
+    with as_tenant("acme"):
+        results = [welcome(), calls.note.enqueue(8)]
+
+    with as_tenant("globex"):
+        assert all(Message.objects.discard(result.id) for result in results)
+
+
+def test_generated_id_is_read_with_one_query(as_tenant, django_assert_num_queries):
+    with as_tenant("acme"):
+        result = calls.note.enqueue(7)
+        with django_assert_num_queries(1):
+            calls.note.get_result(result.id)
+
+
+def test_middleware_that_reads_queue_and_subject_finds_its_result(as_tenant, settings, make_queue):
+    expected = ("default", calls.note.module_path)
+    own_middleware(settings, lambda m: {"t": "acme"} if (m.queue, m.subject) == expected else None)
+    result = welcome()
+
+    assert calls.note.get_result("welcome-7").id == result.id != "welcome-7"
+    make_queue("other", dedup_window=60)
+    Message.objects.all().reschedule(queue="other")
+    assert Message.objects.discard("welcome-7")
+
+
+@pytest.mark.parametrize(
+    ("properties", "owner"), [({"schema": "acme"}, "acme"), ({}, "public")], ids=["acme", "public"]
+)
+def test_deduplication_key_of_0_8_0_stays_in_effect_for_its_tenant(
+    as_tenant, settings, properties, owner
+):
+    with as_in_0_8_0(settings, **properties):
+        first, message = welcome(), enqueue("default", 1)
+
+    with as_tenant(owner):
         assert welcome().id == calls.note.get_result("welcome-7").id == first.id
         assert enqueue("default", 1).pk == message.pk
+    for other in {"public", "acme", "globex"} - {owner}:
+        with as_tenant(other):
+            assert calls.note.using(message_id="welcome-7").enqueue(other).args == [other]
+            assert not any(m.duplicate for m in enqueue_many("default", [1, 2]))
+
+
+@pytest.mark.parametrize("schema", ["public", "acme"])
+def test_deduplication_key_of_0_8_0_drops_nothing_without_its_message(as_tenant, settings, schema):
+    with as_in_0_8_0(settings, schema="acme"):
+        enqueue("default", 1)
+    Message.objects.all().delete()
+
+    with as_tenant(schema):
+        assert not enqueue("default", 1).duplicate
+
+
+@pytest.mark.parametrize("schema", ["public", "acme"])
+def test_own_middleware_with_another_property_keeps_its_unique_keys(as_tenant, settings, schema):
+    def enqueue_all():
+        tasks = [calls.note.using(unique=unique) for unique in (True, "note-{0}")]
+        return [enqueue("default", 1, unique_key="k").pk, *(t.enqueue(1).id for t in tasks)]
+
+    Queue.objects.configure("default", dedup_window=0)
+    with as_in_0_8_0(settings, separates=True, tenant=schema):
+        first = enqueue_all()
+    own_middleware(settings, lambda _: {"tenant": schema})
+
+    with as_tenant(schema):
+        assert enqueue_all() == first
+
+
+@pytest.mark.parametrize("user", [{"user": "7"}, None], ids=str)
+def test_middleware_for_users_shares_no_unique_key_between_tenants(as_tenant, settings, user):
+    own_middleware(settings, lambda _: user)
+
+    for schema in ("public", "acme", "globex"):
+        with as_tenant(schema):
+            assert not enqueue("default", 1, unique_key="k").duplicate
+
+
+def test_debounced_call_with_a_key_of_0_8_0_is_replaced_by_one_tenant(as_tenant, settings):
+    with as_in_0_8_0(settings, separates=True, user="7"):
+        enqueue("default", 0, unique_key="k", debounce=60)
+    own_middleware(settings, lambda _: {"user": "7"})
+
+    for schema in ("acme", "globex"):
+        with as_tenant(schema):
+            enqueue("default", schema, unique_key="k", debounce=60)
+
+    assert sorted(message.data for message in Message.objects.all()) == ["acme", "globex"]
 
 
 def test_own_copy_of_the_middleware_keeps_its_unique_keys(as_tenant, settings):

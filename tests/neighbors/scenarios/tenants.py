@@ -4,6 +4,7 @@ from io import StringIO
 from pathlib import Path
 
 from django.conf import settings
+from django.core.mail import send_mail
 from django.core.management import call_command
 from django.db import connection, transaction
 from django.test import Client
@@ -13,6 +14,7 @@ from django_mqlite.models import DeadLetter, Message, Queue, Schedule
 from django_mqlite.task_backend import Call
 from django_mqlite.workflows import batch
 from tests.neighbors.customers.models import Customer, Domain
+from tests.neighbors.shop.flows import schemas
 from tests.neighbors.shop.models import Order
 from tests.neighbors.shop.tasks import current_schema, export, refuse, require_order, session, ship
 from tests.support.waiting import wait_until
@@ -35,6 +37,8 @@ def run():
     check_duplicates()
     check_failed_calls()
     check_batches()
+    check_workflows()
+    check_mail()
     check_schedule()
     check_schedule_of_tenant()
     client = logged_in("north.localhost")
@@ -122,6 +126,25 @@ def check_batches():
             result = batch([Call(current_schema)], then=then)
         assert result.wait(60).return_value == name
         assert [outcome.value for outcome in result.batch.outcomes()] == [name]
+
+
+def check_workflows():
+    for name in ORDERS:
+        with schema_context(name):
+            schemas.using(message_id="run").enqueue()
+    for name in ORDERS:
+        with schema_context(name):
+            assert schemas.get_result("run").wait(60).return_value == [name, name]
+
+
+def check_mail():
+    for name in ORDERS:
+        with schema_context(name):
+            send_mail(name, "", "shop@example.com", ["ann@example.com"])
+    wait_for_worker("mqlite-mail")
+    for name in ORDERS:
+        with schema_context(name):
+            assert Order.objects.get(shipped_by="mail").name == name
 
 
 def check_schedule():
