@@ -73,7 +73,7 @@ class OldSite:
         self.results = self.result = self.failed = self.ready = 0
         self.client = Client()
         self.client.force_login(User.objects.create_superuser("operator"))
-        rights = {right: ["*"] for right in ("send", "listen", "manage")}
+        rights = {right: ["*"] for right in ("send", "listen", "manage", "tasks")}
         _, self.secret = AccessKey.objects.create_key("operator", **rights)
 
     def grow_to(self, results: int) -> None:

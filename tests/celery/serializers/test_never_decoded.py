@@ -182,7 +182,7 @@ def read_over_http(ids):
         "Why": (messages := [{"queue": "celery", "seq_number": id} for id in ids.values()]),
         "GetMessage": messages,
     }
-    key = AccessKey.objects.create_key("all", manage=["*"], listen=["*"], call=["*"])
+    key = AccessKey.objects.create_key("all", manage=["*"], listen=["*"], call=["*"], tasks=["*"])
     with serve_in_process("default") as broker:
         client = httpx.Client(transport=broker, base_url=broker.url)
         client.headers["Authorization"] = f"Bearer {key.secret}"
