@@ -106,7 +106,9 @@ def test_checks_only_warn_to_run_migrate(format_1, migrate):
 
 
 def test_backup_works_before_migrate(format_1):
-    call_command("mqlite", "backup", format_1.file("backup"), stdout=io.StringIO())
+    call_command(
+        "mqlite", "backup", format_1.file("backup"), "--database", ALIAS, stdout=io.StringIO()
+    )
 
     with format_1.other_program() as other:
         other.execute("ATTACH ? AS backup", [format_1.file("backup")])

@@ -52,7 +52,9 @@ def test_everything_asks_for_migrate_until_the_last_migration(format_2):
 
 @pytest.mark.sqlite_only("PostgreSQL has its own backups")
 def test_backup_works_before_migrate(format_2):
-    call_command("mqlite", "backup", format_2.file("backup"), stdout=io.StringIO())
+    call_command(
+        "mqlite", "backup", format_2.file("backup"), "--database", ALIAS, stdout=io.StringIO()
+    )
 
     with format_2.other_program() as other:
         other.execute("ATTACH ? AS backup", [format_2.file("backup")])

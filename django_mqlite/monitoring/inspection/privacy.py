@@ -32,7 +32,8 @@ OWN_REASONS = frozenset({
     "InstanceDoesNotExist", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
     "MailUnconfirmed", "MaxDeliveryCountExceeded", "MessageTooLarge", "NotATask", "NotRetried",
     "Rejected", "RetryNotSent", "ReturnValueRefused", "StepFailed", "TTLExpired", "TaskFailed",
-    "TimeLimitExceeded", "UnknownTask", "Unreadable", "WaitTimeout", "WorkerLost", "WorkflowError",
+    "TimeLimitExceeded", "UnknownTask", "UnknownTenant", "Unreadable", "WaitTimeout", "WorkerLost",
+    "WorkflowError",
 })  # fmt: skip
 
 NAMING_CALLS = {

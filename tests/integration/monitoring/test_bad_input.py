@@ -239,5 +239,6 @@ def test_each_reason_of_the_package_is_classified():
         "Discarded",
         "InstanceDoesNotExist",
         "Rejected",
+        "UnknownTenant",
         "WaitTimeout",
     }

@@ -280,6 +280,7 @@ def test_result_is_read_where_the_middleware_has_no_tenant(tasks_queue, settings
     assert calls.note.get_result(result.id).id == result.id
 
 
+@pytest.mark.django_db
 def test_middleware_must_state_whether_it_separates_keys(settings):
     silent = path_to(type("Silent", (), {"on_enqueue": lambda self, message: None}))
     only_around = path_to(type("Around", (), {"around_delivery": lambda self, message: None}))
