@@ -11,7 +11,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.migrations import RunPython
-from django.db.migrations.loader import MigrationLoader
 from django.db.models import Model
 from django.db.utils import ConnectionRouter
 from django.dispatch import receiver
@@ -170,6 +169,8 @@ def app_migrated_twice() -> str | None:
         and _choices(router, list(app.get_models())) != {alias}
     }
     if labels:  # importing the migrations is slow
+        from django.db.migrations.loader import MigrationLoader  # noqa: PLC0415 - not at startup
+
         loader = MigrationLoader(None, load=False)
         loader.load_disk()
         for (label, _), migration in loader.disk_migrations.items():

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 from django.contrib.admin.models import LogEntry
 from django.contrib.auth.models import Permission
+from django.core.exceptions import ImproperlyConfigured
 from django.urls import resolve, reverse
 
 from django_mqlite.admin.messages.masking import MASK
@@ -411,3 +412,15 @@ def test_parent_and_child_do_not_reveal_each_others_arguments(admin_client):
     for url in (DEAD_LETTERS, *map(page_of, Message.objects.all())):
         assert MARK not in text_of(admin_client.get(url))
     assert "failed: NoAddress in #" in words_of(admin_client.get(DEAD_LETTERS))
+
+
+def test_pages_open_if_the_tasks_of_the_project_cannot_be_listed(admin_client, monkeypatch):
+    def fail():
+        raise ImproperlyConfigured("a module is broken")
+
+    marked.delegating.enqueue(EMAIL)
+    marked.run()
+    monkeypatch.setattr("django_mqlite.task_backend.catalog.defined_tasks", fail)
+
+    for url in (f"{QUEUES}limited/change/", *map(page_of, Message.objects.all())):
+        assert admin_client.get(url).status_code == 200

@@ -55,7 +55,7 @@ CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 class ContentView:
-    """The content of one message as one user may see it; the methods return None if hidden."""
+    """The content of one message as one user may see it. None means that a text is hidden."""
 
     def __init__(self, message: Message, *, permitted: bool) -> None:
         self._message = message

@@ -1,4 +1,4 @@
-"""What a task's code says about its data: which names are sensitive, and which texts are fixed.
+"""Find the sensitive names and the fixed texts in the code of a task.
 
 A reason, or the name of a step or an event, can be made from the arguments, as `f"mail-{email}"`
 is. It is *fixed*, and so no secret, if the package has chosen it, or if the module of the task
@@ -19,13 +19,13 @@ from django.views.decorators import debug
 
 from ...conf import get_settings
 from ...exceptions import MqliteError
-from ...extensions.tasks import get_known_tasks
 from ...handlers import get_handlers
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths
 from ...queue.support.task_names import function_of
 from ...utils.formatting import TASK_TYPES
 from ...utils.signatures import SENSITIVE_WRAPPER
+from ..statistics.task_stats import defined_tasks
 
 OWN_REASONS = frozenset({
     "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "Discarded", "InDoubt",
@@ -142,7 +142,7 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
 
 def sensitive_tasks(queue: str | None = None) -> Iterator[tuple[str, set[str]]]:
     """Yield each path of the tasks that mark names, with those names."""
-    for task in get_known_tasks().values():
+    for task in defined_tasks().values():
         if queue in (None, task.queue) and (names := sensitive_names(task.content_type, task.path)):
             yield from ((path, names) for path in all_paths(task.path))
 
