@@ -1,11 +1,10 @@
 """Offer mail to a server, on the few SMTP connections that a worker keeps open."""
 
-import time
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from smtplib import SMTP, SMTPSenderRefused, SMTPServerDisconnected
-from threading import Condition, Thread
+from threading import Condition
 from typing import Any
 
 from django.core.mail.backends import smtp as django_smtp
@@ -15,6 +14,7 @@ from ..conf import declared_config, get_settings
 from ..models import Message
 from ..queue.delivery.settle import NotStarted
 from ..queue.delivery.under_lease import has_other_messages
+from ..utils.spares import Spares
 from . import smtp
 from .attempt import Attempt, offer
 from .failures import Failure, Verdict, summary_of
@@ -43,7 +43,6 @@ class Session:
     context: object
     """The session is reused only for a mail with the same context."""
     timeout: float | None = None
-    idle_since: float = 0
     mails: int = 0
 
     def __post_init__(self) -> None:
@@ -91,9 +90,9 @@ class Server:
     def __init__(self, *, keeps_connections: bool, is_remembered: bool = True) -> None:
         self._keeps_connections, self._is_remembered = keeps_connections, is_remembered
         self._changed = Condition()
-        self._idle: list[Session] = []
+        self._idle = Spares[Session]("mqlite-mail")
         self._in_use = 0
-        self._is_opening = self._has_closer = False
+        self._is_opening = False
         self._full_until = self._capacity = 0
         self._outage, self._refusals = Outage(), Refusals()
 
@@ -133,10 +132,10 @@ class Server:
             with self._changed:
                 if postponement := self._outage.postponement(mail):
                     return postponement
-                if _is_smtp(new.backend) and not (self._idle or self._may_open(mail.message)):
+                idle = self._idle.take(newest=True)  # so that surplus sessions expire
+                if _is_smtp(new.backend) and not (idle or self._may_open(mail.message)):
                     self._changed.wait()
                     continue
-                idle = self._idle.pop() if self._idle else None
                 self._in_use += 1
                 self._is_opening |= idle is None
             if idle is None:
@@ -185,11 +184,7 @@ class Server:
         with self._changed:
             self._in_use -= 1
             if is_kept:
-                session.idle_since = time.monotonic()
-                self._idle.append(session)
-                if not self._has_closer:
-                    Thread(target=self._close_idle, name="mqlite-mail", daemon=True).start()
-                    self._has_closer = True
+                self._idle.put(session, seconds=IDLE_TIMEOUT)
             self._changed.notify_all()
 
     def _record(self, mail: Mail, attempt: Attempt) -> Attempt:
@@ -202,23 +197,9 @@ class Server:
                 self._outage.record(mail, attempt.failure, affects_all=False)
         return attempt
 
-    def _close_idle(self) -> None:
-        while True:
-            time.sleep(IDLE_TIMEOUT / 5)
-            self.close(idle_for=IDLE_TIMEOUT)
-            with self._changed:
-                if not self._idle:
-                    self._has_closer = False
-                    return
-
-    def close(self, *, idle_for: float = 0) -> None:
-        """Close the connections that have been unused for this many seconds."""
-        with self._changed:
-            latest = time.monotonic() - idle_for
-            expired = [session for session in self._idle if session.idle_since <= latest]
-            del self._idle[: len(expired)]
-        for session in expired:
-            session.close()
+    def close(self) -> None:
+        """Close the connections that are not in use."""
+        self._idle.close()
 
 
 def _is_smtp(backend: object) -> bool:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
-from threading import RLock, Thread, local
+from threading import local
 from typing import Any
 
 import psycopg
@@ -24,6 +24,7 @@ from ...store.database.session_reset import CAN_RESET, CUSTOM_SETTING, RESET
 from ...transactions.stale_connections import is_readable
 from ...utils.foreign_code import get_logger
 from ...utils.platforms import system
+from ...utils.spares import Spares
 from .reuse_fallback import has_failed, or_give_up
 
 logger = get_logger("django_mqlite.worker")
@@ -58,7 +59,6 @@ class Session:
         self.isolation_level = wrapper.isolation_level
         self.cursor_factory = type("Cursor", (WatchedCursor, original.cursor_factory), {})
         self.is_reusable = True
-        self.kept_at = 0.0
         self._access = self._read_access()
         zone = wrapper.timezone_name
         self._reset = RESET + (sql.quote(zone, original).encode() if zone else b"DEFAULT")
@@ -166,87 +166,11 @@ class Connection(psycopg.Connection[Any]):
             return
         is_watched = WatchedCursor in getattr(self.cursor_factory, "__mro__", ())
         with or_give_up():
-            if is_watched and not self.lock.locked():
-                _spares.put(session)
+            is_recent = _spares.is_recent(session.opened_at, MAX_AGE)
+            if is_watched and is_recent and not self.lock.locked() and session.start_reset():
+                _spares.put(session, session.key, seconds=MAX_IDLE)
                 return
         session.close()
-
-
-class Spares:
-    """The spare sessions of a process, oldest first. A thread closes those that nobody takes."""
-
-    def __init__(self) -> None:
-        self._guard = RLock()
-        self._sessions: list[Session] = []
-        self._forked_at = -math.inf
-        self._is_watching = False
-
-    def put(self, session: Session) -> None:
-        """Reset the session and keep it, or else close it."""
-        with self._guard:
-            session.kept_at = time.monotonic()
-            is_recent = session.opened_at > max(self._forked_at, session.kept_at - MAX_AGE)
-            if not (is_recent and session.start_reset()):
-                session.close()
-                return
-            self._sessions.append(session)
-            if not self._is_watching:
-                try:
-                    Thread(target=self._watch, name="mqlite-spares", daemon=True).start()
-                    self._is_watching = True
-                except RuntimeError:  # the process has too many threads, or is exiting
-                    self.close()
-
-    def take(self, key: object) -> Session | None:
-        """Return the oldest spare with this key, unless its reset has failed."""
-        with self._guard:
-            session = next((spare for spare in self._sessions if spare.key == key), None)
-            if session is None:
-                return None
-            self._sessions.remove(session)
-        is_ready = False
-        try:
-            is_ready = session.finish_reset()
-        finally:
-            if not is_ready:
-                session.close()
-        return session if is_ready else None
-
-    def close_oldest(self) -> None:
-        with self._guard:
-            if self._sessions:
-                self._sessions.pop(0).close()
-
-    def close(self) -> None:
-        with self._guard:
-            while self._sessions:
-                self.close_oldest()
-
-    def before_fork(self) -> None:
-        """End the reuse of all open sessions, because the new process may query or close them."""
-        with self._guard:
-            self._forked_at = time.monotonic()
-            self.close()
-
-    def after_fork(self) -> None:
-        """Keep no sessions in the new process. Another thread may have held the lock."""
-        self._guard, self._is_watching = RLock(), False
-        self._sessions.clear()
-        _of_thread.reuses_sessions = False
-
-    def _watch(self) -> None:
-        while (seconds := self._close_idle()) is not None:
-            time.sleep(seconds)
-
-    def _close_idle(self) -> float | None:
-        """Close the spares that are due; return the seconds until the next, or None at the end."""
-        with self._guard:
-            while self._sessions:
-                if (seconds := self._sessions[0].kept_at + MAX_IDLE - time.monotonic()) > 0:
-                    return seconds
-                self.close_oldest()
-            self._is_watching = False
-            return None
 
 
 class _OfThread(local):
@@ -254,8 +178,15 @@ class _OfThread(local):
 
 
 _of_thread = _OfThread()
-_spares = Spares()
-system.register_at_fork(before=_spares.before_fork, after_in_child=_spares.after_fork)
+_spares = Spares[Session]("mqlite-spares")
+
+
+def _after_fork() -> None:
+    _spares.forget()
+    _of_thread.reuses_sessions = False
+
+
+system.register_at_fork(before=_spares.before_fork, after_in_child=_after_fork)
 
 _databases: dict[tuple[bytes, ...], tuple[float, bool]] = {}
 """For each address, the time until which the answer of CAN_RESET is valid, and that answer."""
@@ -288,11 +219,11 @@ def _get_new_connection(wrapper: Any, conn_params: dict[str, Any]) -> Any:
     may_reuse = _of_thread.reuses_sessions and settings["CONN_MAX_AGE"] == 0 and not has_failed()
     key = dict(conn_params), settings["OPTIONS"].get("isolation_level")
     with or_give_up():
-        if may_reuse and (session := _spares.take(key)):
+        if may_reuse and (session := _take(key)):
             wrapper.isolation_level = session.isolation_level
             return Connection(session)
     if _of_thread.reuses_sessions or current_message.get() is not None:
-        _spares.close_oldest()  # so that spares never raise the handlers' peak number of sessions
+        _spares.close(count=1)  # so that spares never raise the handlers' peak number of sessions
     opened_at = time.monotonic()
     driver = _open_connection(wrapper, conn_params)
     if not (may_reuse and _can_copy(driver)):
@@ -304,6 +235,19 @@ def _get_new_connection(wrapper: Any, conn_params: dict[str, Any]) -> Any:
             return driver
     driver.close()  # also if the check got no answer, as from a pooler without a free session
     return _open_connection(wrapper, conn_params)
+
+
+def _take(key: object) -> Session | None:
+    """Return the oldest spare with this key, unless its reset has failed."""
+    if (session := _spares.take(key)) is None:
+        return None
+    is_ready = False
+    try:
+        is_ready = session.finish_reset()
+    finally:
+        if not is_ready:
+            session.close()
+    return session if is_ready else None
 
 
 def _tested(connection: Connection) -> Connection:

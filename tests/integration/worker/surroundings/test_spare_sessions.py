@@ -33,8 +33,6 @@ from tests.support.waiting import HOUR, PATIENCE, wait_until
 psycopg = pytest.importorskip("psycopg")
 spare_sessions = pytest.importorskip("django_mqlite.worker.surroundings.spare_sessions")
 
-SPARES = spare_sessions._spares
-
 pytestmark = [
     pytest.mark.postgresql_only("SQLite has no sessions"),
     pytest.mark.django_db(transaction=True),
@@ -46,7 +44,6 @@ def _no_time_limits(queue, monkeypatch):
     for name in ("MAX_IDLE", "MAX_AGE", "ANSWER_TIMEOUT"):
         monkeypatch.setattr(spare_sessions, name, HOUR)
     monkeypatch.setattr(spare_sessions, "_databases", {})
-    monkeypatch.setattr(spare_sessions, "_spares", spare_sessions.Spares())  # a thread may sleep
 
 
 def sql(statement: Any, params: Any = None, *, using: str = "default") -> list[tuple]:
@@ -500,16 +497,12 @@ def test_session_whose_reset_hangs_is_replaced(monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize("is_spare", [False, True])
-def test_session_that_was_open_at_a_fork_is_not_reused(subprocesses, monkeypatch, is_spare):
-    monkeypatch.setattr(spare_sessions, "_spares", SPARES)  # the one that has the hooks
-
+def test_session_that_was_open_at_a_fork_is_not_reused(subprocesses, is_spare):
     assert not is_reused_after(lambda: (is_spare and connection.close(), fork()))
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_forked_process_takes_no_spare(subprocesses, monkeypatch):
-    monkeypatch.setattr(spare_sessions, "_spares", SPARES)
-
+def test_forked_process_takes_no_spare(subprocesses):
     def query_in_a_fork():
         before = pid()
         connection.close()
