@@ -8,7 +8,7 @@ enqueues a task for each row would fail. Instead, the remaining rows are then re
 from collections import deque
 from typing import Any
 
-from .connection import Cursor
+from .cursor import Cursor
 
 
 class ReadsAhead(Cursor):

@@ -91,3 +91,27 @@ def compiled_limit(category: int) -> int:
         connection.close()
     values = dict(option.partition("=")[::2] for (option,) in options)
     return int(values.get(name, default))
+
+
+SQLITE_BUSY = 5
+SQLITE_BUSY_SNAPSHOT = 517
+"""Another connection has written since this transaction read; retry the whole transaction."""
+
+
+def is_busy(error: BaseException) -> bool:
+    """Return whether the error means that the lock is held and may be free at the next attempt."""
+    return is_locked(error) and getattr(error, "sqlite_errorcode", 0) != SQLITE_BUSY_SNAPSHOT
+
+
+def is_locked(error: BaseException) -> bool:
+    """Return whether the lock is held or the connection's snapshot is out of date."""
+    has_code = getattr(error, "sqlite_errorcode", 0) & 0xFF == SQLITE_BUSY
+    return has_code and "SQL statements in progress" not in str(error)  # those are its own
+
+
+def locked_error() -> Exception:
+    """Return the error that the driver raises when its wait for the write lock times out."""
+    error: Exception = Database.OperationalError("database is locked")
+    error.sqlite_errorcode = SQLITE_BUSY  # type: ignore[attr-defined]
+    error.sqlite_errorname = "SQLITE_BUSY"  # type: ignore[attr-defined]
+    return error

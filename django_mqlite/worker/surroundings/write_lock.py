@@ -14,7 +14,8 @@ from typing import Any
 from django.db import OperationalError
 
 from ...logs import current_message
-from ...sqlite3.connection import Connection, is_busy
+from ...sqlite3.connection import Connection
+from ...sqlite3.driver import is_busy
 from ...sqlite3.statements import WRITE
 from ...utils.foreign_code import own_wrapper
 from ..brief_logger import logger
