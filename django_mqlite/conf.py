@@ -527,7 +527,8 @@ def sqlite_options(
         "timeout": _duration(0)(timeout, "timeout") / 1000,
         "init_command": (
             f"PRAGMA journal_mode=WAL; PRAGMA synchronous={synchronous}; "
-            f"PRAGMA fullfsync={int(fullfsync)}; PRAGMA journal_size_limit=67108864"
+            f"PRAGMA fullfsync={int(fullfsync)}; PRAGMA journal_size_limit=67108864; "
+            "PRAGMA secure_delete=ON"
         ),
     }
 

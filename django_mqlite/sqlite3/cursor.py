@@ -7,7 +7,15 @@ from typing import Any
 
 from .driver import Database, is_busy, is_locked
 from .returning import ReturningCursor
-from .statements import CHECKPOINT, COMMIT, NEUTRAL, SETS_JOURNAL_MODE, WRITE, journal_mode_in
+from .statements import (
+    CHECKPOINT,
+    COMMIT,
+    NEUTRAL,
+    ORDINARY,
+    SETS_JOURNAL_MODE,
+    WRITE,
+    journal_mode_in,
+)
 
 
 class Cursor(ReturningCursor):
@@ -15,19 +23,24 @@ class Cursor(ReturningCursor):
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         connection, self._returned = self.connection, None
-        if connection.in_transaction:
-            if COMMIT.match(sql):
-                connection.files.check()
-            return self._execute_inside(sql, *parameters)
-        run = super().execute
-        if WRITE.match(sql):
-            return connection.run_as_writer(partial(self.run_to_end, run, sql, *parameters))
-        if CHECKPOINT.match(sql):
-            return connection.run_checkpoint(partial(run, sql, *parameters))
-        if SETS_JOURNAL_MODE.match(sql):
-            with connection.files.changing(connection):
-                return self._execute_outside(partial(self.run_to_end, run), sql, *parameters)
-        return self._execute_outside(run, sql, *parameters)
+        is_ordinary = ORDINARY.match(sql)
+        try:
+            if connection.in_transaction:
+                if COMMIT.match(sql):
+                    connection.files.check()
+                return self._execute_inside(sql, *parameters)
+            run = super().execute
+            if WRITE.match(sql):
+                return connection.run_as_writer(partial(self.run_to_end, run, sql, *parameters))
+            if not is_ordinary and CHECKPOINT.match(sql):
+                return connection.run_checkpoint(partial(run, sql, *parameters))
+            if not is_ordinary and SETS_JOURNAL_MODE.match(sql):
+                with connection.files.changing(connection):
+                    return self._execute_outside(partial(self.run_to_end, run), sql, *parameters)
+            return self._execute_outside(run, sql, *parameters)
+        finally:
+            if not is_ordinary:
+                connection.note_change(sql)
 
     def _execute_outside(self, run: Callable[..., Any], sql: str, *parameters: Any) -> Any:
         connection = self.connection
@@ -64,6 +77,8 @@ class Cursor(ReturningCursor):
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Any:
         """Execute without retries: outside a transaction each row is a separate commit."""
         connection, self._returned = self.connection, None
+        if not ORDINARY.match(sql):  # the driver refuses a pragma only after it has taken effect
+            connection.is_reusable = False
         run = partial(self.run_to_end, super().executemany, sql, parameters)
         if connection.may_wait or not connection.in_transaction:
             return self._run_once(run)
@@ -76,7 +91,10 @@ class Cursor(ReturningCursor):
     def executescript(self, script: str) -> Any:
         connection = self.connection
         with connection.files.changing(connection) if journal_mode_in(script) else nullcontext():
-            return self._run_once(partial(super().executescript, script))
+            try:
+                return self._run_once(partial(super().executescript, script))
+            finally:
+                connection.note_change(script)
 
     def _run_once(self, run: Callable[[], Any]) -> Any:
         def wait_inside() -> Any:

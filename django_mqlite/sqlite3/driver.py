@@ -1,14 +1,18 @@
 """The sqlite3 module that the engine uses: the newest installed one, its limits and its bugs."""
 
 import sysconfig
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cache
 from sqlite3 import dbapi2 as bundled
+from threading import RLock
 from typing import Any, NamedTuple
 
 from django.db.backends.sqlite3 import base
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
+
+from ..utils.platforms import system
 
 IS_FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
 
@@ -72,6 +76,36 @@ def has_wal_reset_bug(version: tuple[int, int, int]) -> bool:
     if version in WAL_RESET_BACKPORTS:
         return False
     return WAL_RESET_SINCE <= version < WAL_RESET_FIXED or version in WAL_RESET_REGRESSIONS
+
+
+CLOSE_DEADLOCKS = {(3, 51, 0), (3, 51, 1)}
+"""Closing a WAL connection takes two mutexes in the opposite order of any other open or close."""
+
+
+class OneAtATime(Database.Connection):  # type: ignore[misc]
+    """A connection that opens and closes while no other one in the process does."""
+
+    lock = RLock()
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        with OneAtATime.lock:
+            super().__init__(*arguments, **options)
+
+    def close(self) -> None:
+        with OneAtATime.lock:
+            super().close()
+
+    def __del__(self) -> None:
+        with suppress(Database.Error):  # it has never opened
+            OneAtATime.close(self)
+
+
+PlainConnection: Any = Database.Connection
+"""The class with which the package opens a database that other threads may be using."""
+
+if Database.sqlite_version_info in CLOSE_DEADLOCKS:
+    PlainConnection = OneAtATime
+    system.register_at_fork(after_in_child=lambda: setattr(OneAtATime, "lock", RLock()))
 
 
 COMPILED = {2: ("MAX_COLUMN", 2_000), 9: ("MAX_VARIABLE_NUMBER", 32_766)}

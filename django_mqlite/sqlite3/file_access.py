@@ -20,10 +20,14 @@ from ..exceptions import DatabaseInUse
 from ..utils.foreign_code import get_logger
 from .open_files import files_in_use, identity
 from .paths import file_of
+from .spares import close_spares
 
 logger = get_logger("django_mqlite")
 
-EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect"})
+PROGRAMS = ("os.exec", "os.system", "subprocess.Popen")
+"""These start a program, which may be `cp`, without the hooks of a fork."""
+
+EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect", *PROGRAMS})
 
 RECOVER = (
     "import sqlite3, sys; db = sqlite3.connect(sys.argv[1]); "
@@ -70,6 +74,9 @@ def _log_refusal(error: DatabaseInUse) -> None:
 
 
 def _check(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in PROGRAMS:
+        close_spares()
+        return
     match event, [os.fsdecode(a) if isinstance(a, bytes | os.PathLike) else a for a in arguments]:
         case "open", [str(name), _, int(flags)]:
             _check_own_connections(name)
@@ -79,6 +86,8 @@ def _check(event: str, arguments: tuple[Any, ...]) -> None:
                 _check_own_connections(name)
                 _check_wal(name, changes_file=True)
         case "os.remove", [str(name), -1]:
+            if _is_open(name):
+                close_spares()
             _check_wal(name, changes_file=True)
         case "sqlite3.connect", [str(name)]:
             _check_connect(name)
@@ -86,8 +95,9 @@ def _check(event: str, arguments: tuple[Any, ...]) -> None:
 
 def _check_connect(name: str) -> None:
     """Refuse Python's sqlite3 beside pysqlite3, which raises no audit events itself."""
-    others = [files for files in files_in_use() if files.driver is not bundled]
-    if others and (path := file_of(name)) and any(identity(path) in files for files in others):
+    if _is_open_in_pysqlite3(path := file_of(name)):
+        close_spares()
+    if _is_open_in_pysqlite3(path):
         raise DatabaseInUse(
             f"Python's sqlite3 cannot open {path}: this process has it open with pysqlite3, and "
             "two SQLite libraries in one process lose commits. For a backup, run `manage.py mqlite "
@@ -96,11 +106,19 @@ def _check_connect(name: str) -> None:
         )
 
 
+def _is_open_in_pysqlite3(path: Path | None) -> bool:
+    others = [files for files in files_in_use() if files.driver is not bundled]
+    return path is not None and any(identity(path) in files for files in others)
+
+
 def _check_own_connections(name: str) -> None:
+    if not _is_open(name):
+        return
+    close_spares()
     if _is_open(name):
         gc.collect()  # on Django's engine, this closes the connections of threads that have ended
-        if _is_open(name):
-            raise _in_use(name)
+    if _is_open(name):
+        raise _in_use(name)
 
 
 def _is_open(name: str) -> bool:

@@ -1,24 +1,26 @@
-"""Database files that are mounted into a container without their directory.
+"""Database files whose WAL cannot be shared: on a network file system, or mounted alone.
 
-Each such container has its own -wal file, so in WAL mode they overwrite each other's commits.
-Without WAL mode, only a crash does harm: the rollback journal is also each container's own.
+Machines do not share the memory that indexes a WAL, and each container that mounts a file without
+its directory has its own -wal file. In WAL mode, both overwrite each other's commits.
+Without it, only a crash harms a mounted file: the rollback journal is also each container's own.
 """
 
 import os
 import time
-from contextlib import closing
-from functools import cache
+from contextlib import closing, suppress
+from functools import cache, lru_cache
 from pathlib import Path
 from random import uniform
 from typing import Any
 
 from ..utils.foreign_code import get_logger
-from .driver import Database
+from ..utils.platforms import system
+from .driver import Database, PlainConnection
 
 logger = get_logger("django_mqlite")
 
 MOUNTED = int.from_bytes(b"mqlm")
-"""The application id of a file that was mounted. It keeps processes on the host out of WAL mode."""
+"""The application id of such a file. It keeps the host or the file server out of WAL mode too."""
 
 MOUNT_THE_DIRECTORY = (
     "Stop all processes, move the file into a directory of its own, mount that directory, and "
@@ -26,8 +28,42 @@ MOUNT_THE_DIRECTORY = (
 )
 
 
+MOVE_THE_FILE = (
+    "Move the file to a local disk and run every process that uses it on that machine, or use "
+    "PostgreSQL. With Docker Desktop, use a named volume instead of a directory of the host."
+)
+
+NETWORK_FILE_SYSTEMS = frozenset(
+    {
+        "9p", "acfs", "afpfs", "afs", "beegfs", "ceph", "cifs", "coda", "davfs", "fakeowner",
+        "fuse.ceph", "fuse.cephfs", "fuse.davfs2", "fuse.glusterfs", "fuse.grpcfuse",
+        "fuse.rclone", "fuse.s3fs", "fuse.sshfs", "gfs2", "glusterfs", "gpfs", "lustre", "ncpfs",
+        "nfs", "nfs3", "nfs4", "ocfs2", "prl_fs", "smb", "smb2", "smb3", "smbfs", "vboxsf",
+        "virtiofs", "vmhgfs", "webdav",
+    }
+)  # fmt: skip
+"""File systems on other machines, or shared with the host of a virtual machine.
+
+Any other type counts as local.
+"""
+
+
+@lru_cache(maxsize=64)
+def network_file_system(directory: Path) -> str | None:
+    """Return the type of the resolved directory's file system, unless it is local."""
+    with suppress(OSError):  # a sandbox may hide the list
+        if (kind := system.file_system_of(directory)) in NETWORK_FILE_SYSTEMS:
+            return kind
+    return None
+
+
+def cannot_share_wal(path: Path) -> bool:
+    """Return whether other users of the resolved file may not see its WAL."""
+    return system.is_mount_point(path) or network_file_system(path.parent) is not None
+
+
 def was_mounted(connection: Any) -> bool:
-    """Return whether a container has taken the file of the driver's connection out of WAL mode."""
+    """Return whether `leave_wal_mode()` has marked the file of the driver's connection."""
     return _application_id(connection) == MOUNTED
 
 
@@ -53,14 +89,14 @@ def warn_of_mount(path: Path, *, is_wal: bool) -> None:
 
 
 def leave_wal_mode(path: Path, timeout: float) -> None:
-    """Move the WAL's commits into the file, unless another process in this container uses the WAL.
+    """Move the WAL's commits into the file, unless another process is using the same WAL.
 
-    Raises OperationalError if the file stays locked from outside the container.
+    Raises OperationalError if the file stays locked by a process that has another WAL, or none.
     """
     deadline = time.monotonic() + timeout
     while os.access(path, os.W_OK):
         try:
-            with closing(Database.connect(path, timeout=0)) as connection:
+            with closing(PlainConnection(path, timeout=0)) as connection:
                 # With this mode, SQLite creates no WAL unless it has the only connection.
                 connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall()
                 connection.execute("PRAGMA journal_mode = DELETE").fetchall()
@@ -72,10 +108,16 @@ def leave_wal_mode(path: Path, timeout: float) -> None:
             if Path(f"{path}-wal").exists() and Path(f"{path}-shm").exists():
                 return
             if time.monotonic() >= deadline:
-                raise Database.OperationalError(
-                    f"database is locked: {path} is mounted without its directory, and another "
-                    f"program is writing to it or has it open in WAL mode. {MOUNT_THE_DIRECTORY}"
-                ) from error
+                raise Database.OperationalError(_describe_lock(path)) from error
             time.sleep(uniform(0.001, 0.005))
         else:
             return
+
+
+def _describe_lock(path: Path) -> str:
+    is_alone = system.is_mount_point(path)
+    place = "mounted without its directory" if is_alone else "on a network file system"
+    return (
+        f"database is locked: {path} is {place}, and another program is writing to it or has it "
+        f"open in WAL mode. {MOUNT_THE_DIRECTORY if is_alone else MOVE_THE_FILE}"
+    )

@@ -30,6 +30,9 @@ PASSED_THROUGH = (
 PRAGMAS = ("synchronous", "fullfsync", "journal_size_limit")
 """The options that are set as pragmas. Only macOS needs `fullfsync`; other systems ignore it."""
 
+SECURE_DELETE = "PRAGMA secure_delete = ON"
+"""Only some builds overwrite deleted rows by default. In others, they reach every backup."""
+
 TRANSACTION_MODE = "IMMEDIATE"
 """The default `transaction_mode`."""
 

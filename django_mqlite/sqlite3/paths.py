@@ -37,3 +37,10 @@ def absolute_name(name: str) -> str:
     # Not as_uri(), which makes the server of a UNC path the host; SQLite refuses a host.
     path, query = quote(file.as_posix().removeprefix("/"), safe="/:"), urlsplit(name).query
     return f"{URI}///{path}?{query}".removesuffix("?")
+
+
+def is_replicated(path: Path) -> bool:
+    """Return whether Litestream replicates the file, and therefore makes its checkpoints."""
+    # Litestream's tables would prove less than its directory: every restored copy has them.
+    names = (path, path.resolve())
+    return any(name.with_name(f".{name.name}-litestream").is_dir() for name in names)

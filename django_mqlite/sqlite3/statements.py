@@ -32,6 +32,15 @@ WRITE = _beginning_with(
 )
 """These need the write lock, so they wait for their turn first."""
 
+ORDINARY = _beginning_with(
+    rf"""
+      (?: SELECT | INSERT | UPDATE | DELETE | REPLACE | WITH | VALUES
+        | BEGIN | COMMIT | END | ROLLBACK | SAVEPOINT | RELEASE ) \b
+    | {_PRAGMA} \w+ $
+    """  # noqa: S608 - a pattern
+)
+"""These leave no setting, temporary table or attached database on their connection."""
+
 COMMIT = _beginning_with(r"(?: COMMIT | END ) \b")
 
 NEUTRAL = _beginning_with(r"(?: SAVEPOINT | RELEASE | ROLLBACK | PRAGMA ) \b")

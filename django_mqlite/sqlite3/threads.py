@@ -44,3 +44,8 @@ _thread = _Thread()
 def close_with_thread(wrapper: BaseDatabaseWrapper, connection: Connection) -> None:
     """Close `connection` when the calling thread ends, unless other threads may use it."""
     _thread.opened.connections[connection] = ref(wrapper)
+
+
+def release_from_thread(connection: Connection) -> bool:
+    """Undo `close_with_thread()`; return False if another thread has called that."""
+    return _thread.opened.connections.pop(connection, None) is not None

@@ -8,6 +8,8 @@ from django.db import Error, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..libsql.errors import OutcomeUnknown, RequestFailed, TransactionTooLarge
+from ..sqlite3.checkpoints import checkpoint_file
+from ..sqlite3.driver import SQLITE_BUSY_SNAPSHOT
 from ..store.base.connection_state import state_of
 from ..utils.foreign_code import get_logger
 from . import (
@@ -18,6 +20,7 @@ from . import (
     own_settings,
     vendor_module,
 )
+from .notifier import database_path
 
 logger = get_logger("django_mqlite")
 
@@ -27,8 +30,6 @@ LOCK_TIMEOUT = 5
 LARGE_WRITE = 1024 * 1024
 """The bytes for which the usual timeouts suffice."""
 
-SQLITE_BUSY_SNAPSHOT = 517
-"""pysqlite3, which may replace the module sqlite3, lacks this constant."""
 
 SQLITE_OUTAGES = ("database is locked", "disk is full", "disk I/O error")
 
@@ -84,8 +85,8 @@ def is_on_old_snapshot(connection: Any, error: BaseException) -> bool:
     if hasattr(driver, "SQLITE_BUSY_SNAPSHOT") or not hasattr(error.__cause__, "sqlite_errorcode"):
         return getattr(error.__cause__, "sqlite_errorcode", 0) == SQLITE_BUSY_SNAPSHOT
     try:
-        if connection.connection is not None:
-            connection.connection.cursor(driver.Cursor).execute("PRAGMA wal_checkpoint").fetchall()
+        if connection.connection is not None and (path := database_path(connection.alias)):
+            checkpoint_file(connection.connection.cursor(driver.Cursor), path)
     except driver.Error as refusal:
         return "table is locked" in str(refusal)
     return False

@@ -25,6 +25,9 @@ class _Spare(NamedTuple, Generic[C]):
 class Spares(Generic[C]):
     """Spare connections, oldest first. While there is one, a thread closes those that expire."""
 
+    _spares: list[_Spare[C]]
+    _watcher: Thread | None
+
     def __init__(self, thread_name: str, *, limit: float = math.inf) -> None:
         self._thread_name, self._limit = thread_name, limit
         self._forked_at = -math.inf
@@ -74,8 +77,7 @@ class Spares(Generic[C]):
     def forget(self) -> None:
         """Start without spares, as a forked process must. Another thread may have held a lock."""
         self._changed, self._closing = Condition(), RLock()
-        self._spares: list[_Spare[C]] = []
-        self._watcher: Thread | None = None
+        self._spares, self._watcher = [], None
         self._pid = os.getpid()
 
     def _watch(self) -> bool:

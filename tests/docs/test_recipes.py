@@ -202,7 +202,7 @@ ENGINE = ("sqlite.md", '["ENGINE"] =')
     [
         ([ENGINE, ("reference/databases.md", "synchronous")], "mqlite.W002"),
         ([ENGINE], "mqlite.W002"),
-        ([("sqlite.md", "SILENCED")], "mqlite.W001"),
+        ([ENGINE], "mqlite.W001"),
     ],
 )
 def test_documented_settings_solve_the_warning(subprocesses, tmp_path, blocks, check):

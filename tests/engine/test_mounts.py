@@ -1,14 +1,18 @@
-"""Containers that mount only the database file, as real mount namespaces."""
+"""Containers that mount only the database file, as real mount namespaces; network file systems."""
 
 import sqlite3
 from contextlib import closing
 from io import BytesIO
 
 import pytest
+from django.db import OperationalError
 
 from django_mqlite.checks.sqlite import check_journal_mode
 from django_mqlite.conf import sqlite_options
 from django_mqlite.other_apps import dbbackup
+from django_mqlite.sqlite3.driver import Database
+from django_mqlite.sqlite3.mounts import network_file_system
+from django_mqlite.utils.platforms import system
 from tests.support.engines import execute
 from tests.support.launchers import skip_without_containers
 from tests.support.small_site import Sites
@@ -124,3 +128,55 @@ def test_sqlite_options_on_a_mounted_file_are_warned_of(start):
     assert "commits are lost" in web("checks()['mqlite.W049']")
     assert web("save()") == "1"
     assert "commits are lost" in kill(web)
+
+
+@pytest.fixture
+def move_to(monkeypatch):
+    """Pretend that all files are on a file system of this type."""
+
+    def move_to(kind):
+        monkeypatch.setattr(system, "file_system_of", lambda directory: kind)
+        network_file_system.cache_clear()
+
+    yield move_to
+    network_file_system.cache_clear()
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "mode"),
+    [("nfs4", {}, "delete"), ("virtiofs", {}, "delete"), ("nfs4", WAL, "wal"), ("xfs", {}, "wal")],
+)
+def test_file_on_a_network_has_no_wal_by_default(host, open_database, move_to, kind, options, mode):
+    move_to(kind)
+
+    site = open_database(name=host, **options)
+
+    assert execute(site, "PRAGMA journal_mode") == [(mode,)]
+    assert not list(check_journal_mode(site))  # mqlite.W009 reports the file system
+
+
+def test_file_server_stays_out_of_wal_mode_too(host, open_database, move_to):
+    move_to("cifs")
+    execute(open_database("client", host), "INSERT INTO orders VALUES (1)")
+    move_to("ext4")
+
+    server = open_database("server", host)
+
+    assert execute(server, "PRAGMA journal_mode") == [("delete",)]
+    assert "network file system" in next(check_journal_mode(server)).hint
+
+
+def test_locked_file_on_a_network_gets_the_right_advice(tmp_path, open_database, move_to):
+    move_to("nfs")
+
+    with closing(Database.connect(tmp_path / "engine.sqlite3")) as other:
+        other.execute("BEGIN EXCLUSIVE")
+        with pytest.raises(OperationalError, match=r"is on a network file system.* a local disk"):
+            open_database(timeout=0).ensure_connection()
+
+
+def test_hidden_list_of_mounts_counts_as_a_local_disk(host, open_database, move_to, monkeypatch):
+    move_to(None)
+    monkeypatch.setattr(system, "file_system_of", lambda directory: (directory / "none").stat())
+
+    assert execute(open_database(name=host), "PRAGMA journal_mode") == [("wal",)]

@@ -1,12 +1,15 @@
 """Options: defaults for many writers, ways to override them, and errors for invalid ones."""
 
 import sqlite3
+from contextlib import closing
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, transaction
+from django.db.utils import load_backend
 
 from django_mqlite.conf import sqlite_options
+from django_mqlite.sqlite3.driver import Database
 from django_mqlite.sqlite3.options import with_defaults
 from tests.support.engines import execute
 
@@ -39,6 +42,7 @@ def begin_statement(connection):
                 "fullfsync": 1,
                 "journal_size_limit": LIMIT,
                 "foreign_keys": 1,
+                "secure_delete": 1,
             },
             "BEGIN IMMEDIATE",
             5,
@@ -87,7 +91,10 @@ def begin_statement(connection):
     ],
     ids=["defaults", "other values", "None", "init_command last", "Django's engine"],
 )
-def test_options_configure_the_connection(open_database, options, pragmas, begin, timeout):
+def test_options_configure_the_connection(
+    open_database, monkeypatch, options, pragmas, begin, timeout
+):
+    monkeypatch.setattr("django_mqlite.sqlite3.base.has_wal_reset_bug", lambda version: False)
     engine = open_database(**options)
 
     assert {name: pragma(engine, name) for name in pragmas} == pragmas
@@ -162,3 +169,18 @@ def test_journal_mode_of_the_init_command_replaces_the_default(open_database):
     engine = open_database(init_command="PRAGMA cache_size = -123; PRAGMA journal_mode=TRUNCATE")
 
     assert pragma(engine, "journal_mode") == "truncate"
+
+
+@pytest.mark.parametrize("engine_name", ["django_mqlite.sqlite3", "django.db.backends.sqlite3"])
+def test_deleted_row_is_overwritten_whatever_the_build(open_database, tmp_path, engine_name):
+    is_own = engine_name.startswith("django_mqlite")
+    settings = open_database(**({} if is_own else sqlite_options())).settings_dict
+    wrapper = load_backend(engine_name).DatabaseWrapper(settings, "engine")
+    wrapper.get_connection_params()
+
+    with closing(Database.connect(tmp_path / "db", isolation_level=None)) as driver:
+        for sql in ("PRAGMA secure_delete = OFF", *wrapper.init_commands):  # as pysqlite3 has it
+            driver.execute(sql)
+        driver.executescript("CREATE TABLE t (a); INSERT INTO t VALUES ('token'); DELETE FROM t")
+
+    assert b"token" not in (tmp_path / "db").read_bytes()

@@ -26,7 +26,10 @@ from tests.support.steps import run_handler
 WRAPPER = re.compile(r"(self\._)?(\w+_)?connection|connections\[.*\]|outer|.*\.db|self\.wrapper")
 """The expressions that the source uses for a database wrapper."""
 
-OTHER_CONNECTIONS = ("sqlite3/connection.py", "mail/sending.py", "celery/transport.py")
+OTHER_CONNECTIONS = (
+    "sqlite3/connection.py", "sqlite3/cursor.py", "sqlite3/spares.py", "mail/sending.py",
+    "celery/transport.py",
+)  # fmt: skip
 """The files in which `connection` belongs to a driver, to smtplib or to kombu."""
 
 FOREIGN = {"search_path_set_schemas", "set_tenant", "closeall", "engine", "is_open"}

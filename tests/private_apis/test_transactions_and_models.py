@@ -2,6 +2,8 @@
 
 import asyncio
 import inspect
+import multiprocessing
+import threading
 from unittest.mock import Mock
 
 import pytest
@@ -178,3 +180,12 @@ def test_signal_calls_the_list_receivers_in_order():
     signal.receivers.insert(0, signal.receivers.pop())
 
     assert [answer for _, answer in signal.send(None)] == ["second", "first"]
+
+
+# sqlite3/spares.py
+
+
+def test_threading_calls_its_exit_functions_when_it_shuts_down():
+    assert "_threading_atexits.append" in inspect.getsource(threading._register_atexit)
+    assert "_threading_atexits" in inspect.getsource(threading._shutdown)
+    assert "threading._shutdown()" in inspect.getsource(multiprocessing.Process._bootstrap)

@@ -165,7 +165,8 @@ def _facts(diagnosis: Diagnosis) -> Iterator[str]:
 
 
 def _file_facts(file: DatabaseFile, diagnosis: Diagnosis) -> Iterator[str]:
-    bug = "has the WAL-reset bug" if wal_reset_bug(file) else "without the WAL-reset bug"
+    avoided = "has the WAL-reset bug, which the package's engine avoids"
+    bug = avoided if wal_reset_bug(file) else "without the WAL-reset bug"
     free = 100 * file.free / file.size if file.size else 0
     yield f"SQLite {file.sqlite_version}, {bug}; {file.sqlite_source}"
     yield f"file: {file.path or 'none, in memory'}, {file.size:,} bytes, {free:.0f} % free pages"

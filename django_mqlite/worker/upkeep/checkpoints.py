@@ -7,11 +7,11 @@ connections open, so on a quiet site the file would be days behind.
 import time
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any
 
 from django.db import Error, connections
 
 from ...queue.upkeep.storage import has_litestream
+from ...sqlite3 import checkpoints as safe
 from ...sqlite3.project import wal_databases
 from ...store import for_connection
 from ...transactions.notifier import database_path, sidecar
@@ -59,26 +59,14 @@ class Checkpoints:
 
 
 def checkpoint(using: str) -> bool:
-    """Make a passive checkpoint, which blocks nobody; return whether nothing is left to do.
-
-    The WAL-reset bug needs a writer that restarts the WAL while a checkpoint begins. An open read
-    transaction rules that out: if it uses the WAL, no writer can restart it, and if it uses only
-    the file, the checkpoint changes nothing.
-    """
+    """Make a passive checkpoint, which blocks nobody; return whether nothing is left to do."""
     if has_litestream(using):
         return True
     copier, reader = connections.create_connection(using), connections.create_connection(using)
     with closing(copier), closing(reader), copier.wrap_database_errors:
         copier.ensure_connection()  # raises if the WAL has been removed
-        is_wal = _pragma(copier.connection, "journal_mode") == ("wal",)
-        if not is_wal or _pragma(copier.connection, "wal_autocheckpoint") == (0,):
+        is_wal = safe.pragma(copier.connection, "main.journal_mode") == ("wal",)
+        if not is_wal or safe.pragma(copier.connection, "wal_autocheckpoint") == (0,):
             return True
         reader.ensure_connection()
-        reader.connection.execute("BEGIN")
-        _pragma(reader.connection, "schema_version")
-        is_busy, frames, copied = _pragma(copier.connection, "wal_checkpoint(PASSIVE)")
-    return not is_busy and frames == copied
-
-
-def _pragma(driver: Any, name: str) -> tuple[Any, ...]:
-    return tuple(driver.execute(f"PRAGMA main.{name}").fetchall()[0])
+        return safe.checkpoint(copier.connection, reader.connection)

@@ -15,7 +15,6 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.operations import database_file
 from django_mqlite.queue.upkeep import storage as storage_module
-from django_mqlite.utils.extras import describe_extra
 from tests.support.sessions import Session
 from tests.support.workers import ALIAS
 
@@ -81,14 +80,15 @@ def test_doctor_without_dbstat_leaves_out_fragmentation(db, monkeypatch):
 def test_warning_of_a_check_has_its_advice_unless_silenced(db, monkeypatch, settings, silenced):
     monkeypatch.setattr(connection.Database, "sqlite_version_info", (3, 40, 1))
     monkeypatch.setattr(doctor, "has_wal_reset_bug", lambda version: True)
+    monkeypatch.setattr("django_mqlite.checks.sqlite.OwnEngine", ())  # as on another engine
     settings.SILENCED_SYSTEM_CHECKS = ["mqlite.W001"] if silenced else []
 
     text = mqlite("doctor")
 
     warning = "WARNING (mqlite.W001): SQLite 3.40.1 has the WAL-reset bug"
     assert (warning in text) == (not silenced)
-    assert (describe_extra("sqlite") in text) == (not silenced)
-    assert "has the WAL-reset bug;" in text
+    assert ("which avoids the bug" in text) == (not silenced)
+    assert "has the WAL-reset bug, which the package's engine avoids;" in text
 
 
 def test_error_of_a_check_is_an_error_of_the_doctor(db, settings):

@@ -143,7 +143,7 @@ def test_checkpoint_neither_waits_for_a_writer_nor_blocks_one(worker, site):
 @pytest.mark.parametrize("has_commits", [False, True])
 def test_checkpoint_never_copies_from_a_wal_that_restarts(worker, site, monkeypatch, has_commits):
     """That is the WAL-reset bug. A writer restarts the WAL once all of it has been copied."""
-    pragma, results = checkpoints._pragma, []
+    pragma, results = checkpoints.safe.pragma, []
 
     def after_a_write(driver, name):
         if "wal_checkpoint" not in name:
@@ -154,7 +154,7 @@ def test_checkpoint_never_copies_from_a_wal_that_restarts(worker, site, monkeypa
         results.append({"has_restarted": frames <= before, "has_copied": copied > 0})
         return result
 
-    monkeypatch.setattr(checkpoints, "_pragma", after_a_write)
+    monkeypatch.setattr(checkpoints.safe, "pragma", after_a_write)
     if has_commits:
         order(site)
 

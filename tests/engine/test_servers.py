@@ -1,16 +1,18 @@
-"""The manual's persistent connections on SQLite, in the Quick start's project on real servers."""
+"""Spare and persistent connections, in the Quick start's project on real servers."""
 
 import shutil
 import signal
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from threading import Event
+from uuid import uuid4
 
 import psutil
 import pytest
 
-from tests.support.pages import python_block
 from tests.support.quick_start import new_project
 from tests.support.shop import answers
 from tests.support.systems import posix_only
@@ -18,12 +20,17 @@ from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = [posix_only, pytest.mark.any_database, pytest.mark.usefixtures("subprocesses")]
 
-PERSISTENT = python_block("sqlite.md", "CONN_MAX_AGE")
+PERSISTENT = 'DATABASES["default"]["CONN_MAX_AGE"] = None\n'
+
+LONG_LIVED_SPARES = "from django_mqlite.sqlite3 import spares\nspares.MAX_IDLE = 3600\n"
 
 SERVERS = {
     "gunicorn": "python -m gunicorn shop.wsgi --bind 127.0.0.1:{}",
     "preload": "python -m gunicorn shop.wsgi --preload --config hooks.py --bind 127.0.0.1:{}",
     "threads": "python -m gunicorn shop.wsgi --preload -c hooks.py --threads 4 -b 127.0.0.1:{}",
+    "sync workers": "python -m gunicorn shop.wsgi -w 3 -b 127.0.0.1:{}",
+    "thread workers": "python -m gunicorn shop.wsgi -w 2 --threads 4 -b 127.0.0.1:{}",
+    "preloaded workers": "python -m gunicorn shop.wsgi --preload -w 3 -b 127.0.0.1:{}",
     "uvicorn": "python -m uvicorn shop.asgi:application --port {}",
     "runserver": "python manage.py runserver --noreload {}",
 }
@@ -36,10 +43,10 @@ from shop.models import Order
 from shop.tasks import place_order
 
 opened = []
-connection_created.connect(lambda **_: opened.append(1), weak=False)
+connection_created.connect(lambda connection, **_: opened.append(connection.connection), weak=False)
 
 def order(request):
-    place_order("Eve")
+    place_order(request.GET.get("customer", "Eve"))
     return count(request)
 
 def count(request):
@@ -49,6 +56,7 @@ urlpatterns += [
     path("order", order),
     path("count", count),
     path("opened", lambda request: HttpResponse(len(opened))),
+    path("drivers", lambda request: HttpResponse(len(set(opened)))),
 ]
 """
 
@@ -73,7 +81,7 @@ def migrated():
 @pytest.fixture
 def serving(tmp_path, migrated):
     @contextmanager
-    def serving(server, settings=PERSISTENT):
+    def serving(server, settings=PERSISTENT, *, with_kills=False):
         with new_project(tmp_path, settings) as walk:
             walk.append("shop/urls.py", VIEWS)
             walk.append("hooks.py", HOOKS)
@@ -81,17 +89,34 @@ def serving(tmp_path, migrated):
                 walk.manage("migrate", "--run-syncdb")
                 migrated["database"] = (tmp_path / "db.sqlite3").read_bytes()
             (tmp_path / "db.sqlite3").write_bytes(migrated["database"])
-            walk.leave_running(server, SERVERS[server].format(walk.port))
-            wait_until(lambda: answers(walk.port), f"{server} to start")
-            main = psutil.Process(walk.running[server].pid)
+
+            def start():
+                walk.leave_running(server, SERVERS[server].format(walk.port))
+                wait_until(lambda: answers(walk.port), f"{server} to start")
+                return psutil.Process(walk.running[server].pid)
+
+            def kill():
+                """Kill gunicorn's workers, which it replaces, or else the server."""
+                if "gunicorn" in SERVERS[server]:
+                    return kill_children(main)
+                walk.running[server].kill()
+                walk.running[server].wait()
+                return start()
+
+            main = start()
             with closing(Visitor(walk.port)) as visitor:
                 try:
-                    yield visitor, main
+                    yield visitor, kill if with_kills else main
                 finally:
-                    for child in main.children():
-                        child.kill()
+                    kill_children(main)
 
     return serving
+
+
+def kill_children(process):
+    with suppress(psutil.NoSuchProcess):
+        for child in process.children():
+            child.kill()
 
 
 class Visitor(HTTPConnection):
@@ -120,7 +145,7 @@ def open_databases(process):
     return [file for file in process.open_files() if file.path.endswith("db.sqlite3-wal")]
 
 
-def test_requests_share_one_connection(serving):
+def test_requests_share_a_persistent_connection(serving):
     with serving("gunicorn") as (visitor, _):
         assert [visitor.get("order") for _ in range(3)] == [1, 2, 3]
 
@@ -182,12 +207,79 @@ def restore(directory, content):
     (directory / "db.sqlite3").write_bytes(content)
 
 
-def test_quick_start_leaves_a_complete_file_between_requests(serving, tmp_path):
-    """A persistent connection would keep the order in the WAL, so the Quick start has none."""
-    with serving("gunicorn", settings="") as (visitor, _):
-        visitor.get("order")
-        visitor.get("opened")  # the first request has ended
+def stored_in_copy(directory):
+    shutil.copy(directory / "db.sqlite3", directory / "copy.sqlite3")
+    return stored(directory / "copy.sqlite3")
 
-        shutil.copy(tmp_path / "db.sqlite3", tmp_path / "copy.sqlite3")
 
-    assert stored(tmp_path / "copy.sqlite3") == (1, 1)
+@pytest.mark.parametrize("server", ["gunicorn", "uvicorn"])
+def test_requests_share_a_spare_that_is_closed_at_the_shutdown(serving, tmp_path, server):
+    with serving(server, settings=LONG_LIVED_SPARES) as (visitor, main):
+        assert [visitor.get("order") for _ in range(10)] == list(range(1, 11))
+        assert visitor.get("opened") == 10
+        assert visitor.get("drivers") < 5  # a request may begin before the last one has ended
+
+        main.terminate()
+        main.wait(PATIENCE)
+
+        assert not (tmp_path / "db.sqlite3-wal").exists()
+        assert stored_in_copy(tmp_path) == (10, 10)
+
+
+def order_until(is_over, port, acknowledged):
+    while not is_over.is_set():
+        customer = uuid4().hex
+        with suppress(OSError, HTTPException, ValueError), closing(Visitor(port)) as visitor:
+            visitor.get(f"order?customer={customer}")  # a kill can cut the body off
+            acknowledged.add(customer)
+
+
+def order_with_kills(port, acknowledged, kill, *, times):
+    is_over = Event()
+    with ThreadPoolExecutor(4) as pool:
+        clients = [pool.submit(order_until, is_over, port, acknowledged) for _ in range(4)]
+        try:
+            for _ in range(times):
+                goal = len(acknowledged) + 100
+                wait_until(lambda goal=goal: len(acknowledged) > goal, "orders")
+                kill()
+        finally:
+            is_over.set()
+    for client in clients:
+        client.result()  # no request has failed with an error of the server
+
+
+@pytest.mark.parametrize(
+    "server",
+    [
+        "thread workers",
+        *(
+            pytest.param(name, marks=pytest.mark.exhaustive)
+            for name in ("sync workers", "preloaded workers", "uvicorn", "runserver")
+        ),
+    ],
+)
+def test_no_order_is_lost_in_kills_and_an_idle_site_has_a_whole_file(serving, tmp_path, server):
+    acknowledged = set()
+    with serving(server, settings="", with_kills=True) as (visitor, kill):
+        order_with_kills(visitor.port, acknowledged, kill, times=2)
+        order_with_kills(visitor.port, acknowledged, lambda: None, times=1)
+
+        # As `cp` would: without the WAL, and three seconds later at most
+        def is_complete():
+            with suppress(sqlite3.DatabaseError):  # copied during the checkpoint
+                return acknowledged <= customers_in_copy(tmp_path)
+            return False
+
+        wait_until(is_complete, "all orders to be in the file", seconds=3)
+
+    orders, tasks = stored(tmp_path / "db.sqlite3")
+    assert orders == tasks >= len(acknowledged)
+
+
+def customers_in_copy(directory):
+    copy = Path(shutil.copy(directory / "db.sqlite3", directory / "copy.sqlite3"))
+    with closing(sqlite3.connect(f"{copy.as_uri()}?immutable=1", uri=True)) as database:
+        if database.execute("PRAGMA integrity_check").fetchall() != [("ok",)]:
+            return set()
+        return {customer for (customer,) in database.execute("SELECT customer FROM shop_order")}
