@@ -41,6 +41,7 @@ def scenarios() -> dict[str, Path]:
 
 BY_NAME_ONLY = {
     *("bulk_mail", "instructions", "libsql", "old_site", "peers", "revisions", "view"),
+    "web_writes",
     *(name for name in scenarios() if name.startswith("postgresql")),
 }
 """Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL, Valgrind or 4 GB of disk."""

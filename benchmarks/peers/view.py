@@ -2,7 +2,8 @@
 
 Each contender is a project from `startproject` with DEBUG off, its package's setup, and compiled
 bytecode. Only django-mqlite's setup changes DATABASES. A new process calls `django.setup()`, and
-then sends one request after another to the WSGI application, without a server.
+then sends one request after another to the WSGI or the ASGI application, without a server.
+Three more requests each follow a pause, in which the engine closes its spare connection.
 
 SQLite's last connection moves the WAL into the file and deletes it, so saving a row is also timed
 beside the package's idle worker. Enqueues are timed without it, because it would run their tasks.
@@ -28,12 +29,14 @@ CONTENDERS = {
     "tasks": ("django-mqlite", "django-mqlite", "with_django.Tasks"),
     "dj-queue": ("dj-queue", "dj-queue", "with_django.DjQueue"),
 }
-PERSISTENT = ("django-mqlite, persistent connections", "django-mqlite", "with_django.Persistent")
 
 FIGURES = {
     "read": ("a view that reads a row, ms", 1),
     "save": ("a view that saves a row, ms", 1),
     "save beside worker": ("the same while a worker runs, ms", 1),
+    "asgi read": ("reading under ASGI, ms", 1),
+    "asgi save": ("saving under ASGI, ms", 1),
+    "idle read": ("reading after a pause, ms", 1),
     "enqueue": ("an enqueue adds, ms", 1),
     "setup": ("`django.setup()`, ms", 0),
     "web memory": ("web process, MB", 0),
@@ -47,7 +50,7 @@ Figures = dict[str, float]
 def run() -> list[Row]:
     if reason := prepare(ENVIRONMENT):
         raise SystemExit(f"The environment of the peers {reason}.")
-    return rows({**CONTENDERS, "persistent": PERSISTENT}, measure_on_sqlite)
+    return rows(CONTENDERS, measure_on_sqlite)
 
 
 def rows(

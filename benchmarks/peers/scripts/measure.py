@@ -90,8 +90,9 @@ def first_to_last(contender, backlog):
 
 def view(contender, requests):
     """Time a web process of the contender's site, beside its idle worker and alone."""
+    others = ["idle read", "asgi read", "asgi save"]
     if not contender.app:
-        figures = web_process(contender, requests, "read", "save")
+        figures = web_process(contender, requests, "read", "save", *others)
         return {**figures, "save beside worker": figures["save"]}
     contender.fill(1)
     with running_worker(contender):
@@ -102,7 +103,7 @@ def view(contender, requests):
         for worker in workers:
             with suppress(psutil.NoSuchProcess):  # it may have exited with its parent
                 worker.kill()
-    figures = web_process(contender, requests, "read", "save", "enqueue")
+    figures = web_process(contender, requests, "read", "save", "enqueue", *others)
     if (count := contender.count_unfinished()) != requests:
         raise SystemExit(f"{count} tasks were enqueued instead of {requests}")
     figures["enqueue"] -= figures["save"]

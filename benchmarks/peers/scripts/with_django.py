@@ -113,10 +113,6 @@ class Tasks(Project):
         self.noop.enqueue_many([Draft(BODY)] * count)
 
 
-class Persistent(Tasks):
-    database_settings = MappingProxyType({"CONN_MAX_AGE": None})
-
-
 class Pooled(Tasks):
     database_settings = MappingProxyType({"OPTIONS": {"pool": {"min_size": 1, "max_size": 8}}})
 

@@ -1,6 +1,6 @@
-"""How many requests does a threaded web server answer if its view writes a row, on both engines?
+"""How many requests does a threaded web server answer if its view writes a row on SQLite?
 
-The project comes from `startproject`, so each request opens a connection. gunicorn runs it in one
+The project comes from `startproject`, and has one package's setup. gunicorn runs it in one
 process with eight threads. Eight clients each send a request after every answer, and the view reads
 one row and inserts one. Ratios are calculated within a round.
 """
@@ -8,7 +8,6 @@ one row and inserts one. Ratios are calculated within a round.
 import os
 import statistics
 import subprocess
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -21,6 +20,8 @@ from pathlib import Path
 from django.conf import settings
 
 from benchmarks.measure import ROUNDS, Row, percentiles, spread
+from benchmarks.peers.contenders import ENVIRONMENT
+from benchmarks.peers.packages import prepare
 from benchmarks.processes import ROOT, free_port, is_listening, wait_until
 from benchmarks.settings import OWN_ENGINE
 
@@ -28,14 +29,16 @@ THREADS = 8
 SECONDS = float(os.environ.get("MQLITE_BENCHMARK_SECONDS", "5"))
 """Seconds of each round."""
 
-BASELINE = "Django's engine"
+BASELINE = "no queue"
+MQLITE = "INSTALLED_APPS += ['django_mqlite']\n"
 SETUPS = {
     BASELINE: "",
-    "Django's engine with sqlite_options()": (
-        "from django_mqlite.conf import sqlite_options\n"
+    "django-ox": "INSTALLED_APPS += ['django_ox']\n",
+    "django-mqlite": f"{MQLITE}DATABASES['default']['ENGINE'] = {OWN_ENGINE!r}\n",
+    "django-mqlite on Django's engine": (
+        f"{MQLITE}from django_mqlite.conf import sqlite_options\n"
         "DATABASES['default']['OPTIONS'] = sqlite_options()\n"
     ),
-    "this package's engine": f"DATABASES['default']['ENGINE'] = {OWN_ENGINE!r}\n",
 }
 """The lines that are added to the settings of the new project."""
 
@@ -52,7 +55,7 @@ def write(request):
 urlpatterns = [path("", write)]
 """
 CREATE_USER = "from django.contrib.auth.models import User; User.objects.create(username='ada')"
-ENVIRONMENT = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONPATH": str(ROOT)}
+VARIABLES = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONPATH": str(ROOT)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,6 +67,8 @@ class Round:
 
 
 def run() -> list[Row]:
+    if reason := prepare(ENVIRONMENT):
+        raise SystemExit(f"The environment of the peers {reason}.")
     projects = [
         (name, start_project(settings.DIRECTORY / f"project-{number}", lines))
         for number, (name, lines) in enumerate(SETUPS.items())
@@ -81,13 +86,13 @@ def run() -> list[Row]:
 def start_project(project: Path, lines: str) -> Path:
     """Create a project with the view, add `lines` to its settings, and migrate its database."""
     project.mkdir()
-    command = [sys.executable, "-m", "django"]
+    command = [ENVIRONMENT.python, "-m", "django"]
     subprocess.run([*command, "startproject", "shop", project], check=True)
     with (project / "shop" / "settings.py").open("a", encoding="utf-8") as file:
         file.write(f"DEBUG = False\nALLOWED_HOSTS = ['127.0.0.1']\n{lines}")
     (project / "shop" / "urls.py").write_text(URLS, encoding="utf-8")
     for arguments in (["migrate"], ["shell", "-c", CREATE_USER]):
-        subprocess.check_output([*command, *arguments], cwd=project, env=os.environ | ENVIRONMENT)
+        subprocess.check_output([*command, *arguments], cwd=project, env=os.environ | VARIABLES)
     return project
 
 
@@ -96,8 +101,8 @@ def serving(project: Path) -> Iterator[int]:
     """Run gunicorn; yield its port."""
     port = free_port()
     options = [f"--threads={THREADS}", f"--bind=127.0.0.1:{port}", "--log-level=warning"]
-    command = [sys.executable, "-m", "gunicorn", *options, "shop.wsgi"]
-    with subprocess.Popen(command, cwd=project, env=os.environ | ENVIRONMENT) as server:
+    command = [ENVIRONMENT.python, "-m", "gunicorn", *options, "shop.wsgi"]
+    with subprocess.Popen(command, cwd=project, env=os.environ | VARIABLES) as server:
         try:
             wait_until(lambda: is_listening(port), server)
             yield port
