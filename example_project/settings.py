@@ -22,9 +22,6 @@ DATABASES: dict[str, dict] = {
         "ENGINE": "django_mqlite.sqlite3",
         "NAME": os.environ.get("SHOP_DATABASE", BASE_DIR / "shop.sqlite3"),
         "OPTIONS": {"timeout": 20},
-        # A connection to SQLite does not go stale, and opening one for each request costs more
-        # than most of its queries.
-        "CONN_MAX_AGE": None,  # only for a WSGI server
     }
 }
 if "SHOP_POSTGRESQL" in os.environ:  # `make demo DATABASE=postgresql`; nothing else changes
