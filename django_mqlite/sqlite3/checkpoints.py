@@ -50,6 +50,7 @@ def pragma(driver: Any, text: str) -> tuple[Any, ...]:
 class _Wal:
     schema: str
     database: str
+    path: str
     limit: int
     size: int = 0
 
@@ -78,7 +79,10 @@ class AutomaticCheckpoints:
         is_alone = any(pragma(cursor, f"{s}.locking_mode") == ("exclusive",) for s in schemas)
         if is_alone or not self._pages:
             schemas = []
-        self._wals = [_Wal(s, databases[s], self._limit_size(cursor, s)) for s in schemas]
+        self._wals = [
+            _Wal(s, databases[s], f"{databases[s]}-wal", self._limit_size(cursor, s))
+            for s in schemas
+        ]
         pragma(cursor, f"wal_autocheckpoint = {NEVER if schemas else self._pages}")
 
     def _limit_size(self, cursor: Any, schema: str) -> int:
@@ -92,7 +96,7 @@ class AutomaticCheckpoints:
         """Make the checkpoints that are due. Like SQLite, leave a failed one to the next commit."""
         for wal in self._wals:
             try:
-                before, wal.size = wal.size, stat(f"{wal.database}-wal").st_size  # noqa: PTH116
+                before, wal.size = wal.size, stat(wal.path).st_size  # noqa: PTH116
             except OSError:
                 continue
             if wal.size > wal.limit and wal.size != before:
