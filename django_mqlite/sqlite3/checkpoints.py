@@ -18,27 +18,30 @@ from .driver import Database, PlainConnection
 NEVER = 2**31 - 1
 """The `wal_autocheckpoint` that turns SQLite's checkpoints off; 0 turns off the package's too."""
 
+OVERDUE = 1.1
+"""The multiple of its limit at which other processes have kept a WAL from restarting."""
+
 WAL_HEADER, FRAME_HEADER = 32, 24
 
 SETTINGS = re.compile(r"wal_autocheckpoint|journal_|locking_mode|attach|detach", re.IGNORECASE)
 """A statement with one of these words may change what `take_over()` has found."""
 
 
-def checkpoint(copier: Any, reader: Any, schema: str = "main") -> bool:
+def checkpoint(copier: Any, reader: Any, schema: str = "main", begin: str = "BEGIN") -> bool:
     """Make a passive checkpoint, which blocks nobody; return whether the whole WAL is copied.
 
     Both are connections or cursors of the driver. Close `reader` afterwards.
     """
-    reader.execute("BEGIN")
+    reader.execute(begin)
     pragma(reader, "schema_version")
     is_busy, frames, copied = pragma(copier, f"{schema}.wal_checkpoint(PASSIVE)")
     return not is_busy and frames == copied
 
 
-def checkpoint_file(copier: Any, path: object, schema: str = "main") -> None:
+def checkpoint_file(copier: Any, path: object, schema: str = "main", begin: str = "BEGIN") -> None:
     """Call `checkpoint()` with a new reader."""
     with closing(PlainConnection(path, timeout=0)) as reader:
-        checkpoint(copier, reader, schema)
+        checkpoint(copier, reader, schema, begin)
 
 
 def pragma(driver: Any, text: str) -> tuple[Any, ...]:
@@ -63,12 +66,13 @@ class AutomaticCheckpoints:
     """
 
     def __init__(self) -> None:
-        self._pages = 0
+        self._pages = 1_000
         self._wals: list[_Wal] = []
 
     def take_over(self, cursor: Any) -> None:
         """Watch the WAL of each database that the cursor's connection has open."""
-        if (pages := int(pragma(cursor, "wal_autocheckpoint")[0])) != NEVER:
+        pages = int(pragma(cursor, "wal_autocheckpoint")[0])
+        if pages not in (0, NEVER):  # a project may turn them off, and then restore NEVER
             self._pages = pages
         databases = {
             '"{}"'.format(name.replace('"', '""')): file
@@ -77,13 +81,13 @@ class AutomaticCheckpoints:
         schemas = [s for s in databases if pragma(cursor, f"{s}.journal_mode") == ("wal",)]
         # In this mode, there is no other writer, and there could be no reader.
         is_alone = any(pragma(cursor, f"{s}.locking_mode") == ("exclusive",) for s in schemas)
-        if is_alone or not self._pages:
+        if is_alone or not pages:
             schemas = []
         self._wals = [
             _Wal(s, databases[s], f"{databases[s]}-wal", self._limit_size(cursor, s))
             for s in schemas
         ]
-        pragma(cursor, f"wal_autocheckpoint = {NEVER if schemas else self._pages}")
+        pragma(cursor, f"wal_autocheckpoint = {NEVER if schemas else pages and self._pages}")
 
     def _limit_size(self, cursor: Any, schema: str) -> int:
         frame = FRAME_HEADER + int(pragma(cursor, f"{schema}.page_size")[0])
@@ -102,4 +106,11 @@ class AutomaticCheckpoints:
             if wal.size > wal.limit and wal.size != before:
                 with suppress(Database.Error):
                     connection.files.check()
-                    checkpoint_file(connection.plain_cursor(), wal.database, wal.schema)
+                    _copy(connection.plain_cursor(), wal)
+
+
+def _copy(cursor: Any, wal: _Wal) -> None:
+    checkpoint_file(cursor, wal.database, wal.schema)
+    # A WAL restarts only if nobody writes during its checkpoint, so lock them out for the rest.
+    if wal.size > OVERDUE * wal.limit:
+        checkpoint_file(cursor, wal.database, wal.schema, "BEGIN IMMEDIATE")

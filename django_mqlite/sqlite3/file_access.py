@@ -20,14 +20,17 @@ from ..exceptions import DatabaseInUse
 from ..utils.foreign_code import get_logger
 from .open_files import files_in_use, identity
 from .paths import file_of
-from .spares import close_spares
+from .spares import close_spares, has_spare_in
 
 logger = get_logger("django_mqlite")
 
-PROGRAMS = ("os.exec", "os.system", "subprocess.Popen")
+PROGRAMS = ("os.exec", "os.posix_spawn", "os.spawn", "os.system", "subprocess.Popen")
 """These start a program, which may be `cp`, without the hooks of a fork."""
 
-EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect", *PROGRAMS})
+LISTINGS = ("os.listdir", "os.scandir")
+"""A copy of a directory must not list the WAL that closing a spare then deletes."""
+
+EVENTS = frozenset({"open", "os.remove", "os.rename", "sqlite3.connect", *PROGRAMS, *LISTINGS})
 
 RECOVER = (
     "import sqlite3, sys; db = sqlite3.connect(sys.argv[1]); "
@@ -58,7 +61,10 @@ def protect(path: Path) -> None:
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
     if event in EVENTS:  # Python calls the hook even for id(), so other events must be cheap
         try:
-            _check(event, arguments)
+            if event in PROGRAMS or (event in LISTINGS and has_spare_in(arguments[0] or ".")):
+                close_spares()
+            else:
+                _check(event, arguments)
         except DatabaseInUse as error:
             _log_refusal(error)
             raise
@@ -74,9 +80,6 @@ def _log_refusal(error: DatabaseInUse) -> None:
 
 
 def _check(event: str, arguments: tuple[Any, ...]) -> None:
-    if event in PROGRAMS:
-        close_spares()
-        return
     match event, [os.fsdecode(a) if isinstance(a, bytes | os.PathLike) else a for a in arguments]:
         case "open", [str(name), _, int(flags)]:
             _check_own_connections(name)

@@ -8,7 +8,7 @@ done nothing but read and write rows. An idle process has no spares, so its file
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import cache, wraps
 from pathlib import Path
 from typing import Any
@@ -87,7 +87,6 @@ class Spare:
             return False
         for cursor in list(connection.cursors):
             cursor.close()
-        connection.cursors.clear()
         _spares.put(self, self._key, seconds=MAX_IDLE)
         return True
 
@@ -102,13 +101,11 @@ class Spare:
     def close(self) -> None:
         """Make a checkpoint, and close. If two processes close at once, SQLite makes none."""
         connection, files = self.connection, self.connection.files
-        with suppress(Database.Error):
+        with suppress(Database.Error, OSError), closing(connection):
             cursor = connection.plain_cursor()
             is_wanted = pragma(cursor, "wal_autocheckpoint")[0] and not is_replicated(files.path)
             if is_wanted and files.are_usable():
                 checkpoint_file(cursor, files.path)
-        with suppress(Database.Error):
-            connection.close()
 
 
 _spares = Spares[Spare]("mqlite-spares", limit=MAX_SPARES)
@@ -130,6 +127,11 @@ def take_spare(key: object, path: Path | None) -> Spare | None:
 def close_spares() -> None:
     """Close all spares of this process."""
     _spares.close()
+
+
+def has_spare_in(directory: Any) -> bool:
+    """Return whether the file of a spare is in this directory, which may be a descriptor."""
+    return any(identity(s.connection.files.path.parent) == identity(directory) for s in _spares)
 
 
 def _can_close_in_time() -> bool:

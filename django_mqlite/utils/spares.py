@@ -3,12 +3,15 @@
 import math
 import os
 import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
 from threading import Condition, RLock, Thread
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 
 class Closable(Protocol):
-    """A connection whose `close()` does not raise."""
+    """A connection of any kind."""
 
     def close(self) -> None: ...
 
@@ -26,6 +29,7 @@ class Spares(Generic[C]):
     """Spare connections, oldest first. While there is one, a thread closes those that expire."""
 
     _spares: list[_Spare[C]]
+    _due: deque[C]
     _watcher: Thread | None
 
     def __init__(self, thread_name: str, *, limit: float = math.inf) -> None:
@@ -35,6 +39,9 @@ class Spares(Generic[C]):
 
     def __len__(self) -> int:
         return len(self._spares)
+
+    def __iter__(self) -> Iterator[C]:
+        return iter([spare.connection for spare in self._spares])
 
     def is_recent(self, opened_at: float, max_age: float) -> bool:
         """Return False if a connection is too old to be kept, or a fork has inherited it."""
@@ -59,13 +66,15 @@ class Spares(Generic[C]):
 
     def close(self, *, count: int | None = None, due_at: float = math.inf) -> None:
         """Close all spares or the oldest ones, and wait for any that another thread is closing."""
-        with self._closing:
-            with self._changed:
-                due = [spare for spare in self._spares[:count] if spare.expires_at <= due_at]
-                self._spares = [spare for spare in self._spares if spare not in due]
-                self._changed.notify()
-            for spare in due:
-                spare.connection.close()
+        with self._changed:
+            due = [spare for spare in self._spares[:count] if spare.expires_at <= due_at]
+            self._spares = [spare for spare in self._spares if spare not in due]
+            self._due.extend(spare.connection for spare in due)
+            self._changed.notify()
+        with self._closing:  # its owner needs no other lock, so a signal handler can wait here
+            while self._due:
+                with suppress(Exception):
+                    self._due.popleft().close()
 
     def before_fork(self) -> None:
         """End the reuse of all open connections, because the new process may use or close them."""
@@ -77,7 +86,7 @@ class Spares(Generic[C]):
     def forget(self) -> None:
         """Start without spares, as a forked process must. Another thread may have held a lock."""
         self._changed, self._closing = Condition(), RLock()
-        self._spares, self._watcher = [], None
+        self._spares, self._due, self._watcher = [], deque(), None
         self._pid = os.getpid()
 
     def _watch(self) -> bool:

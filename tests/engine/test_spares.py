@@ -16,10 +16,11 @@ from django.db.backends.signals import connection_created
 
 from django_mqlite.sqlite3 import spares
 from django_mqlite.sqlite3.driver import Database
+from django_mqlite.utils.spares import Spares
 from tests.support.engines import Running, as_another_program, execute
 from tests.support.small_site import Sites
 from tests.support.systems import posix_only
-from tests.support.waiting import HOUR, wait_until
+from tests.support.waiting import HOUR, PATIENCE, wait_until
 
 INSERT = "INSERT INTO t VALUES (1)"
 
@@ -85,6 +86,13 @@ def test_concurrent_requests_never_share_a_connection(site):
 
     assert site.connection is spare
     assert request(other) is not spare
+
+
+def test_newest_spare_is_taken_so_that_surplus_ones_expire(site):
+    (other := site.copy()).ensure_connection()
+    request(site)
+
+    assert request(other) is request(site)
 
 
 def in_atomic(wrapper):
@@ -223,10 +231,16 @@ def test_only_plain_connections_in_wal_mode_are_reused(open_database, options, i
     wrapper = open_database(**options)
 
     assert (request(wrapper, "SELECT 1") is request(wrapper, "SELECT 1")) == is_reused
+    assert len(spares._spares) == is_reused
 
 
 @pytest.mark.parametrize(
-    "options", [{"timeout": 1}, {"timeout": 60, "init_command": "PRAGMA query_only = ON"}]
+    "options",
+    [
+        {"timeout": 1},
+        {"timeout": 60, "init_command": "PRAGMA query_only = ON"},
+        {"timeout": 60, "journal_mode": None},
+    ],
 )
 def test_alias_with_other_options_gets_no_spare(site, path, open_database, options):
     assert request(site) is not request(open_database("other", path, **options), "SELECT 1")
@@ -272,6 +286,19 @@ def test_no_spare_writes_to_a_wal_that_was_removed(site, path):
     assert request(site) not in old
 
 
+@posix_only
+def test_spare_copies_no_removed_wal_into_the_file(site, path):
+    with closing(Database.connect(path)) as other:
+        other.execute("SELECT * FROM t").fetchall()
+        request(site)
+        with as_another_program():
+            Path(f"{path}-wal").unlink()
+
+        site.close()
+
+        assert rows_in(path) == 0
+
+
 # Closing
 
 
@@ -303,8 +330,8 @@ def test_number_of_spares_is_limited(open_database, tmp_path):
     for number in range(spares.MAX_SPARES + 2):
         request(open_database(f"tenant{number}", synchronous="OFF"), "SELECT 1")
 
-    assert len(list(tmp_path.glob("*-wal"))) == spares.MAX_SPARES
-    assert not has_wal(tmp_path / "tenant0.sqlite3")
+    are_open = [has_wal(tmp_path / f"tenant{n}.sqlite3") for n in range(spares.MAX_SPARES + 2)]
+    assert are_open == [False] * 2 + [True] * spares.MAX_SPARES
 
 
 def fork(_):
@@ -317,6 +344,7 @@ CLOSING = {
     "close": lambda path: connections["engine"].close(),
     "close_all in a new thread": lambda path: Running(lambda: None).end(),
     "copy": lambda path: shutil.copy(path, path.with_name("copy")),
+    "copy of the directory": lambda path: shutil.copytree(path.parent, f"{path.parent}-copy"),
     "move": lambda path: path.rename(path.with_name("moved")),
     "delete": lambda path: path.unlink(),
 }
@@ -333,6 +361,48 @@ def test_spares_are_closed_on_demand(site, path, action):
     assert all(rows_in(file) == 1 for file in path.parent.iterdir())
 
 
+def test_listing_another_directory_closes_no_spare(site, path):
+    request(site)
+
+    assert list(Path(__file__).parent.iterdir())
+    assert has_wal(path)
+
+
+WITHOUT_THE_APP = """
+import shutil, sys
+from django.conf import settings
+settings.configure(DATABASES={"default": {"ENGINE": "django_mqlite.sqlite3", "NAME": sys.argv[1]}})
+from django.db import close_old_connections, connection
+connection.cursor().execute("INSERT INTO t VALUES (1)")
+close_old_connections()
+shutil.copy(*sys.argv[1:])
+"""
+
+
+def test_copy_is_complete_in_a_project_with_only_the_engine(subprocesses, path):
+    subprocess.run([sys.executable, "-c", WITHOUT_THE_APP, path, f"{path}.copy"], check=True)
+
+    assert rows_in(Path(f"{path}.copy")) == 1
+
+
+def test_spares_expire_after_a_fork_without_pythons_hooks():
+    kept, closed = Spares("test"), threading.Event()
+    kept._watcher, kept._pid = threading.current_thread(), os.getppid()  # as uWSGI leaves them
+
+    kept.put(SimpleNamespace(close=closed.set), seconds=0)
+
+    assert closed.wait(PATIENCE)
+
+
+def test_spare_that_fails_to_close_keeps_no_other_open():
+    kept, closed = Spares("test"), threading.Event()
+
+    for close in (lambda: 1 / 0, closed.set):
+        kept.put(SimpleNamespace(close=close), seconds=0)
+
+    assert closed.wait(PATIENCE)
+
+
 def test_sqlite3_can_open_the_file_after_a_request(site, path):
     request(site)
 
@@ -344,8 +414,13 @@ def test_sqlite3_can_open_the_file_after_a_request(site, path):
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize(
     "start",
-    [fork, lambda _: subprocess.run(["true"], check=True), lambda _: os.system("true")],
-    ids=["fork", "subprocess", "system"],
+    [
+        fork,
+        lambda _: subprocess.run(["true"], check=True),
+        lambda _: os.system("true"),
+        lambda _: os.waitpid(os.posix_spawnp("true", ["true"], os.environ), 0),
+    ],
+    ids=["fork", "subprocess", "system", "spawn"],
 )
 def test_new_process_finds_no_spare(subprocesses, site, path, start):
     request(site)

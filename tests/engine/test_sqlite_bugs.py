@@ -1,7 +1,7 @@
 """The engine on versions of SQLite with the WAL-reset bug, or with a deadlock in close()."""
 
 import gc
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from threading import Event
 
@@ -11,6 +11,7 @@ from django.db import transaction
 from django_mqlite.sqlite3 import base, checkpoints
 from django_mqlite.sqlite3.driver import Database, OneAtATime
 from tests.support.engines import Running, execute
+from tests.support.systems import posix_only
 
 INSERT = "INSERT INTO t VALUES (randomblob(5000))"
 EVERY_20_PAGES = "PRAGMA wal_autocheckpoint = 20"
@@ -32,9 +33,10 @@ def made(monkeypatch):
     """The schema of each checkpoint that the engine has made."""
     made, checkpoint = [], checkpoints.checkpoint
 
-    def record(copier, reader, schema):
-        made.append(schema)
-        return checkpoint(copier, reader, schema)
+    def record(copier, reader, schema, begin):
+        if begin == "BEGIN":
+            made.append(schema)
+        return checkpoint(copier, reader, schema, begin)
 
     monkeypatch.setattr(checkpoints, "checkpoint", record)
     return made
@@ -98,10 +100,45 @@ def test_checkpoint_never_copies_from_a_wal_that_restarts(open_site, monkeypatch
         return result
 
     monkeypatch.setattr(checkpoints, "pragma", after_a_write)
+    monkeypatch.setattr(checkpoints, "OVERDUE", 100)
     with closing(Database.connect(site.settings_dict["NAME"], isolation_level=None)) as other:
         execute(site, "INSERT INTO t VALUES (randomblob(100000))")
 
     assert results == ["continued"]
+
+
+def test_wal_restarts_although_another_process_writes_whenever_it_can(open_site, monkeypatch):
+    site, pragma = open_site(), checkpoints.pragma
+
+    def after_a_write(driver, text):
+        if "wal_checkpoint" in text:
+            with suppress(Database.OperationalError):
+                other.execute(INSERT)
+        return pragma(driver, text)
+
+    monkeypatch.setattr(checkpoints, "pragma", after_a_write)
+    name = site.settings_dict["NAME"]
+    with closing(Database.connect(name, isolation_level=None, timeout=0)) as other:
+        assert largest_wal(site) < 150_000
+
+
+def test_transaction_without_the_turn_makes_checkpoints(open_site):
+    site = open_site()
+    execute(site, "CREATE TEMP TABLE scratch (a)")
+
+    assert largest_wal(site, with_commit_statement) < 100_000
+
+
+@posix_only
+def test_no_checkpoint_uses_files_that_were_removed(open_site, made):
+    site = open_site(init_command=f"{EVERY_20_PAGES}; PRAGMA cache_size = 1")
+    execute(site, "BEGIN IMMEDIATE")
+    execute(site, "INSERT INTO t VALUES (randomblob(500000))")
+    Path(f"{site.settings_dict['NAME']}-shm").unlink()
+
+    site.connection.rollback()
+
+    assert not made
 
 
 def test_transactions_without_a_write_repeat_no_checkpoint(open_site, made):
@@ -133,6 +170,16 @@ def test_project_can_turn_checkpoints_off(open_site, made, is_late):
         execute(site, off)
 
     assert (largest_wal(site) > 500_000, made) == (True, [])
+
+
+def test_project_can_restore_the_value_that_it_has_read(open_site):
+    site = open_site()
+    ((usual,),) = execute(site, "PRAGMA wal_autocheckpoint")
+
+    for pages in (0, usual):
+        execute(site, f"PRAGMA wal_autocheckpoint = {pages}")
+
+    assert largest_wal(site) < 100_000
 
 
 @pytest.mark.parametrize("method", ["execute", "executescript"])
