@@ -30,7 +30,8 @@ SETTINGS = re.compile(r"wal_autocheckpoint|journal_|locking_mode|attach|detach",
 def checkpoint(copier: Any, reader: Any, schema: str = "main", begin: str = "BEGIN") -> bool:
     """Make a passive checkpoint, which blocks nobody; return whether the whole WAL is copied.
 
-    Both are connections or cursors of the driver. Close `reader` afterwards.
+    Both are connections or cursors of the driver. Close `reader` afterwards. With "BEGIN
+    IMMEDIATE", it blocks writers.
     """
     reader.execute(begin)
     pragma(reader, "schema_version")

@@ -98,19 +98,20 @@ def _check(event: str, arguments: tuple[Any, ...]) -> None:
 
 def _check_connect(name: str) -> None:
     """Refuse Python's sqlite3 beside pysqlite3, which raises no audit events itself."""
-    if _is_open_in_pysqlite3(path := file_of(name)):
+    if _is_open_in_pysqlite3(name):
         close_spares()
-    if _is_open_in_pysqlite3(path):
+    if _is_open_in_pysqlite3(name):
         raise DatabaseInUse(
-            f"Python's sqlite3 cannot open {path}: this process has it open with pysqlite3, and "
-            "two SQLite libraries in one process lose commits. For a backup, run `manage.py mqlite "
-            "backup PATH`. Otherwise, replace every sqlite3.connect() with "
+            f"Python's sqlite3 cannot open {file_of(name)}: this process has it open with "
+            "pysqlite3, and two SQLite libraries in one process lose commits. For a backup, run "
+            "`manage.py mqlite backup PATH`. Otherwise, replace every sqlite3.connect() with "
             "django.db.connection.Database.connect()."
         )
 
 
-def _is_open_in_pysqlite3(path: Path | None) -> bool:
+def _is_open_in_pysqlite3(name: str) -> bool:
     others = [files for files in files_in_use() if files.driver is not bundled]
+    path = file_of(name) if others else None
     return path is not None and any(identity(path) in files for files in others)
 
 
