@@ -102,13 +102,11 @@ def test_example_keeps_the_settings_of_the_quick_start(example):
     assert values["MQLITE"]["QUEUES"]["mail"] == {"rate": "1/s"}
 
 
-def test_only_the_line_of_the_sqlite_engine_makes_connections_persistent():
-    """On PostgreSQL they leak under ASGI, so the setting must not stay behind after a move."""
+def test_no_example_makes_connections_persistent():
+    """On PostgreSQL they leak under ASGI, and on SQLite they keep an idle site's WAL."""
     lines = [line for block in ALL for line in block.text.splitlines() if "CONN_MAX_AGE" in line]
 
-    (persistent,) = [line for line in lines if not line.endswith("= 0")]
-
-    assert '"ENGINE": "django_mqlite.sqlite3"' in persistent
+    assert [line for line in lines if not line.endswith("= 0")] == []
 
 
 @for_each(EXAMPLES)
