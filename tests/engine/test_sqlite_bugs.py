@@ -1,6 +1,9 @@
 """The engine on versions of SQLite with the WAL-reset bug, or with a deadlock in close()."""
 
 import gc
+import os
+import subprocess
+import sys
 from contextlib import closing, suppress
 from pathlib import Path
 from threading import Event
@@ -230,3 +233,20 @@ def test_connections_open_and_close_one_at_a_time(tmp_path, step):
         assert not is_done.wait(0.05)
 
     assert thread.end() is None
+
+
+ON_VERSION = """
+import sqlite3, sys
+sqlite3.dbapi2.sqlite_version_info = {}
+sys.modules["pysqlite3"] = None
+from django_mqlite.sqlite3 import connection, driver
+print(issubclass(connection.Connection, driver.OneAtATime))
+"""
+
+
+@pytest.mark.parametrize(("version", "has_lock"), [((3, 51, 1), True), ((3, 51, 2), False)])
+def test_engine_takes_the_lock_only_on_affected_versions(subprocesses, version, has_lock):
+    environment = os.environ | {"MQLITE_TEST_CURRENT_SQLITE": ""}
+    command = [sys.executable, "-c", ON_VERSION.format(version)]
+
+    assert subprocess.check_output(command, env=environment, text=True).strip() == str(has_lock)
