@@ -112,6 +112,6 @@ class AutomaticCheckpoints:
 
 def _copy(cursor: Any, wal: _Wal) -> None:
     checkpoint_file(cursor, wal.database, wal.schema)
-    # A WAL restarts only if nobody writes during its checkpoint, so lock them out for the rest.
+    # A WAL restarts only if nobody writes during its checkpoint, so block writers for the rest.
     if wal.size > OVERDUE * wal.limit:
         checkpoint_file(cursor, wal.database, wal.schema, "BEGIN IMMEDIATE")

@@ -75,7 +75,7 @@ class Spare:
         return [len(vars(self.connection)), *(getattr(self.connection, n, None) for n in names)]
 
     def keep(self) -> bool:
-        """Close the cursors, and offer the connection to other requests; return False if not."""
+        """Close the cursors and keep the connection; return False if it cannot be reused."""
         connection = self.connection
         if not (
             connection.is_reusable
