@@ -13,7 +13,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from django.conf import settings
-from django.utils.log import RequireDebugTrue
+from django.utils.log import AdminEmailHandler, RequireDebugTrue
 
 from .message import CELERY, TASK
 from .message.mail import is_mail_queue
@@ -102,16 +102,44 @@ def filter_task_logs() -> None:
         for log_filter in _TASK_FILTERS:
             logging.getLogger(name).addFilter(log_filter)
     logging.getLogger("django.dispatch").addFilter(_limit_traceback)
+    bypass_mail_handlers(*TASK_LOGGERS, CELERY_LOGGER)
 
 
-expected_failure: ContextVar[BaseException | None] = ContextVar("expected_failure", default=None)
-"""The exception for which task_finished is being sent, if it is not a fault."""
+reported_failure: ContextVar[tuple[BaseException, bool] | None]
+reported_failure = ContextVar("reported_failure", default=None)
+"""The exception for which task_finished is being sent, and whether it is expected."""
+
+CELERY_LOGGER = "celery.app.trace"
+
+
+def mail_handlers(name: str) -> list[logging.Handler]:
+    """Return the handlers that mail the admins, among those of the logger and its parents."""
+    return [h for h in _handlers_of(logging.getLogger(name)) if isinstance(h, AdminEmailHandler)]
+
+
+def bypass_mail_handlers(*names: str) -> None:
+    """Keep these loggers' mail handlers from sending the alerts and failures that workers mail."""
+    for name in names:
+        for handler in mail_handlers(name):
+            if _is_for_mail_handler not in handler.filters:
+                handler.filters.insert(0, _is_for_mail_handler)  # before a rate limit counts them
+
+
+def _is_for_mail_handler(record: logging.LogRecord) -> bool:
+    if record.levelno != logging.ERROR or hasattr(record, "is_alert_mail"):
+        return True
+    if record.name in TASK_LOGGERS:
+        return reported_failure.get() is None
+    if record.name == CELERY_LOGGER:
+        return not (hasattr(record, "data") and current_message.get())
+    is_dead_letter = record.name == "django_mqlite" and hasattr(record, "reason")
+    return not (is_dead_letter or record.name == "django_mqlite.health")
 
 
 def _lower_expected_failure(record: logging.LogRecord) -> bool:
-    """Turn the framework's error into a warning. Django would mail it to ADMINS."""
-    error = expected_failure.get()
-    if record.levelno != logging.ERROR or error is None or error is not sys.exception():
+    """Turn the framework's error into a warning."""
+    error, is_expected = reported_failure.get() or (None, False)
+    if record.levelno != logging.ERROR or not is_expected or error is not sys.exception():
         return True
     record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
     return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
@@ -236,7 +264,7 @@ def _is_logging_patched() -> bool:
 def framework_prints_traceback() -> bool:
     """Return whether the tasks framework logs a failed task wherever this package's errors go.
 
-    Django discards that record unless DEBUG is on, or only mails it to ADMINS.
+    Django discards that record unless DEBUG is on.
     """
     loaded = (name for name in ("django.tasks", "django_tasks") if f"{name}.signals" in sys.modules)
     unfiltered = (name for name in loaded if {*logging.getLogger(name).filters} <= {*_TASK_FILTERS})

@@ -61,7 +61,7 @@ class Observer(Protocol):
     def database_worked(self) -> None:
         """Learn that a poll has written to the database, and had no error."""
 
-    def worker_stopped(self) -> None: ...
+    def worker_stopped(self, *, has_database: bool) -> None: ...
 
     # Called inside a write transaction, by any process
 

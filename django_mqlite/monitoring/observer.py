@@ -20,6 +20,7 @@ from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
 from ..handlers.retries import LONGEST_POSTPONEMENT_MS
+from ..logs import filter_task_logs
 from ..queue.workers import parse_object, parse_worker
 from ..store.base.rows import Released
 from ..timing import epoch_ms
@@ -27,6 +28,7 @@ from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
 from ..utils.error_text import DEATHS, stored_failures
 from ..utils.process_identity import resident_memory
 from .alerts import Alerts
+from .alerts.failure_mails import FailureMails
 from .alerts.outage import OutageAlert
 from .inspection.shown_calls import is_call
 from .statistics.deaths import has_worked, record_dead_worker, record_deaths, record_lost_runs
@@ -61,6 +63,7 @@ class WorkerMonitor(Observer):
         self._using = using
         self._import_errors: tuple[str, ...] = ()
         self._alerts: Alerts | None = None
+        self._failure_mails = FailureMails(using)
         self._children: Children | None = None
         self._deaths: list[Death] = []
         self._next_check = 0.0
@@ -78,6 +81,7 @@ class WorkerMonitor(Observer):
     def worker_started(self, worker: str, children: Children | None, *, is_burst: bool) -> None:
         self._import_errors, self._children = _import_errors(), children
         self._alerts = None if is_burst else Alerts(self._using, worker)
+        filter_task_logs()
 
     def delivery_ended(
         self, message: "Message", ended_ms: int | None = None, outcome: Outcome | None = None
@@ -198,6 +202,8 @@ class WorkerMonitor(Observer):
     def poll(self) -> None:
         if self._alerts and time.monotonic() >= self._alerts.due_at:
             self._alerts.poll()
+        if time.monotonic() >= self._failure_mails.due_at:
+            self._failure_mails.poll()
 
     def database_failed(self, error: Exception, *, seconds: float) -> None:
         if self._alerts:
@@ -211,9 +217,11 @@ class WorkerMonitor(Observer):
         with closing(OutageAlert(self._using)) as outage:
             outage.record_failed_start(error)
 
-    def worker_stopped(self) -> None:
+    def worker_stopped(self, *, has_database: bool) -> None:
         if self._alerts:
             self._alerts.close()
+        if has_database:  # otherwise, the next worker mails the failures
+            self._failure_mails.close()
 
     def worker_removed(
         self, worker: str, row: tuple[str, int] | None, *, died: bool, now: int

@@ -10,7 +10,7 @@ from django.db import InterfaceError, OperationalError, connections
 
 from ..exceptions import DeadLettered, Discarded
 from ..extensions.base import FailedTask
-from ..logs import expected_failure, filter_task_logs, framework_prints_traceback
+from ..logs import filter_task_logs, framework_prints_traceback, reported_failure
 from ..queue.support.base import get_model
 from ..task_facts import NotATask
 from ..timing import moment, now_ms
@@ -112,11 +112,11 @@ def _send(
     except BaseException as error:  # noqa: BLE001 - only `exception` is raised here
         _, _, traceback = sys.exc_info()
         error.with_traceback(traceback and traceback.tb_next)  # without the frame of this function
-        token = expected_failure.set(error if is_expected else None)
+        token = reported_failure.set((error, is_expected))
         try:
             send()
         finally:
-            expected_failure.reset(token)
+            reported_failure.reset(token)
     else:
         send()
     return True

@@ -22,6 +22,9 @@ FAULTS = (
 EXPECTED = "expected"
 """The key that marks a stored error."""
 
+REQUESTED = "requested"
+"""The key that marks a stored Retry, whose class may be a subclass or an exception group."""
+
 
 class JudgedError(Exception):
     """An error of the package that is expected or not, depending on its cause."""

@@ -1,10 +1,14 @@
 """The health checks know Celery's time limits, and advise in Celery's words."""
 
+import logging
+
 import pytest
 from celery.exceptions import Reject
 from django.contrib.auth.models import Group
+from django.utils.log import AdminEmailHandler
 
 from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.alerts.failure_mails import FailureMails
 from django_mqlite.monitoring.health import find_problems
 from django_mqlite.queue.workers import register
 from django_mqlite.testing import drain
@@ -98,3 +102,22 @@ def test_retry_that_cannot_be_sent_is_a_problem(clock, task):
     clock.advance(61)
 
     assert [problem.code for problem in find_problems("default")] == ["task_fails"]
+
+
+@pytest.mark.rule("29.8")
+def test_failures_are_one_mail_despite_a_mail_handler_for_celery(
+    task, admins, mailoutbox, monkeypatch, caplog
+):
+    mailer = AdminEmailHandler()
+    mailer.setLevel(logging.ERROR)
+    monkeypatch.setattr(logging.getLogger("celery"), "handlers", [mailer])
+    divide = task(lambda: 1 / 0)
+    for _ in range(3):
+        divide.delay()
+
+    drain("celery")
+    FailureMails("default").close()
+
+    (mail,) = mailoutbox
+    assert mail.subject.endswith("has failed 3 times: ZeroDivisionError")
+    assert caplog.text.count("raised unexpected") == 3

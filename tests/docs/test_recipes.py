@@ -11,7 +11,6 @@ from types import ModuleType, SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from django import VERSION
 from django.contrib.auth.models import Group
 
 from django_mqlite import LockLost
@@ -226,16 +225,6 @@ def failing_task(make_queue, monkeypatch):
 
 
 @pytest.fixture
-def admins(settings):
-    """The address of the administrators, in the notation of the Django in use."""
-    address = "operations@example.com"
-    settings.ADMINS = [address] if VERSION >= (6, 0) else [("Operations", address)]
-    # Django 6.1 warns where a project that sends mail has no MAILERS; older ones ignore it.
-    settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
-    return address
-
-
-@pytest.fixture
 def sentry_events(monkeypatch):
     """The events that the Sentry SDK sends, with its integration for logging."""
     sentry_sdk = pytest.importorskip("sentry_sdk", reason="NOT TESTED: sentry-sdk is absent")
@@ -285,24 +274,3 @@ def test_dead_letter_is_one_event_in_sentry(failing_task, sentry_events):
         "delivery": 3,
     }
     assert "XYZ" * 2 not in str(event)
-
-
-@pytest.mark.django_db(transaction=True)
-def test_dead_letter_is_one_mail_to_the_admins(failing_task, admins, mailoutbox, monkeypatch):
-    names: dict = {}
-    exec(python_block("reference/monitoring.md", "ThreadPoolExecutor"), names)
-    monkeypatch.setitem(sys.modules, "shop", SimpleNamespace(logs=SimpleNamespace(**names)))
-    exec(python_block("reference/monitoring.md", "LOGGING"), names)
-    for logger in map(logging.getLogger, names["LOGGING"]["loggers"]):
-        monkeypatch.setattr(logger, "handlers", [])
-        monkeypatch.setattr(logger, "level", logger.level)
-        monkeypatch.setattr(logger, "propagate", logger.propagate)
-    logging.config.dictConfig(names["LOGGING"])
-
-    failing_task(retries=True)
-    names["sender"].shutdown()
-
-    (mail,) = mailoutbox
-    assert mail.to == [admins]
-    assert f"#{Message.objects.get().pk} of orders is a dead letter" in mail.subject
-    assert "XYZ" * 2 not in mail.subject + mail.body

@@ -5,7 +5,6 @@ from functools import partial
 from io import StringIO
 from unittest.mock import Mock
 
-import django
 import pytest
 from django.core.management import call_command
 from django.db import transaction
@@ -125,13 +124,10 @@ def test_only_debouncing_sees_a_change_during_the_task(debounce, seen, clock):
     assert [call.data["args"][0] for call in (running, *drain("default"))] == seen
 
 
-@pytest.mark.skipif(django.VERSION < (6,), reason="only Django 6 reports failed tasks")
 @pytest.mark.usefixtures("admins")
-@pytest.mark.parametrize("addresses", [["ada@example.com"], []])
-def test_failed_task_adds_a_mail_only_for_admins(addresses, settings, mailoutbox):
-    settings.ADMINS = addresses
+def test_failed_task_adds_no_mail_to_the_outbox(mailoutbox):
     end_with.enqueue("error")
 
     drain("default")
 
-    assert [address for mail in mailoutbox for address in mail.to] == addresses
+    assert mailoutbox == []

@@ -87,6 +87,16 @@ EXPECTED = {
         DEAD_BETWEEN,
         *(f"INDEX mqlite_messages_{s} (queue=?)" for s in ("active", "locked", "scheduled")),
     },
+    "health.FAULTS": {"INDEX mqlite_messages_died (finished_at>? AND finished_at<?)"},
+    "health.FAILURES_BY_ID": {BY_ID},
+    "health.FOLLOWERS": {
+        "INDEX mqlite_messages_waiting (queue=? AND line=?)",
+        *(f"INDEX mqlite_messages_{s} (queue=?)" for s in ("scheduled", "deferred")),
+    },
+    "health.DUE_SINCE": {
+        HEADS,
+        "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority>?)",
+    },
     "find.ARRIVALS": {"INTEGER PRIMARY KEY (rowid>?)"},
     "find.BROWSE_SIZES": EACH_STATE | {BY_ID},
     "find.MESSAGES_BY_ID": {BY_ID},

@@ -7,11 +7,12 @@ from threading import Thread
 
 from django.db import connections
 
+from ...logs import bypass_mail_handlers
 from ...signals import problem_began, problem_ended
 from ...utils.foreign_code import get_logger, safe_repr
 from ...utils.formatting import format_duration, printable
 from ..health.rules import Problem
-from .mail import bypass_mail_handlers, mail_alert
+from .mail import mail_alert
 from .stored import Changes
 
 logger = get_logger("django_mqlite.health")
@@ -55,7 +56,7 @@ class Announcer:
     def _run(self, changes: Changes, previous: Thread | None) -> None:
         if previous:
             previous.join(ANNOUNCE_TIMEOUT)
-        bypass_mail_handlers(logger.logger)
+        bypass_mail_handlers(logger.logger.name)
         reporter = Thread(target=self._report, args=[changes], name="mqlite-alerts", daemon=True)
         reporter.start()
         reporter.join(REPORT_TIMEOUT)
@@ -108,14 +109,10 @@ def _mail(problem: Problem, event: str, *, is_retry: bool) -> bool:
     """Return False if the mail has to be repeated."""
     name = printable(problem.schedule or problem.task or problem.queue)[:80]
     subject = f"problem {problem.code} {event}" + (name and f": {name}")
+    text = f"{printable(problem.text)}\n{printable(problem.advice)}"
     try:
-        record = logger.logger.makeRecord(
-            logger.name, logging.ERROR, __file__, 0, subject, (), None
-        )
-        vars(record).update(_attributes(problem))
-        record.stack_info = f"\n{printable(problem.text)}\n{printable(problem.advice)}"  # the body
         # A filter that drops only the retry is a rate limit, and lets a later one pass.
-        return mail_alert(logger.logger, record) or not is_retry
+        return mail_alert(logger.logger, subject, text, **_attributes(problem)) or not is_retry
     except Exception as error:  # noqa: BLE001 - the project's mail backend
         template = "the alert about %s was not mailed: %s; retrying"
         logger.warning(template, problem.code, printable(safe_repr(error)))

@@ -12,30 +12,19 @@ from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
 from ...extensions.mail import has_sent_nothing
-from ..health.project import mail_handlers
+from ...logs import mail_handlers
 
 HANDOVER_TIMEOUT = 2.0
 """Seconds for a subclass to start sending in another thread. Otherwise, it has its own channel."""
 
 
-def bypass_mail_handlers(logger: logging.Logger) -> None:
-    """Keep the logger's own mail handlers from sending the alerts that mail_alert() sends."""
-    for handler in mail_handlers(logger.name):
-        if _skip_logged_alerts not in handler.filters:
-            handler.filters.insert(0, _skip_logged_alerts)  # before a rate limit counts them
-
-
-def _skip_logged_alerts(record: logging.LogRecord) -> bool:
-    is_alert = (record.name, record.levelno) == ("django_mqlite.health", logging.ERROR)
-    return not is_alert or hasattr(record, "is_alert_mail")
-
-
-def mail_alert(logger: logging.Logger, record: logging.LogRecord) -> bool:
+def mail_alert(logger: logging.Logger, subject: str, text: str, **attributes: str) -> bool:
     """Use the logger's mail handlers, or else Django's; return False if none wants the record.
 
     Raises the first error if all of them fail. Otherwise, a retry would repeat a mail.
     """
-    record.is_alert_mail = True
+    record = logger.makeRecord(logger.name, logging.ERROR, __file__, 0, subject, (), None)
+    vars(record).update(attributes, stack_info=f"\n{text}", is_alert_mail=True)
     if not (logger.isEnabledFor(record.levelno) and _passes(logger, record)):
         return False
     own = mail_handlers(logger.name)

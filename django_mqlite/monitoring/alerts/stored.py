@@ -10,7 +10,7 @@ from django.db import connections
 from ... import timing
 from ...transactions import write_transaction
 from ..health.rules import Problem
-from ..store.health import MAILED, health_store
+from ..store.health import ALERTS, MAILED, health_store
 
 MAX_ERRORS = 10
 """The most ERROR records of one check, because each can become a mail. The others are warnings."""
@@ -65,7 +65,7 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
     A problem ends when it has stayed away for a while, so that one which flickers is one alert.
     """
     store = health_store(connections[using])
-    before = store.alerts()
+    before = store.record(ALERTS)
     alerts, now = _parsed(before), timing.now_ms()
     current: dict[str, Problem] = {}
     for problem in problems:
@@ -88,7 +88,7 @@ def update_alerts(using: str, problems: Iterable[Problem], *, max_age_ms: int) -
     if kept == alerts:
         return Changes()
     with write_transaction(using) as (_connection, now):
-        if not store.replace_alerts(_serialized(kept), before=before, now=now):
+        if not store.replace(ALERTS, _serialized(kept), before=before, now=now):
             return Changes()
         store.add_times(MAILED, map(_mail_key, due), now=now)
     ended = [alerts[key] for key in alerts if key not in kept]
@@ -105,11 +105,11 @@ def record_mail(using: str, problem: Problem, *, is_accepted: bool) -> None:
     with write_transaction(using) as (connection, now):
         store, is_stored = health_store(connection), False
         while not is_stored:
-            alerts = _parsed(before := store.alerts())
+            alerts = _parsed(before := store.record(ALERTS))
             if (alert := alerts.get(problem.key)) and alert.retry_at:
                 at = 0 if is_accepted else retry_time(alert.began_at, now=now, is_refused=True)
                 alerts[problem.key] = replace(alert, retry_at=at)
-            is_stored = store.replace_alerts(_serialized(alerts), before=before, now=now)
+            is_stored = store.replace(ALERTS, _serialized(alerts), before=before, now=now)
         if is_accepted:
             store.add_times(MAILED, [_mail_key(problem)], now=now)
         else:

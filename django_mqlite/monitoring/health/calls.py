@@ -1,7 +1,7 @@
 """The checks for single calls that do not end, and for the work that waits behind them."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -9,16 +9,16 @@ from django.utils.translation import gettext as _
 from ...extensions.tasks import declared_limit_ms
 from ...queue.support.base import get_model
 from ...store.base.rows import CancellationLease
-from ...types import UNFINISHED, BlockingHead, State
+from ...types import UNFINISHED, State
 from ...utils.formatting import format_duration, format_estimate
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.task_counts import CLASSES, TaskCounts
 from ..store.calls import RunningMessage
 from ..store.explain import explain_store
-from .failures import MIN_FAILED, failing_since, rename_advice
+from .failures import MIN_FAILED, failing_since, is_delayed_group, rename_advice
 from .queues import stack_advice, waiting_queues
-from .survey import Survey, Symptom
+from .survey import Head, Survey, Symptom
 
 EVENT_ADVICE = "Unless a later step reads it, correct the name and use `mqlite send-event`."
 
@@ -63,43 +63,53 @@ def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: 
     return survey.symptom(text, advice, since, **words)
 
 
-def _scheduled_head(survey: Survey, queue: str, head: BlockingHead) -> Symptom:
-    """Date the wait by the head's failure, because a long group may have been moving until then."""
-    failed = survey.failures.get(head.id)
-    since = max(head.blocked_since_ms, failing_since(failed) if failed and head.is_retry else 0)
-    reason = _("is retried in %(time)s") if head.is_retry else _("is due in %(time)s")
-    time = format_duration(max(0, head.visible_at_ms - survey.now))
-    return _behind(survey, reason, since, queue=queue, id=head.id, time=time)
+def _scheduled_head(survey: Survey, head: Head) -> Symptom:
+    """Date the wait by the head's failure, because a long group may have been moving until then.
+
+    The wait for a Retry is usual: the rule `task_fails` reports a task that succeeds for no group.
+    """
+    wait, call = head
+    since = max(wait.blocked_since_ms, failing_since(call) if wait.is_retry else 0)
+    is_retry = wait.is_retry or call.waits_as_requested
+    reason = _("is retried in %(time)s") if is_retry else _("is due in %(time)s")
+    time = format_duration(max(0, wait.visible_at_ms - survey.now))
+    symptom = _behind(survey, reason, since, queue=call.queue, id=call.id, time=time)
+    return symptom._replace(is_usual=is_delayed_group(call))
 
 
-def behind_stopped(survey: Survey) -> Iterator[Symptom]:
-    """Yield the groups whose head is deferred, keeps failing, or will not be due in time."""
-    for queue, head in survey.heads.items():
-        if head.state == State.DEFERRED:
-            reason = _("is waiting to be activated")
-            yield _behind(survey, reason, head.blocked_since_ms, queue=queue, id=head.id)
-        elif head.state == State.SCHEDULED:
-            symptom, failed = _scheduled_head(survey, queue, head), survey.failures.get(head.id)
-            is_far = symptom.lasted_ms + head.visible_at_ms - survey.now > survey.slow_age(queue)
-            if is_far or (failed and failed.delivery_count >= MIN_FAILED):
-                yield symptom
+def _worst_of_each_queue(symptoms: Iterable[Symptom]) -> Iterable[Symptom]:
+    ordered = sorted(symptoms, key=lambda symptom: (not symptom.is_usual, symptom.lasted_ms))
+    return {symptom.queue: symptom for symptom in ordered}.values()
 
 
-def behind_slow(survey: Survey) -> Iterator[Symptom]:
-    """Yield the worst wait of each queue behind a call of the same group or key."""
-    waits: dict[str, list[Symptom]] = defaultdict(list)
-    for queue, head in survey.heads.items():
-        if head.state == State.SCHEDULED:
-            waits[queue].append(_scheduled_head(survey, queue, head))
+def behind_stopped(survey: Survey) -> Iterable[Symptom]:
+    """Return the groups whose head is deferred, keeps failing, or will not be due in time."""
+    symptoms = []
+    for head in survey.heads:
+        wait, call = head
+        if call.state == State.DEFERRED:
+            reason, since = _("is waiting to be activated"), wait.blocked_since_ms
+            symptoms.append(_behind(survey, reason, since, queue=call.queue, id=call.id))
+        elif call.state == State.SCHEDULED and not is_delayed_group(call):
+            symptom = _scheduled_head(survey, head)
+            is_far = symptom.lasted_ms + call.visible_at - survey.now > survey.slow_age(call.queue)
+            if is_far or call.delivery_count >= MIN_FAILED:
+                symptoms.append(symptom)
+    return _worst_of_each_queue(symptoms)
+
+
+def behind_slow(survey: Survey) -> Iterable[Symptom]:
+    """Return the worst wait of each queue behind a call of the same group or key."""
+    scheduled = (head for head in survey.heads if head.call.state == State.SCHEDULED)
+    symptoms = [_scheduled_head(survey, head) for head in scheduled]
     for call in survey.long_calls:
         since = call.group_waits_since or survey.key_waits_since(call.queue, call.limit_key)
         if survey.is_old(since := max(since, call.locked_at), call.queue):
             words = {"queue": call.queue, "id": call.id, "time": survey.age(call.locked_at)}
             reason = _("has been running for %(time)s")
             symptom = _behind(survey, reason, since, stack_advice(survey, call), **words)
-            waits[call.queue].append(symptom._replace(is_usual=is_usual(survey, call)))
-    for symptoms in waits.values():
-        yield max(symptoms, key=lambda symptom: (not symptom.is_usual, symptom.lasted_ms))
+            symptoms.append(symptom._replace(is_usual=is_usual(survey, call)))
+    return _worst_of_each_queue(symptoms)
 
 
 def is_usual(survey: Survey, call: RunningMessage) -> bool:

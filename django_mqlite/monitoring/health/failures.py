@@ -1,7 +1,7 @@
 """The checks for tasks, handlers and mail whose calls start, but do not succeed."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
 from shlex import quote
 from typing import Any
@@ -121,12 +121,16 @@ def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
         cause = next(filter(None, (w.retry_errors.get(task or "") for w in survey.workers)), None)
         failed = [call._replace(error_class=cause) if _is_retry(call) else call for call in judged]
         failed = [c for c in failed if is_failing(survey, c) and (cause or not _is_retry(c))]
+        failed += _uncounted_heads(survey, calls) if is_slow else []
         has_enough = len(failed) >= MIN_FAILED or any(map(is_proof, failed))
         if not (has_enough and survey.is_counted(queue, task)):
             continue
         succeeded_at = survey.last_success(queue, task)
         streak_at = survey.counts(queue, task).failing_since_ms
-        dated = sorted(_after_success(failed, succeeded_at, streak_at), key=itemgetter(0))
+        single = [call for call in failed if not is_delayed_group(call)]
+        dated = [*_after_success(single, succeeded_at, streak_at)]
+        dated += _groups_after_success(filter(is_delayed_group, failed), succeeded_at)
+        dated.sort(key=itemgetter(0))
         for number, (since, call) in enumerate(dated, 1):
             if number >= MIN_FAILED or (is_proof(call) and failing_since(call) > succeeded_at):
                 if survey.is_old(since, queue) and survey.has_counts_after(queue, since):
@@ -198,13 +202,45 @@ def _after_success(
             yield max(succeeded_at, streak_at), call
 
 
+def is_delayed_group(call: FailedMessage) -> bool:
+    """Return whether the call has raised Retry, in one of several groups that its queue can have.
+
+    The code has expected that, for example because the server of one customer is down.
+    """
+    return bool(call.group) and call.waits_as_requested and not call.tick_properties
+
+
+def _uncounted_heads(survey: Survey, calls: Sequence[FailedMessage]) -> list[FailedMessage]:
+    """Return the calls that hold up their groups with `Retry(counts=False)`."""
+    ids = {call.id for call in calls if is_delayed_group(call) and not call.has_failed}
+    heads = survey.heads if ids else []
+    return [head.call._replace(error_class="Retry") for head in heads if head.call.id in ids]
+
+
+def _groups_after_success(
+    calls: Iterable[FailedMessage], succeeded_at: int
+) -> Iterable[tuple[int, FailedMessage]]:
+    """Return one call of each group that has begun to fail after the last success, and since when.
+
+    If the task has succeeded since the first attempt, the cause lies with that group. A retry that
+    does not count leaves no time behind.
+    """
+    dated = [
+        (max(failing_since(call), succeeded_at), call)
+        for call in calls
+        if not call.has_failed or (_time(call.first_start) or call.enqueued_at) > succeeded_at
+    ]
+    dated.sort(key=itemgetter(0), reverse=True)
+    return {call.group: (since, call) for since, call in dated}.values()
+
+
 def _is_retry(call: FailedMessage) -> bool:
     """Return whether Celery has sent the message as a retry, and it has no error of its own."""
     return call.content_type == CELERY and not (call.first_failure or call.finished_at)
 
 
 def _is_polling(call: FailedMessage) -> bool:
-    return call.error_class == "Retry" and not call.finished_at
+    return bool(call.is_requested) and not call.finished_at
 
 
 def is_proof(call: FailedMessage) -> bool:

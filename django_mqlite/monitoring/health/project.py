@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 import django
 from django.conf import settings
-from django.utils.log import AdminEmailHandler
 from django.utils.translation import gettext as _
 
+from ...logs import mail_handlers
 from ...queue.upkeep.copies import refusal
 from ...queue.upkeep.storage import (
     DatabaseFile,
@@ -91,13 +91,6 @@ def long_transaction(survey: Survey) -> Iterator[Symptom]:
         )
         advice = _("Find it in pg_stat_activity by xact_start, or in pg_prepared_xacts; end it.")
         yield survey.symptom(text, advice, time=format_duration(age * 1000))
-
-
-def mail_handlers(name: str) -> list[logging.Handler]:
-    """Return the handlers that mail the admins, among those of the logger and its parents."""
-    logger = logging.getLogger(name)
-    above = mail_handlers(logger.parent.name) if logger.parent and logger.propagate else []
-    return [h for h in (*logger.handlers, *above) if isinstance(h, AdminEmailHandler)]
 
 
 def no_alert_mail(survey: Survey) -> Iterator[Symptom]:

@@ -158,6 +158,9 @@ def _backlog_since(survey: Survey, name: str, queue: DueQueue, slots: Slots) -> 
     # Unless the project has set an age, the last calls of a backlog that moves are not late.
     is_default = name not in survey.queue_ages and survey.slow_age(name) > survey.max_age()
     is_ending = queue.ready <= (slots.total if is_default else slots.free)
+    # A group that catches up after an outage has old calls, although each waits only for its turn.
+    if is_default and queue.oldest_blocked and queue.limits.keys and queue.limits.keys.fair:
+        since = max(since, survey.due_since(name, skipped=slots.total))
     is_excused = is_paced or is_ending or survey.keeps_rate(name)
     return max(since, survey.moved_at(name)) if is_excused else since
 

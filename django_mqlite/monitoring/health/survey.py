@@ -31,7 +31,7 @@ from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
-from ..store.health import STOPS, Settles, health_store
+from ..store.health import ALERTS, STOPS, FailedMessage, Settles, health_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from ..store.statistics import statistics_store
@@ -54,6 +54,11 @@ class Symptom(NamedTuple):
     message: int | None = None
     lasted_ms: float = math.inf
     is_usual: bool = False
+
+
+class Head(NamedTuple):
+    wait: BlockingHead
+    call: FailedMessage
 
 
 class Schedules:
@@ -173,7 +178,7 @@ class Survey:
 
     def has_open_alert(self, queue: str) -> bool:
         """Return whether the last check by a worker found a problem with the queue."""
-        alert = parse_object(self._store.alerts()).get(f"queue {queue}")
+        alert = parse_object(self._store.record(ALERTS)).get(f"queue {queue}")
         return isinstance(alert, dict) and not alert.get("gone_at")
 
     def serving(self, queue: str) -> list[WorkerRecord]:
@@ -241,14 +246,24 @@ class Survey:
         return task_warnings(self.using, self.live, running, has_waiting=self.may_have_waiting)
 
     @cached_property
-    def heads(self) -> Mapping[str, BlockingHead]:
-        """The head before each queue's oldest blocked message, unless it has to wait itself."""
+    def heads(self) -> list[Head]:
+        """The heads that due messages wait for, unless they have to wait themselves.
+
+        These are the one before each queue's oldest blocked message, and a sample of the others.
+        """
         names = {id: name for name, queue in self.queues.items() if (id := queue.oldest_blocked)}
-        heads = queue_counts_store(self.connection).blocking_heads([*names]) if names else {}
+        for name in [*names.values()]:
+            names |= dict.fromkeys(self._store.followers(name, limit=MAX_CHECKED), name)
+        if not names:
+            return []
         followers = {id for call in self.discarded for id in call.followers}
-        return {
-            names[i]: h for i, h in heads.items() if not (h.is_waiting_run or h.id in followers)
-        }
+        found = queue_counts_store(self.connection).blocking_heads([*names]).values()
+        heads = [head for head in found if not (head.is_waiting_run or head.id in followers)]
+        calls = self._store.failures_by_id(head.id for head in heads)
+        return [Head(head, calls[head.id]) for head in heads if head.id in calls]
+
+    def due_since(self, queue: str, *, skipped: int) -> int:
+        return self._store.due_since(queue, skipped=skipped)
 
     def key_waits_since(self, queue: str, key: str | None) -> int:
         """Return since when a message has waited for the calls that fill the key, or else now."""

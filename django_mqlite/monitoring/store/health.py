@@ -5,7 +5,7 @@ A worker runs these statements at intervals, so none of them counts finished or 
 
 import json
 from abc import abstractmethod
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
@@ -20,12 +20,15 @@ from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
 from ...store.limits import LIMIT_COLUMNS, queue_limits
-from ...utils.blame import EXPECTED, FAULTS
-from .calls import ORDERS, SHARE, SHARE_TABLE, TASK
+from ...utils.blame import EXPECTED, FAULTS, REQUESTED
+from .calls import CLAIMABLE, ORDERS, SHARE, SHARE_TABLE, TASK
 from .queue_counts import READY, due_behind_keys
 
 STOPS, MAILED = "stopped-queues", "alerts-mailed"
 """The keys of the times at which a queue's worker last stopped, and a problem was last mailed."""
+
+ALERTS, FAILURE_MAILS = "alerts", "failure-mails"
+"""The keys of the problems that have been announced, and of the failures that await their mail."""
 
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""
@@ -38,32 +41,60 @@ DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
 FAILING_STATES = ("active", "locked", "scheduled")
 
 
-def failures_text(join: str, *, failure_times: str, mark: str) -> str:
+ErrorFact = Callable[[int, str], str]
+"""A function that returns the SQL for a key of the first (0) or last (-1) stored error."""
+
+
+def is_fault(fact: ErrorFact) -> str:
+    # The reason comes first, because SQLite has it in the index.
+    return f"dead_letter_reason IN {FAULTS} AND delivery_count > 0 AND {fact(-1, EXPECTED)} IS NULL"
+
+
+def faults_text(fact: ErrorFact) -> str:
+    """Return the text of FAULTS, which mqlite_messages_died (finished_at, …) serves."""
+    return f"""
+        SELECT queue, {TASK}, coalesce(error_class, dead_letter_reason), count(*), max(id)
+          FROM mqlite_messages AS m
+         WHERE state = 'dead_lettered' AND finished_at > %(since)s AND finished_at <= %(until)s
+           AND {is_fault(fact)}
+         GROUP BY queue || '', 1, 2, 3
+         ORDER BY 5
+    """
+
+
+def failure_columns(fact: ErrorFact) -> str:
+    """Return the columns of FailedMessage, for a message `m` of the queue `q`."""
+    return f"""
+        m.id, q.name, {TASK}, m.content_type, m.state, m.delivery_count, m.uncounted_retries,
+        m.enqueued_at, m.visible_at, m.finished_at,
+        {fact(0, "started_at")}, {fact(0, "failed_at")}, {fact(-1, "failed_at")}, m.error_class,
+        m.dead_letter_reason, {HAS_FAILED} OR m.finished_at > 0,
+        CASE WHEN CAST(m.properties AS TEXT) LIKE '%%"scheduled_for":%%'
+             THEN CAST(m.properties AS TEXT) END,
+        CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%',
+        m.dead_letter_reason NOT IN {FAULTS} OR {fact(-1, EXPECTED)} IS NOT NULL,
+        m.error_class = 'Retry' OR {fact(-1, REQUESTED)} IS NOT NULL,
+        CASE WHEN q.max_in_flight_per_key > 0 OR q.key_rate_count > 0 THEN m.limit_key END, m.line
+    """
+
+
+def failures_text(join: str, fact: ErrorFact) -> str:
     """Return the text of FAILURES. `join` adds the first `limit` of the `rows` of `q` as `m`.
 
     Dead letters are read twice: the newest could all be too young to prove a lasting failure. A
-    third sample has the faults that are buried under expected failures. `mark` reads EXPECTED.
+    third sample has the faults that are buried under expected failures.
     """
-    # The reason comes first, because SQLite has it in the index.
-    is_fault = f"dead_letter_reason IN {FAULTS} AND delivery_count > 0 AND {mark} IS NULL"
     samples = [
         (f"{OF_QUEUE.format(state)} ORDER BY {ORDERS[state]}", SHARE.format(state=state), MAY_FAIL)
         for state in FAILING_STATES
     ]
     samples += [
         (DEAD_LETTERS.format(until), "%(dead_letters)s", "true")
-        for until in ("%(now)s", "%(long_ago)s", f"%(long_ago)s AND {is_fault}")
+        for until in ("%(now)s", "%(long_ago)s", f"%(long_ago)s AND {is_fault(fact)}")
     ]
     parts = (
         f"""
-        SELECT m.id, q.name, {TASK}, m.content_type, m.state, m.delivery_count, m.uncounted_retries,
-               m.enqueued_at, m.visible_at, m.finished_at, {failure_times}, m.error_class,
-               m.dead_letter_reason, {HAS_FAILED} OR m.finished_at > 0,
-               CASE WHEN CAST(m.properties AS TEXT) LIKE '%%"scheduled_for":%%'
-                    THEN CAST(m.properties AS TEXT) END,
-               CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%',
-               m.dead_letter_reason NOT IN {FAULTS} OR {mark} IS NOT NULL,
-               CASE WHEN q.max_in_flight_per_key > 0 OR q.key_rate_count > 0 THEN m.limit_key END
+        SELECT {failure_columns(fact)}
           FROM mqlite_queues AS q {join.format(rows=rows, limit=limit)}
          WHERE NOT q.paused AND {condition}
         """
@@ -109,6 +140,7 @@ class FailedMessage(NamedTuple):
     enqueued_at: int
     visible_at: int
     finished_at: int
+    first_start: object
     first_failure: object
     last_failure: object
     """The times of the stored errors, unless another program has written something else."""
@@ -119,12 +151,23 @@ class FailedMessage(NamedTuple):
     """The properties as JSON, if they may be those of a schedule's tick."""
     has_workflow_role: int | None
     is_expected: int | None
+    is_requested: int | None
+    """True if the last stored error is a Retry."""
     limit_key: str | None
     """None unless the queue has a limit per key."""
+    group: str | None
+    """Empty if the whole queue is one group."""
+
+    @property
+    def waits_as_requested(self) -> bool:
+        """True if it has raised Retry. One that does not count as an attempt stores no error."""
+        return bool(self.is_requested or (self.uncounted_retries and not self.has_failed))
 
 
 class Health(MetaRows, Protocol):
     FAILURES: Statement
+    FAILURES_BY_ID: Statement
+    FAULTS: Statement
 
     @abstractmethod
     def avoid_jit(self) -> None:
@@ -201,20 +244,60 @@ class Health(MetaRows, Protocol):
         )
         return {row[0]: FailedMessage._make(row) for row in rows}
 
-    def alerts(self) -> str | None:
-        """Return the problems that have been announced and have not ended, as JSON."""
-        return self._read("alerts")
+    def failures_by_id(self, ids: Iterable[int]) -> dict[int, FailedMessage]:
+        rows = self.FAILURES_BY_ID.all(self.connection, ids=self.array(ids))
+        return {row[0]: FailedMessage._make(row) for row in rows}
 
-    # Of two processes that have read the same alerts, one changes no row, and announces nothing.
-    REPLACE_ALERTS: Statement = Statement("""
-        INSERT INTO mqlite_meta (key, value, updated_at) VALUES ('alerts', %(alerts)s, %(now)s)
+    # The concatenation keeps the planner on mqlite_messages_waiting (queue, line, id).
+    FOLLOWERS: Statement = Template(
+        "UNION ALL".join(
+            f"""
+            SELECT (SELECT id FROM mqlite_messages
+                     WHERE queue = %(queue)s AND line = head.line AND $blocked
+                       AND state || '' = 'active' ORDER BY id LIMIT 1)
+              FROM (SELECT line, blocked FROM mqlite_messages
+                     WHERE queue = %(queue)s AND state = '{state}'
+                     ORDER BY {ORDERS[state]} LIMIT %(limit)s) AS head
+             WHERE head.line IS NOT NULL AND NOT head.blocked
+            """
+            for state in ("scheduled", "deferred")
+        )
+    )
+
+    def followers(self, queue: str, *, limit: int) -> list[int]:
+        """Return the first due message behind each of the next scheduled and deferred heads."""
+        return [id for (id,) in self.FOLLOWERS.all(self.connection, queue=queue, limit=limit) if id]
+
+    DUE_SINCE: Statement = Statement(f"""
+        SELECT visible_at {CLAIMABLE} AND NOT EXISTS (SELECT 1 {CLAIMABLE} AND priority > 0)
+         ORDER BY visible_at + 0 LIMIT 1 OFFSET %(skipped)s
+    """)
+
+    def due_since(self, queue: str, *, skipped: int) -> int:
+        """Return since when the claimable messages are due, without the oldest `skipped` ones.
+
+        Returns 0 if a message with a priority could keep those from starting.
+        """
+        return self.DUE_SINCE.integer(self.connection, queue=queue, skipped=skipped) or 0
+
+    def faults(self, *, since: int, until: int) -> list[tuple[str, str | None, str, int, int]]:
+        """Count the dead letters of that time: queue, task, error class, number and highest id."""
+        return self.FAULTS.all(self.connection, since=since, until=until)
+
+    def record(self, key: str) -> str | None:
+        """Return the JSON of ALERTS or FAILURE_MAILS."""
+        return self._read(key)
+
+    # Of two processes that have read the same record, one changes no row, and announces nothing.
+    REPLACE: Statement = Statement("""
+        INSERT INTO mqlite_meta (key, value, updated_at) VALUES (%(key)s, %(value)s, %(now)s)
         ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = excluded.updated_at
          WHERE mqlite_meta.value = %(before)s
     """)
 
-    def replace_alerts(self, alerts: str, *, before: str | None, now: int) -> bool:
-        """Store the alerts if the stored ones are still `before`, None for no row."""
-        return self.REPLACE_ALERTS.run(self.connection, alerts=alerts, before=before, now=now) > 0
+    def replace(self, key: str, value: str, *, before: str | None, now: int) -> bool:
+        """Store the record if the stored one is still `before`, None for no row."""
+        return self.REPLACE.run(self.connection, key=key, value=value, before=before, now=now) > 0
 
     def last_stop(self) -> int:
         """Return the time at which a worker last stopped as requested, or 0."""
@@ -252,35 +335,50 @@ def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
     return taken_at + max(0, rate.period_ms - level) // rate.refill
 
 
-SQLITE_FAILURES = failures_text(
-    "CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {rows} LIMIT {limit})",
-    failure_times="""
-        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[0].failed_at') END,
-        CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].failed_at') END""",
-    mark=f"CASE WHEN json_valid(errors) THEN json_extract(errors, '$[#-1].{EXPECTED}') END",
-)
+def sqlite_fact(index: int, key: str) -> str:
+    path = f"$[{index if index >= 0 else f'#{index}'}].{key}"
+    return f"CASE WHEN json_valid(errors) THEN json_extract(errors, '{path}') END"
+
+
+SQLITE_JOIN = """
+    CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id IN (SELECT id {rows} LIMIT {limit})"""
 
 
 class SQLiteHealth(SQLite, Health):
-    FAILURES = Statement(SQLITE_FAILURES)
+    FAILURES = Statement(failures_text(SQLITE_JOIN, sqlite_fact))
+    FAULTS = Statement(faults_text(sqlite_fact))
+
+    FAILURES_BY_ID = Statement(f"""
+        SELECT {failure_columns(sqlite_fact)}
+          FROM mqlite_messages AS m NOT INDEXED CROSS JOIN mqlite_queues AS q ON q.name = m.queue
+         WHERE m.id IN (SELECT value FROM json_each(%(ids)s))
+    """)
 
     def avoid_jit(self) -> None:
         """Do nothing: SQLite has no such compiler."""
 
 
-POSTGRESQL_FAILURES = failures_text(
-    """CROSS JOIN LATERAL (
-           SELECT id, subject, content_type, reply_to, properties, state, delivery_count,
-                  uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
-                  dead_letter_reason, limit_key
-             {rows} LIMIT {limit}) AS m""",
-    failure_times="m.errors -> 0 ->> 'failed_at', m.errors -> -1 ->> 'failed_at'",
-    mark=f"errors -> -1 -> '{EXPECTED}'",
-)
+def postgresql_fact(index: int, key: str) -> str:
+    return f"errors -> {index} ->> '{key}'"
+
+
+POSTGRESQL_JOIN = """
+    CROSS JOIN LATERAL (
+        SELECT id, subject, content_type, reply_to, properties, state, delivery_count,
+               uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
+               dead_letter_reason, limit_key, line
+          {rows} LIMIT {limit}) AS m"""
 
 
 class PostgreSQLHealth(PostgreSQL, Health):
-    FAILURES = Statement(POSTGRESQL_FAILURES)
+    FAILURES = Statement(failures_text(POSTGRESQL_JOIN, postgresql_fact))
+    FAULTS = Statement(faults_text(postgresql_fact))
+
+    FAILURES_BY_ID = Statement(f"""
+        SELECT {failure_columns(postgresql_fact)}
+          FROM mqlite_messages AS m JOIN mqlite_queues AS q ON q.name = m.queue
+         WHERE m.id = ANY(%(ids)s::bigint[])
+    """)
 
     # The planner assumes hundreds of queues, each with all messages, and would spend up to 0.4 s on
     # compiling statements that take a few milliseconds.

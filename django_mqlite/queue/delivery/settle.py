@@ -27,7 +27,7 @@ from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.notifier import notify_after_commit, notify_results_after_commit
 from ...types import Abandonment, Completion, Deferral, Lease, Outcome, Rejection, State
-from ...utils.blame import FAULTS
+from ...utils.blame import FAULTS, REQUESTED
 from ...utils.error_text import (
     ErrorDetails,
     describe_error,
@@ -417,12 +417,14 @@ def _error_document(settlement: Settlement, now: int) -> str | None:
     if settlement.details is None:
         return None
     message = settlement.message
+    is_retry = is_error(settlement.error) and is_requested(settlement.error)
     return details_json(
         settlement.details,
         delivery=message.delivery_count,
         worker=message.locked_by,
         started_at=epoch_ms(message.locked_at) if message.locked_at else 0,
         failed_at=now,
+        **({REQUESTED: True} if is_retry else {}),
     )
 
 

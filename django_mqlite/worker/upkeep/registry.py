@@ -122,12 +122,14 @@ class WorkerEntry:
 
     def remove(self) -> None:
         """Delete the registration, after a last heartbeat if the observer needs one."""
+        has_database = False
         try:
             if self.observer.needs_heartbeat(is_last=True):
                 self._write(0, {}, is_last=True)
             unregister(self._options.using, self._options.name)
+            has_database = True
         finally:
-            self.observer.worker_stopped()
+            self.observer.worker_stopped(has_database=has_database)
 
 
 def may_be_dead(record: WorkerRecord) -> bool:

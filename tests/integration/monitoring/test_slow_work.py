@@ -10,10 +10,10 @@ from django.utils.log import AdminEmailHandler
 
 from django_mqlite import Retry, enqueue, handlers, task
 from django_mqlite.conf import get_settings
+from django_mqlite.logs import mail_handlers
 from django_mqlite.message import CELERY, CELERY_RETRY
 from django_mqlite.models import Message, Queue, Subscription
 from django_mqlite.monitoring.health import find_problems, health
-from django_mqlite.monitoring.health.project import mail_handlers
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.signals import problem_began

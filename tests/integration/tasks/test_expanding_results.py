@@ -7,6 +7,7 @@ import pytest
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite.models import Message
+from django_mqlite.monitoring.alerts.failure_mails import FailureMails
 from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.expanding import VALUES
@@ -39,5 +40,6 @@ def test_refusal_is_mailed_to_admins(settings, monkeypatch, mailoutbox):
     give.enqueue("list")
 
     drain("default")
+    FailureMails("default").close()
 
     assert any("over the limit" in mail.body for mail in mailoutbox)

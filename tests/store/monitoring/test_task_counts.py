@@ -91,8 +91,9 @@ def test_plain_messages_and_idle_workers_touch_no_task(clock):
     with CaptureQueriesContext(connection) as queries:
         entry.remove()
 
-    assert [query for query in queries if "task" in query["sql"].replace("unknown_tasks", "")] == []
-    assert queries
+    of_counts = [query["sql"] for query in queries if "mqlite_meta" in query["sql"]]
+    assert [sql for sql in of_counts if "task" in sql.replace("unknown_tasks", "")] == []
+    assert of_counts
     assert totals() == {}
 
 

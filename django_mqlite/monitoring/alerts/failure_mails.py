@@ -1,0 +1,152 @@
+"""Mail the first failure of each task and error class, and then at most one summary an hour.
+
+The workers find the failures among the dead letters, and share their counts in a row of
+mqlite_meta. So no task waits for a mail server, and a new process repeats no mail.
+"""
+
+import json
+import time
+from collections import deque
+from contextlib import suppress
+from threading import Thread
+from typing import NamedTuple
+
+from django.db import Error, connections
+
+from ... import timing
+from ...message.mail import is_mail_queue
+from ...queue.support.base import get_model
+from ...queue.workers import within_max_age
+from ...transactions import write_transaction
+from ...utils.error_text import stored_failures
+from ...utils.foreign_code import get_logger, safe_repr
+from ...utils.formatting import format_duration, printable
+from ...utils.task_terms import name_for_task
+from ..store.health import FAILURE_MAILS, health_store
+from .announcer import ANNOUNCE_TIMEOUT
+from .mail import mail_alert
+from .stored import MAIL_INTERVAL_MS
+
+logger = get_logger("django_mqlite.failures")
+
+CHECK_INTERVAL = 15.0
+"""Seconds between two searches, and until a refused mail is repeated."""
+
+COMMIT_MS = 2_000
+"""The age from which failures are counted. A younger one could overtake an uncommitted one."""
+
+MAX_KINDS = 50
+"""Further tasks and error classes share one mail an hour."""
+
+OTHER = "Another task"
+
+
+class Tally(NamedTuple):
+    """The failures of a task and error class since their last mail. `id` is that of the newest."""
+
+    mailed_at: int = 0
+    number: int = 0
+    id: int = 0
+
+
+class Mail(NamedTuple):
+    subject: str
+    text: str
+
+
+class FailureMails:
+    def __init__(self, using: str) -> None:
+        self._using = using
+        self._interval = within_max_age(CHECK_INTERVAL)
+        self.due_at = time.monotonic() + self._interval / 4
+        """The monotonic time from which `poll()` is due."""
+        self._unsent = deque[Mail](maxlen=MAX_KINDS + 1)
+        self._thread: Thread | None = None
+
+    def poll(self, *, min_age_ms: int = COMMIT_MS) -> None:
+        self.due_at = time.monotonic() + self._interval
+        with suppress(Error):  # the worker reports an outage, and the failures stay uncounted
+            self._unsent += take_due_mails(self._using, until=timing.now_ms() - min_age_ms)
+        if self._unsent and not (self._thread and self._thread.is_alive()):
+            thread = Thread(target=self._send, name="mqlite-failures", daemon=True)
+            with suppress(RuntimeError):  # too many threads; the next poll tries again
+                thread.start()
+                self._thread = thread
+
+    def close(self) -> None:
+        """Mail the last failures, and wait a moment for the mail server."""
+        self._wait()
+        self.poll(min_age_ms=0)
+        self._wait()
+
+    def _wait(self) -> None:
+        if self._thread:
+            self._thread.join(ANNOUNCE_TIMEOUT)
+
+    def _send(self) -> None:
+        for _ in range(len(self._unsent)):
+            mail = self._unsent.popleft()
+            try:
+                mail_alert(logger.logger, mail.subject, mail.text)
+            except Exception as error:  # noqa: BLE001 - the project's mail backend
+                logger.warning("a failure was not mailed: %s", printable(safe_repr(error)))
+                self._unsent.append(mail)
+                break
+        connections.close_all()
+
+
+def take_due_mails(using: str, *, until: int) -> list[Mail]:
+    """Count the new failures; return the mails that are due, unless another process was faster."""
+    store, now = health_store(connections[using]), timing.now_ms()
+    since, tallies = _parsed(before := store.record(FAILURE_MAILS))
+    if since > now + timing.CLOCK_TOLERANCE_MS:  # the clock was set back
+        since = 0
+    new = store.faults(since=max(since, now - MAIL_INTERVAL_MS), until=until)
+    is_quiet = {key: abs(now - t.mailed_at) < MAIL_INTERVAL_MS for key, t in tallies.items()}
+    tallies = {key: tally for key, tally in tallies.items() if tally.number or is_quiet[key]}
+    for queue, task, error, number, id in new:
+        subject = f"Task {task}" if task else f"The handler of queue {queue}"
+        key = f"{'Mail' if is_mail_queue(queue) else subject}\n{name_for_task(error)}"
+        key = key if key in tallies or len(tallies) < MAX_KINDS else OTHER
+        tally = tallies.get(key, Tally())
+        tallies[key] = Tally(tally.mailed_at, tally.number + number, id)
+    due = [key for key in tallies if not is_quiet.get(key)]
+    if not (new or due):
+        return []
+    mails = [_mail(using, key, tallies[key], now=now) for key in due]
+    document = [max(since, until), tallies | dict.fromkeys(due, Tally(now))]
+    with write_transaction(using) as (_connection, now):
+        is_stored = store.replace(FAILURE_MAILS, json.dumps(document), before=before, now=now)
+    return mails if is_stored else []
+
+
+def _parsed(text: str | None) -> tuple[int, dict[str, Tally]]:
+    """Return the time until which failures are counted, and the tallies; none if damaged."""
+    try:
+        until, tallies = json.loads(text or "")
+        return int(until), {key: Tally(*map(int, tally)) for key, tally in tallies.items()}
+    except (AttributeError, OverflowError, TypeError, ValueError):
+        return 0, {}
+
+
+def _mail(using: str, key: str, tally: Tally, *, now: int) -> Mail:
+    name, _, error = key.partition("\n")
+    count = "once" if tally.number == 1 else f"{tally.number} times"
+    subject = printable(f"{name} has failed {count}" + (error and f": {error}"))
+    ago = format_duration(abs(now - tally.mailed_at) // 60_000 * 60_000)
+    lines = [
+        f"{subject}." + f" That is since the last mail, {ago} ago." * bool(tally.mailed_at),
+        "Further failures with this error are counted, and mailed at most once an hour.",
+        f"`manage.py mqlite show {tally.id}` has the newest, and `mqlite errors` counts all.",
+        "",
+        *_traceback(using, tally.id).split("\n"),
+    ]
+    return Mail(subject, "\n".join(map(printable, lines)))
+
+
+def _traceback(using: str, id: int) -> str:
+    """Return that of the last error; none for a mail, whose errors often quote an address."""
+    rows = get_model("Message").objects.using(using).filter(pk=id)
+    queue, stored = rows.values_list("queue", "errors").first() or ("", None)
+    errors = [] if is_mail_queue(queue) else stored_failures(stored)
+    return (errors[-1].get("traceback") or errors[-1].get("message", "")) if errors else ""

@@ -1,0 +1,206 @@
+"""Workers mail the first failure of each task and error class, and then one summary an hour."""
+
+import logging
+from contextlib import contextmanager
+
+import pytest
+from django.db import OperationalError
+from django.utils.log import AdminEmailHandler
+
+from django_mqlite import Reject, enqueue, task
+from django_mqlite.handlers import Handler
+from django_mqlite.monitoring.alerts import failure_mails
+from django_mqlite.monitoring.alerts.failure_mails import FailureMails, take_due_mails
+from django_mqlite.monitoring.store.health import FAILURE_MAILS, Health
+from django_mqlite.task_backend.compat import signals
+from django_mqlite.testing import drain
+from tests.support.operations import claim_one
+from tests.support.task_runs import TASK, enqueue_call, json_call, new_entry
+
+from .test_alert_mail import inbox  # noqa: F401 - a fixture
+from .test_production import TASKS, open_shop  # noqa: F401 - a fixture
+
+# ruff: noqa: F811 - the fixtures above
+
+pytestmark = pytest.mark.rule("29.8")
+
+
+def fail(count=1, *, task="shop.charge", error=KeyError):
+    for _ in range(count):
+        call = enqueue_call(task, "4242 4242")
+        claim_one("jobs").reject("NotRetried", error=error("no \x1b card"))
+    return call
+
+
+@pytest.fixture
+def new_subjects(queue, clock, admins, mailoutbox):
+    """Return a function that lets a new worker stop after a pause, and returns its mails."""
+
+    def new_subjects(seconds=1):
+        clock.advance(seconds)
+        known = len(mailoutbox)
+        new_entry().remove()
+        clock.advance(1)
+        return [mail.subject.removeprefix("[Django] ERROR: ") for mail in mailoutbox[known:]]
+
+    return new_subjects
+
+
+def test_first_failure_is_mailed_and_the_others_are_counted(new_subjects, mailoutbox):
+    first = fail()
+    assert new_subjects() == ["Task shop.charge has failed once: KeyError"]
+    assert f"mqlite show {first.pk}`" in mailoutbox[0].body
+    assert "KeyError: 'no \\x1b card'" in mailoutbox[0].body
+    assert "4242" not in mailoutbox[0].body
+
+    fail(3)
+    assert new_subjects(1_800) == []
+    fail(2)
+    assert new_subjects(1_790) == []
+    assert new_subjects(10) == ["Task shop.charge has failed 5 times: KeyError"]
+    assert "since the last mail, 1 h ago" in mailoutbox[1].body
+    assert new_subjects(7_200) == []
+
+    fail()
+    assert new_subjects() == ["Task shop.charge has failed once: KeyError"]
+    assert "since the last mail" not in mailoutbox[2].body
+
+
+def test_each_task_and_error_class_has_its_own_mail_up_to_a_limit(new_subjects, monkeypatch):
+    monkeypatch.setattr(failure_mails, "MAX_KINDS", 3)
+    fail()
+    new_subjects()
+    fail(2, error=OSError)
+    for name in ("mail", "sync", "ping", "charge"):
+        fail(task=f"shop.{name}")
+
+    assert new_subjects() == [
+        "Task shop.charge has failed 2 times: OSError",
+        "Task shop.mail has failed once: KeyError",
+        "Another task has failed 2 times",
+    ]
+
+
+def test_bad_input_and_retried_attempts_are_not_mailed(new_subjects):
+    enqueue_call("shop.charge")
+    claim_one("jobs").reject("InvalidCard", error=Reject("InvalidCard"))
+    enqueue_call("shop.charge")
+    claim_one("jobs").abandon(delay=60, error=KeyError())
+
+    assert new_subjects() == []
+
+
+def test_mail_about_a_mail_quotes_no_error(new_subjects, make_queue, mailoutbox):
+    make_queue("mqlite-mail")
+    enqueue("mqlite-mail", None)
+    claim_one("mqlite-mail").reject("MailRefused", error=OSError("ann@example.com"))
+
+    assert new_subjects() == ["Mail has failed once: OSError"]
+    assert "ann@" not in mailoutbox[0].body
+
+
+def test_logger_turns_the_mails_off(new_subjects, caplog):
+    caplog.set_level(logging.CRITICAL, "django_mqlite.failures")
+    fail()
+
+    assert new_subjects() == []
+
+
+def test_failures_are_counted_again_after_the_clock_was_set_back(new_subjects, clock):
+    fail()
+    new_subjects()
+    clock.advance(-86_400)
+    fail()
+
+    assert len(new_subjects()) == 1
+
+
+def test_only_one_of_two_workers_mails(queue, clock, monkeypatch):
+    fail()
+    until, write = clock.now_ms(), failure_mails.write_transaction
+
+    @contextmanager
+    def overtaken(using):
+        monkeypatch.setattr(failure_mails, "write_transaction", write)
+        assert len(take_due_mails(using, until=until)) == 1
+        with write(using) as values:
+            yield values
+
+    monkeypatch.setattr(failure_mails, "write_transaction", overtaken)
+
+    assert take_due_mails("default", until=until) == []
+
+
+def test_failure_outlasts_a_database_error_and_a_damaged_record(new_subjects, monkeypatch):
+    def refuse(*args, **options):
+        raise OperationalError
+
+    fail()
+    with monkeypatch.context() as patch:
+        patch.setattr(Health, "replace", refuse)
+        assert new_subjects() == []
+    monkeypatch.setattr(Health, "record", lambda store, key: None if key != FAILURE_MAILS else "7")
+
+    assert len(new_subjects()) == 1
+
+
+def test_refused_mail_is_repeated(queue, clock, inbox, caplog):
+    fail()
+    clock.advance(5)
+    mails, inbox.refusals = FailureMails("default"), 1
+
+    mails.poll()
+    mails.close()
+    mails.close()
+
+    assert len(inbox.to("ops@example.com")) == 1
+    assert "a failure was not mailed: SMTPDataError(451" in caplog.text
+
+
+@task(max_attempts=1)
+def broken():
+    logging.getLogger(signals.logger.name).error("the task's own error")
+    raise KeyError
+
+
+def test_only_mail_handlers_skip_the_single_failures(
+    db, make_queue, admins, mailoutbox, monkeypatch, caplog
+):
+    monkeypatch.setattr(logging.getLogger("django"), "handlers", [])
+    monkeypatch.setattr(logging.root, "handlers", [caplog.handler, mailer := AdminEmailHandler()])
+    mailer.setLevel(logging.ERROR)
+    make_queue("default")
+    make_queue("jobs", max_attempts=1)
+    handler = Handler(queue="jobs", function=lambda message: 1 / 0)
+    monkeypatch.setattr("django_mqlite.handlers._handlers", {"jobs": handler})
+    broken.enqueue()
+    enqueue("jobs", None)
+
+    drain("default")
+    drain("jobs")
+
+    assert [mail.subject for mail in mailoutbox] == ["[Django] ERROR: the task's own error"]
+    errors = "\n".join(r.getMessage() for r in caplog.records if r.levelno == logging.ERROR)
+    assert ("state=FAILED" in errors, "is a dead letter" in errors) == (True, True)
+
+
+@pytest.mark.any_database
+def test_bad_release_sends_one_mail_from_two_workers_and_their_children(open_shop):
+    shop = open_shop(max_age=3_600)
+    shop.mail_server.start()
+    shop.plant("storage")
+    with shop.database.transaction():
+        for _ in range(200):
+            options = {"content_type": TASK, "subject": f"{TASKS}.read_upload", "max_attempts": 1}
+            shop.database.enqueue("default", json_call(), **options)
+
+    for pool in ("--pool=threads", "--pool=processes"):
+        shop.workers.append(
+            shop.database.start("--burst", "--queues=default", pool, **shop.environment)
+        )
+
+    assert [worker.exit_code() for worker in shop.workers] == [0, 0]
+    assert len(shop.logged("task #.* has failed")) == 200
+    (mail,) = shop.inbox.to("ops@example.com")
+    assert "tasks.read_upload has failed" in mail
+    assert 'raise ConnectionError("the service is down")' in mail
