@@ -130,8 +130,8 @@ def _is_for_mail_handler(record: logging.LogRecord) -> bool:
         return True
     if record.name in TASK_LOGGERS:
         return reported_failure.get() is None
-    if record.name == CELERY_LOGGER:
-        return not (hasattr(record, "data") and current_message.get())
+    if record.name == CELERY_LOGGER and hasattr(record, "data") and current_message.get():
+        return bool(sys.modules["celery"].current_task.request.is_eager)  # it leaves no dead letter
     is_dead_letter = record.name == "django_mqlite" and hasattr(record, "reason")
     return not (is_dead_letter or record.name == "django_mqlite.health")
 

@@ -23,7 +23,7 @@ EXPECTED = "expected"
 """The key that marks a stored error."""
 
 REQUESTED = "requested"
-"""The key that marks a stored Retry, whose class may be a subclass or an exception group."""
+"""The key that marks a stored error if it is a Retry, or if an uncounted one has followed it."""
 
 
 class JudgedError(Exception):

@@ -112,12 +112,14 @@ def test_failures_are_one_mail_despite_a_mail_handler_for_celery(
     mailer.setLevel(logging.ERROR)
     monkeypatch.setattr(logging.getLogger("celery"), "handlers", [mailer])
     divide = task(lambda: 1 / 0)
+    task(lambda: bool(divide.apply(throw=False)), name="outer").delay()
     for _ in range(3):
         divide.delay()
 
     drain("celery")
     FailureMails("default").close()
 
-    (mail,) = mailoutbox
-    assert mail.subject.endswith("has failed 3 times: ZeroDivisionError")
-    assert caplog.text.count("raised unexpected") == 3
+    of_apply, of_worker = mailoutbox
+    assert "raised unexpected" in of_apply.subject
+    assert of_worker.subject.endswith("has failed 3 times: ZeroDivisionError")
+    assert caplog.text.count("raised unexpected") == 4

@@ -16,7 +16,7 @@ from tests.support.source import ROOT
 from tests.support.tiers import DATABASE
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.rule("29.7"), pytest.mark.any_database]
+pytestmark = pytest.mark.rule("29.7")
 
 PAGE = ROOT / "docs/webhooks.md"
 SECRET = "whsec_" + "a" * 32

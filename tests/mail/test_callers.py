@@ -20,6 +20,7 @@ from django_mqlite.extensions.mail import MAIL_BACKEND
 from django_mqlite.mail import EmailBackend
 from django_mqlite.message.mail import MAIL_QUEUE
 from django_mqlite.models import Message, Queue
+from django_mqlite.monitoring.alerts.failure_mails import FailureMails
 from django_mqlite.testing import drain
 
 from .conftest import (
@@ -122,6 +123,8 @@ def test_report_about_a_failed_mail_causes_no_loop(server, monkeypatch, handler)
     send()
 
     assert len(drain()) == 1
+    FailureMails("default").close()
+    assert drain() == []
     assert server.offered[1].rcpt_tos == [BOB]
     assert len(server.offered) < 5
 

@@ -11,6 +11,7 @@ from ...queue.support.base import get_model
 from ...store.base.rows import CancellationLease
 from ...types import UNFINISHED, State
 from ...utils.formatting import format_duration, format_estimate
+from ...utils.task_terms import name_for_task
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.delivery_stats import delivery_totals, middle_of_class
 from ..statistics.task_counts import CLASSES, TaskCounts
@@ -66,14 +67,19 @@ def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: 
 def _scheduled_head(survey: Survey, head: Head) -> Symptom:
     """Date the wait by the head's failure, because a long group may have been moving until then.
 
-    The wait for a Retry is usual: the rule `task_fails` reports a task that succeeds for no group.
+    The wait for a Retry stays a warning; `task_fails` reports a task that succeeds for no group.
     """
     wait, call = head
     since = max(wait.blocked_since_ms, failing_since(call) if wait.is_retry else 0)
     is_retry = wait.is_retry or call.waits_as_requested
     reason = _("is retried in %(time)s") if is_retry else _("is due in %(time)s")
     time = format_duration(max(0, wait.visible_at_ms - survey.now))
-    symptom = _behind(survey, reason, since, queue=call.queue, id=call.id, time=time)
+    advice = _("Read `manage.py mqlite why %(id)d`. Its group waits for its final outcome.")
+    words: dict[str, Any] = {"queue": call.queue, "id": call.id, "time": time}
+    if wait.is_retry and call.error_class and not call.waits_as_requested:
+        reason = _("has failed with %(error)s and is retried in %(time)s")
+        words["error"] = name_for_task(call.error_class)
+    symptom = _behind(survey, reason, since, advice if is_retry else "", **words)
     return symptom._replace(is_usual=is_delayed_group(call))
 
 

@@ -211,10 +211,16 @@ def is_delayed_group(call: FailedMessage) -> bool:
 
 
 def _uncounted_heads(survey: Survey, calls: Sequence[FailedMessage]) -> list[FailedMessage]:
-    """Return the calls that hold up their groups with `Retry(counts=False)`."""
+    """Return the calls that hold up their groups with `Retry(counts=False)`.
+
+    Such a retry stores no time, so the wait of the group stands for its first failure.
+    """
     ids = {call.id for call in calls if is_delayed_group(call) and not call.has_failed}
-    heads = survey.heads if ids else []
-    return [head.call._replace(error_class="Retry") for head in heads if head.call.id in ids]
+    return [
+        call._replace(error_class="Retry", first_failure=wait.blocked_since_ms)
+        for wait, call in (survey.heads if ids else ())
+        if call.id in ids
+    ]
 
 
 def _groups_after_success(
@@ -222,14 +228,10 @@ def _groups_after_success(
 ) -> Iterable[tuple[int, FailedMessage]]:
     """Return one call of each group that has begun to fail after the last success, and since when.
 
-    If the task has succeeded since the first attempt, the cause lies with that group. A retry that
-    does not count leaves no time behind.
+    If the task has succeeded since a call's first attempt began, the cause lies with its group.
     """
-    dated = [
-        (max(failing_since(call), succeeded_at), call)
-        for call in calls
-        if not call.has_failed or (_time(call.first_start) or call.enqueued_at) > succeeded_at
-    ]
+    new = (call for call in calls if (_time(call.first_start) or call.enqueued_at) > succeeded_at)
+    dated = [(max(failing_since(call), succeeded_at), call) for call in new]
     dated.sort(key=itemgetter(0), reverse=True)
     return {call.group: (since, call) for since, call in dated}.values()
 
@@ -327,7 +329,7 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
     if call.reason == "TTLExpired":
         advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
         text += _(" Its queue is %(queue)s.")
-    elif _is_retry(call):
+    elif _is_retry(call) or _is_polling(call):
         advice = _("The workers' log has the error. Correct its cause; the retries then succeed.")
     elif call.content_type == MAIL:
         advice = _(

@@ -152,7 +152,7 @@ class FailedMessage(NamedTuple):
     has_workflow_role: int | None
     is_expected: int | None
     is_requested: int | None
-    """True if the last stored error is a Retry."""
+    """True if the last stored error is a Retry, or an uncounted one has followed it."""
     limit_key: str | None
     """None unless the queue has a limit per key."""
     group: str | None

@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from ...types import Lease
+from ...utils.blame import REQUESTED
 from . import postgresql_locks
 from .rows import MessageRow
 from .subject import Dialect
@@ -58,6 +59,9 @@ class PostgreSQL(Dialect):
     WORDS: ClassVar[Mapping[str, str]] = {
         "message_columns": MESSAGE_COLUMNS,
         "errors": ERRORS,
+        "requested_errors": f"""CASE jsonb_typeof({ERRORS} -> -1)
+            WHEN 'object' THEN jsonb_set({ERRORS}, '{{-1,{REQUESTED}}}', 'true')
+            ELSE {ERRORS} END""",
         "as_json": "::json",
         "in_ids": "= ANY(%(ids)s::bigint[])",
         "least": "least",

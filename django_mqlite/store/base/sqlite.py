@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from ...types import Lease
+from ...utils.blame import REQUESTED
 from .rows import MessageRow
 from .subject import Dialect
 
@@ -35,6 +36,7 @@ class SQLite(Dialect):
     WORDS: ClassVar[Mapping[str, str]] = {
         "message_columns": MESSAGE_COLUMNS,
         "errors": ERRORS,
+        "requested_errors": f"json_set({ERRORS}, '$[#-1].{REQUESTED}', json('true'))",
         "as_json": "",
         "in_ids": "IN (SELECT value FROM json_each(%(ids)s))",
         "least": "min",

@@ -60,7 +60,9 @@ def test_two_dead_groups_as_the_only_traffic_are_a_warning(clock, error, counts)
 
 def test_retry_that_release_0_8_has_stored_is_recognized(clock):
     head = fail("a")
-    overwrite(Message.objects.filter(pk=head.pk), errors=[{"class": "django_mqlite.exceptions.Retry"}])
+    overwrite(
+        Message.objects.filter(pk=head.pk), errors=[{"class": "django_mqlite.exceptions.Retry"}]
+    )
 
     clock.advance(3_600)
 
@@ -107,6 +109,41 @@ def test_groups_that_were_dead_before_a_quiet_night_are_no_problem(clock):
     clock.advance(36_000)
 
     assert codes() == []
+
+
+def test_groups_that_were_throttled_before_a_quiet_night_are_no_problem(clock):
+    for group in "abc":
+        fail(group, counts=False)
+    clock.advance(3_600)
+    succeed()
+
+    clock.advance(36_000)
+
+    assert codes() == []
+
+
+def test_delay_before_an_uncounted_retry_is_no_failure(clock):
+    for group in "abc":
+        send(group, delay=3_600)
+    clock.advance(3_600)
+    Message.objects.filter(state="scheduled").activate()
+    for head in claim_as_worker("jobs", 3):
+        settle_message("default", head, Abandonment(delay_ms=5_000, counts=False), error=Retry())
+
+    assert codes() == []
+
+
+@pytest.mark.parametrize(("last", "expected"), [(Retry, []), (KeyError, ["stuck"])])
+def test_last_attempt_decides_whether_the_wait_is_expected(clock, last, expected):
+    send("a")
+    for error, delay_ms in ((Retry, 0), (KeyError, 0), (last, 86_400_000)):
+        outcome = Abandonment(delay_ms=delay_ms, counts=not (error is Retry and delay_ms))
+        settle_message("default", claim_one("jobs"), outcome, error=error())
+
+    clock.advance(3_600)
+
+    assert codes() == expected
+    assert all("has failed with KeyError" in problem.text for problem in problems())
 
 
 @pytest.mark.parametrize("is_deferred", [False, True])

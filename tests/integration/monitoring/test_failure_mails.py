@@ -51,6 +51,7 @@ def test_first_failure_is_mailed_and_the_others_are_counted(new_subjects, mailou
     assert new_subjects() == ["Task shop.charge has failed once: KeyError"]
     assert f"mqlite show {first.pk}`" in mailoutbox[0].body
     assert "KeyError: 'no \\x1b card'" in mailoutbox[0].body
+    assert "mqlite retry --task shop.charge`" in mailoutbox[0].body
     assert "4242" not in mailoutbox[0].body
 
     fail(3)
@@ -144,17 +145,22 @@ def test_failure_outlasts_a_database_error_and_a_damaged_record(new_subjects, mo
     assert len(new_subjects()) == 1
 
 
-def test_refused_mail_is_repeated(queue, clock, inbox, caplog):
-    fail()
-    clock.advance(5)
-    mails, inbox.refusals = FailureMails("default"), 1
+def test_refused_mail_is_repeated_by_a_later_worker(queue, clock, inbox, caplog):
+    inbox.refusals = 1
+    for seconds in (1, 299):
+        fail()
+        clock.advance(seconds)
+        FailureMails("default").close()
+        clock.advance(0.5)
+    assert inbox == []
 
-    mails.poll()
-    mails.close()
+    clock.advance(1)
+    (mails := FailureMails("default")).poll()
     mails.close()
 
-    assert len(inbox.to("ops@example.com")) == 1
-    assert "a failure was not mailed: SMTPDataError(451" in caplog.text
+    (mail,) = inbox.to("ops@example.com")
+    assert ("has failed 2 times" in mail, "for good so far" in mail) == (True, True)
+    assert caplog.text.count("a failure was not mailed: SMTPDataError(451") == 1
 
 
 @task(max_attempts=1)
@@ -184,7 +190,6 @@ def test_only_mail_handlers_skip_the_single_failures(
     assert ("state=FAILED" in errors, "is a dead letter" in errors) == (True, True)
 
 
-@pytest.mark.any_database
 def test_bad_release_sends_one_mail_from_two_workers_and_their_children(open_shop):
     shop = open_shop(max_age=3_600)
     shop.mail_server.start()
