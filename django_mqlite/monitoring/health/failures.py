@@ -217,7 +217,7 @@ def _uncounted_heads(survey: Survey, calls: Sequence[FailedMessage]) -> list[Fai
     """
     ids = {call.id for call in calls if is_delayed_group(call) and not call.has_failed}
     return [
-        call._replace(error_class="Retry", first_failure=wait.blocked_since_ms)
+        call._replace(error_class="Retry", is_requested=True, first_failure=wait.blocked_since_ms)
         for wait, call in (survey.heads if ids else ())
         if call.id in ids
     ]

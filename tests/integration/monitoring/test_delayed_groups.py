@@ -6,6 +6,7 @@ from django_mqlite import Retry, enqueue
 from django_mqlite.message import TASK as TASK_TYPE
 from django_mqlite.models import Message
 from django_mqlite.monitoring.health import survey
+from django_mqlite.monitoring.health.failures import is_delayed_group
 from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.types import Abandonment
 from tests.support.operations import claim_as_worker, claim_one, overwrite
@@ -91,9 +92,37 @@ def test_three_groups_that_fail_after_the_last_success_are_a_problem(clock, coun
     clock.advance(1)
     (problem,) = problems()
     assert (problem.code, "with Retry" in problem.text) == ("task_fails", True)
+    assert "the retries then succeed" in problem.advice
 
     succeed()
     assert codes() == []
+
+
+def test_backlog_that_begins_to_fail_after_the_last_success_is_a_problem(clock):
+    for group in "abc":
+        send(group, max_attempts=1)
+    succeed()
+    for _ in range(2):
+        clock.advance(40)
+        for head in claim_as_worker("jobs", 3):
+            head.abandon(error=Retry())
+
+    clock.advance(21)
+
+    assert codes() == ["task_fails"]
+
+
+def test_ticks_of_a_schedule_in_a_group_count_as_other_ticks_do(clock):
+    (tick,) = send("a", 1, max_attempts=1)
+    properties = {"schedule": "nightly", "scheduled_for": "2026-01-01T00:00:00+00:00"}
+    overwrite(Message.objects.filter(pk=tick.pk), properties=properties)
+    claim_one("jobs").abandon(error=Retry())
+    (call,) = survey.Survey("default").failures.values()
+
+    assert (is_delayed_group(call), is_delayed_group(call._replace(tick_properties=None))) == (
+        False,
+        True,
+    )
 
 
 def test_groups_that_were_dead_before_a_quiet_night_are_no_problem(clock):
@@ -126,9 +155,10 @@ def test_delay_before_an_uncounted_retry_is_no_failure(clock):
     for group in "abc":
         send(group, delay=3_600)
     clock.advance(3_600)
-    Message.objects.filter(state="scheduled").activate()
-    for head in claim_as_worker("jobs", 3):
-        settle_message("default", head, Abandonment(delay_ms=5_000, counts=False), error=Retry())
+    overwrite(Message.objects.all(), state="active")
+    for _ in "abc":
+        outcome = Abandonment(delay_ms=5_000, counts=False)
+        settle_message("default", claim_one("jobs"), outcome, error=Retry())
 
     assert codes() == []
 
@@ -179,18 +209,19 @@ def test_retry_that_holds_up_a_strict_queue_is_a_problem(clock, make_queue):
     assert codes() == ["stuck"]
 
 
-@pytest.mark.parametrize(
-    ("groups", "priority", "expected"), [("a", 0, []), ("ab", 0, ["late"]), ("a", 1, ["late"])]
-)
-def test_group_that_catches_up_beside_new_work_is_not_late(clock, groups, priority, expected):
+@pytest.mark.parametrize("cause", [None, "groups", "priority", "not fair", "own age"])
+def test_group_that_catches_up_beside_new_work_is_not_late(clock, settings, make_queue, cause):
+    settings.MQLITE = {"QUEUES": {"jobs": {"health_max_age": 600 if cause == "own age" else None}}}
+    make_queue("jobs", fair=cause != "not fair", rate_per_key="1000/s")
+    groups = "ab" if cause == "groups" else "a"
     for group in groups:
         send(group, 3, delay=0)
     heads = claim_as_worker("jobs", len(groups))
     clock.advance(3_600)
     send(None, 1)
     claim_as_worker("jobs", 1)
-    send(None, 5, priority=priority)
+    send(None, 5, priority=int(cause == "priority"))
     for head in heads:
         head.complete()
 
-    assert codes(slots=1) == expected
+    assert codes(slots=1) == (["late"] if cause else [])

@@ -2,20 +2,25 @@
 
 import logging
 from contextlib import contextmanager
+from queue import SimpleQueue
+from threading import Event
+from unittest.mock import Mock
 
 import pytest
-from django.db import OperationalError
+from django.db import OperationalError, connection
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite import Reject, enqueue, task
 from django_mqlite.handlers import Handler
 from django_mqlite.monitoring.alerts import failure_mails
-from django_mqlite.monitoring.alerts.failure_mails import FailureMails, take_due_mails
-from django_mqlite.monitoring.store.health import FAILURE_MAILS, Health
+from django_mqlite.monitoring.alerts.failure_mails import FailureMails, give_back, take_due_mails
+from django_mqlite.monitoring.store.health import FAILURE_MAILS, Health, health_store
 from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
+from django_mqlite.worker.upkeep import registry
 from tests.support.operations import claim_one
 from tests.support.task_runs import TASK, enqueue_call, json_call, new_entry
+from tests.support.waiting import PATIENCE
 
 from .test_alert_mail import inbox  # noqa: F401 - a fixture
 from .test_production import TASKS, open_shop  # noqa: F401 - a fixture
@@ -98,6 +103,67 @@ def test_mail_about_a_mail_quotes_no_error(new_subjects, make_queue, mailoutbox)
 
     assert new_subjects() == ["Mail has failed once: OSError"]
     assert "ann@" not in mailoutbox[0].body
+
+
+def test_failures_of_over_an_hour_ago_are_not_mailed(new_subjects):
+    fail()
+
+    assert new_subjects(3_601) == []
+
+
+def test_running_worker_mails_once_and_does_not_wait_for_the_server(queue, clock, monkeypatch):
+    sent, answered = SimpleQueue(), Event()
+    monkeypatch.setattr(
+        failure_mails, "mail_alert", lambda *mail: (sent.put(mail[1]), answered.wait(PATIENCE))
+    )
+    monkeypatch.setattr(failure_mails, "CHECK_INTERVAL", 0)
+    entry = new_entry()
+    fail()
+    entry.observer.poll()
+    assert health_store(connection).record(FAILURE_MAILS) is None  # too young to be counted
+    clock.advance(2)
+    entry.observer.poll()
+    assert sent.get(timeout=PATIENCE) == "Task shop.charge has failed once: KeyError"
+
+    entry.observer.poll()
+    answered.set()
+    entry.remove()
+    clock.advance(600)
+    new_entry().remove()
+
+    assert sent.empty()
+
+
+def test_refused_mail_keeps_the_failures_that_others_have_counted(new_subjects, clock):
+    fail(2)
+    mails = take_due_mails("default", until=clock.now_ms())
+    clock.advance(1)
+    fail()
+    assert new_subjects() == []
+
+    give_back("default", mails)
+
+    assert new_subjects(300) == ["Task shop.charge has failed 3 times: KeyError"]
+
+
+def test_worker_that_cannot_unregister_does_not_query_again(new_subjects, monkeypatch, mailoutbox):
+    fail()
+    monkeypatch.setattr(registry, "unregister", Mock(side_effect=OperationalError))
+
+    with pytest.raises(OperationalError):
+        new_subjects()
+
+    assert mailoutbox == []
+
+
+def test_reaper_keeps_single_failures_from_mail_handlers(queue, admins, mailoutbox, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [AdminEmailHandler()])
+    new_entry()
+    enqueue("jobs", None)
+
+    claim_one("jobs").reject("NotRetried", error=KeyError())
+
+    assert mailoutbox == []
 
 
 def test_logger_turns_the_mails_off(new_subjects, caplog):
