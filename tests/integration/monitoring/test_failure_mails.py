@@ -156,14 +156,17 @@ def test_worker_that_cannot_unregister_does_not_query_again(new_subjects, monkey
     assert mailoutbox == []
 
 
-def test_reaper_keeps_single_failures_from_mail_handlers(queue, admins, mailoutbox, monkeypatch):
+@pytest.mark.django_db(transaction=True)
+def test_reaper_keeps_single_failures_from_mail_handlers(
+    queue, admins, mailoutbox, monkeypatch, caplog
+):
     monkeypatch.setattr(logging.getLogger("django_mqlite"), "handlers", [AdminEmailHandler()])
     new_entry()
     enqueue("jobs", None)
 
     claim_one("jobs").reject("NotRetried", error=KeyError())
 
-    assert mailoutbox == []
+    assert ([record.levelname for record in caplog.records], mailoutbox) == (["ERROR"], [])
 
 
 def test_logger_turns_the_mails_off(new_subjects, caplog):
