@@ -144,7 +144,6 @@ def assert_quick_start_works(directory, examples, *, on_postgresql=False):
     settings = "".join(example.text for example in examples)
     with new_project(directory, settings, on_postgresql=on_postgresql) as walk:
         walk.append("shop/masking.py", python_block("admin.md", "def mask"))
-        walk.append("shop/logs.py", python_block("reference/monitoring.md", "ThreadPoolExecutor"))
         walk.append("shop/tasks.py", python_block("schedules.md", "def report("))
         walk.append("shop/jobs.py", "")
         if "MqliteOnlyRouter" in settings:

@@ -242,7 +242,8 @@ def _is_retry(call: FailedMessage) -> bool:
 
 
 def _is_polling(call: FailedMessage) -> bool:
-    return bool(call.is_requested) and not call.finished_at
+    """Mail is paused with Retry, which no code of the project has asked for."""
+    return bool(call.is_requested) and not call.finished_at and call.content_type != MAIL
 
 
 def is_proof(call: FailedMessage) -> bool:
