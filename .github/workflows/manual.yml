@@ -13,7 +13,7 @@ concurrency: manual # or an older run could overwrite a newer one
 
 jobs:
   build:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     outputs:
       released: ${{ steps.changelog.outputs.released }}
@@ -35,7 +35,7 @@ jobs:
   deploy:
     if: needs.build.outputs.released == 'true' # the site describes the version on PyPI
     needs: build
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment:
       name: github-pages

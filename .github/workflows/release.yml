@@ -15,7 +15,7 @@ jobs:
     uses: ./.github/workflows/ci.yml
 
   build:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
@@ -35,7 +35,7 @@ jobs:
   publish: # a job of its own, so that no build tool or test can get the token
     if: github.event_name == 'push'
     needs: [ci, build]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment: pypi
     permissions:

@@ -13,3 +13,6 @@ runs:
           3.11
     - run: sudo .ci/run --install && echo /usr/sbin >> "$GITHUB_PATH"
       shell: bash
+    # Without namespaces, the tests of PID 1 and of mounts are skipped, and those of agents fail.
+    - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      shell: bash
