@@ -12,6 +12,7 @@ from email.utils import parsedate_to_datetime
 from typing import Any
 
 from ..exceptions import Restorable
+from ..utils.backoff import doubled
 from ..utils.extras import describe_extra
 from ..utils.tracing import current_trace
 
@@ -132,13 +133,14 @@ class Transport:
         """
         body = json.dumps({name: value for name, value in request.items() if value}).encode()
         ends_at = time.monotonic() + self._retry_for
-        pause, may_have_run = FIRST_PAUSE, False
+        retries, may_have_run = 0, False
         while True:
             try:
                 return _answer(self._post(path, body, wait), expect)
             except AttemptFailed as failure:
                 may_have_run |= failure.may_have_run
                 left = ends_at - time.monotonic()
+                pause = doubled(retries, first=FIRST_PAUSE, longest=LONGEST_PAUSE)
                 if may_have_run and (not repeat or (pause > left and not caller_may_repeat)):
                     text = f"{path.rpartition('/')[2]} may or may not have been executed: {failure}"
                     raise OutcomeUnknown(text) from failure.__cause__
@@ -149,7 +151,7 @@ class Transport:
                     text = f"The broker at {self._url} cannot be reached: {failure}"
                     raise Unreachable(text) from failure.__cause__
             time.sleep(min(seconds, left))
-            pause = min(2 * pause, LONGEST_PAUSE)
+            retries += 1
 
     def call_if_found(self, path: str, request: dict[str, Any]) -> bool:
         """Call a procedure; return False if what it names does not exist.

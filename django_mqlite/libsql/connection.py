@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from itertools import count
 
+from ..utils.backoff import doubled
 from .cursor import Cursor
 from .errors import OutcomeUnknown, ServerUnavailable, TransactionLost, TransactionTooLarge
 from .server import LibsqlServer, RequestFailure
@@ -172,7 +173,7 @@ class Connection:
     def _send(self, statement: Json, kind: str) -> Json:
         """Send the statement, and again for as long as no attempt can have committed."""
         commits = kind == "COMMIT" or not (self.in_transaction or kind in READS)
-        pause, ends_at = 0.0, None
+        retries, pause, ends_at = 0, 0.0, None
         self._requests += 1
         while True:
             self._check_usable()
@@ -187,7 +188,7 @@ class Connection:
             if not self._has_begun:
                 self._stream.close()
             time.sleep(pause)
-            pause = 2 * pause or FIRST_PAUSE
+            retries, pause = retries + 1, doubled(retries, first=FIRST_PAUSE, longest=RETRY_FOR)
 
     def _error_after(
         self, failure: RequestFailure, *, commits: bool, is_last: bool

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from .. import timing
 from ..models import Message
 from ..queue.delivery.settle import NotStarted
+from ..utils.backoff import doubled
 from ..utils.foreign_code import get_logger
 from .failures import Failure
 from .stored import StoredEmail
@@ -55,7 +56,7 @@ class Outage:
     """
 
     def __init__(self) -> None:
-        self._failures = self._since = self._until = self._pause_ms = 0
+        self._failures = self._since = self._until = self._pauses = 0
         self._kinds: set[Hashable] = set()
         self._affects_all = False
         self._cause = ""
@@ -71,11 +72,11 @@ class Outage:
             self._kinds.add(mail.kind)
         self._cause = type(failure.error).__name__
         if (affects_all or self._failures >= MAX_FAILURES) and now >= self._until:
-            self._pause_ms = min(2 * self._pause_ms or FIRST_PAUSE_MS, MAX_PAUSE_MS)
-            self._until = now + self._pause_ms
+            pause_ms = doubled(self._pauses, first=FIRST_PAUSE_MS, longest=MAX_PAUSE_MS)
+            self._pauses, self._until = self._pauses + 1, now + pause_ms
             logger.warning(
                 "mail is paused for %d s after %s: %s; waiting mail is postponed",
-                self._pause_ms // 1_000, self._cause, failure.summary,
+                pause_ms // 1_000, self._cause, failure.summary,
             )  # fmt: skip
 
     def end(self) -> None:

@@ -8,6 +8,7 @@ from django.db import Error
 from ..exceptions import MessageReferenced
 from ..extensions.observer import Observer
 from ..transactions import close_broken_connection, is_lock_conflict, is_refusal
+from ..utils.backoff import doubled
 from ..utils.database_advice import advice, summary
 from ..utils.foreign_code import get_logger
 
@@ -39,7 +40,7 @@ class DatabaseErrors:
         self._outage_since: float | None = None
         self._failing_since: float | None = None
         """The first of the failures in a row. Polls that only read may succeed during an outage."""
-        self._delay = FIRST_RETRY_DELAY
+        self._retries = 0
         # Without jitter, all workers retry at the same instant, and each may mail the alert.
         self._max_delay = MAX_RETRY_DELAY * random.uniform(0.8, 1)
         self._remind_at = 0.0
@@ -60,10 +61,11 @@ class DatabaseErrors:
         now = time.monotonic()
         self._report(error, now)
         if self._failing_since is None:
-            self._failing_since, self._delay = now, FIRST_RETRY_DELAY
+            self._failing_since, self._retries = now, 0
         elif may_give_up and now - self._failing_since > GIVE_UP_AFTER:
             raise error
-        delay, self._delay = self._delay, min(self._delay * 2, self._max_delay)
+        delay = doubled(self._retries, first=FIRST_RETRY_DELAY, longest=self._max_delay)
+        self._retries += 1
         return delay
 
     def _report(self, error: Error, now: float) -> None:

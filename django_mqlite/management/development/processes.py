@@ -19,6 +19,7 @@ from django_mqlite.exceptions import MqliteError
 from django_mqlite.models import Queue
 from django_mqlite.queue.upkeep.copies import refusal
 from django_mqlite.transactions.schema_check import check_migrated
+from django_mqlite.utils.backoff import doubled
 from django_mqlite.utils.platforms import system
 from django_mqlite.worker.processes.project_files import project_files, project_roots
 from django_mqlite.worker.processes.readiness import READY_FILE
@@ -60,7 +61,7 @@ class RestartingProcess:
         self._ready_file = ready_file
         self._started_with = state()
         self._started_at = time.monotonic()
-        self._pause = 0.0
+        self._failures = 0
         self._restart_at: float | None = None
         self.process = start()
 
@@ -85,8 +86,9 @@ class RestartingProcess:
         """Double the pause while the process keeps failing soon after its start."""
         now = time.monotonic()
         has_failed_soon = self.process.returncode != 0 and now - self._started_at < MAX_PAUSE
-        self._pause = min(max(1, 2 * self._pause), MAX_PAUSE) if has_failed_soon else 0
-        self._restart_at = now + self._pause
+        pause = doubled(self._failures, first=1.0, longest=MAX_PAUSE) if has_failed_soon else 0
+        self._failures = self._failures + 1 if has_failed_soon else 0
+        self._restart_at = now + pause
 
 
 def run_together(

@@ -31,6 +31,7 @@ from ...transactions.outages import (
     optional_write,
 )
 from ...types import Completion, Rejection, State
+from ...utils.backoff import doubled
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger
 from ...utils.loop_marks import without_mark
@@ -108,10 +109,10 @@ def _is_in_transaction(using: str) -> bool:
 def _repeat(
     message: "Message", using: str, query: Callable[[], T], find: Callable[[], T | None] | None
 ) -> T:
-    pause, without_files = 0.0, 0
+    retries = without_files = 0
     while True:
         try:
-            earlier = _find_committed(message, find) if find and pause else None
+            earlier = _find_committed(message, find) if find and retries else None
             return query() if earlier is None else earlier
         except Error as error:
             if not is_outage(using, error):
@@ -119,11 +120,11 @@ def _repeat(
             without_files = 0 if can_open_files() else without_files + 1
             if without_files >= MAX_ATTEMPTS_WITHOUT_FILES:
                 raise
-            if pause == FIRST_PAUSE:  # a single failure is usually a stale connection
+            if retries == 1:  # a single failure is usually a stale connection
                 cause = str(error).partition("\n")[0]
                 logger.warning("%s is waiting for the database: %s", log_name(message), cause)
-        pause = min(2 * pause, MAX_PAUSE) or FIRST_PAUSE
-        time.sleep(pause)
+        time.sleep(doubled(retries, first=FIRST_PAUSE, longest=MAX_PAUSE))
+        retries += 1
 
 
 def _find_committed(message: "Message", find: Callable[[], T | None]) -> T | None:

@@ -18,6 +18,7 @@ from ... import timing
 from ...extensions.tasks import lost_run
 from ...models import Message
 from ...types import Death
+from ...utils.backoff import doubled
 from ...utils.process_identity import resident_memory
 from ..brief_logger import logger
 from ..options import WorkerOptions
@@ -356,7 +357,7 @@ class Supervisor:
         if self._options.burst:
             self._indexes.discard(index)
             self.has_crashes = True
-        delay = min(FIRST_START_DELAY * 2 ** min(self._failures, 20), MAX_START_DELAY)
+        delay = doubled(self._failures, first=FIRST_START_DELAY, longest=MAX_START_DELAY)
         self._failures, self._start_at = self._failures + 1, time.monotonic() + delay
 
     def _stop_children(self) -> None:
