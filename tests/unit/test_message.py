@@ -351,6 +351,13 @@ def test_body_is_decoded_by_its_content_type(body, content_type, data):
         ("text/plain; charset=utf-8", "utf-8"),
         ("text/plain; charset=“cp850”", "cp850"),
         ("text/plain; charset=mac–roman", "mac-roman"),
+        ("text/plain; charset=latin-1 (Western Europe)", "latin-1"),
+        ("text/plain; charset=utf-8; charset=latin-1", "latin-1"),
+        ('text/plain; charset="latin-1; format=flowed', "latin-1"),
+        ("text/plain; charset=latin-1; charset*=utf-8''x; charset=", "latin-1"),
+        ("text/plain; charset=''", "utf-8"),
+        ("text/plain; charset", "utf-8"),
+        ("text/plain; x-charset=latin-1", "utf-8"),
     ],
 )
 def test_text_is_stored_and_read_in_its_charset(content_type, charset):
