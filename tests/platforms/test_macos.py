@@ -4,6 +4,7 @@ import ctypes
 import os
 import socket
 import struct
+from functools import cache
 from types import SimpleNamespace
 
 import psutil
@@ -69,7 +70,9 @@ def mac(monkeypatch, clock):
     from django_mqlite.utils.platforms import macos  # noqa: PLC0415 - not on Windows
 
     mac = Mac()
-    monkeypatch.setattr(system, "kernel", macos)
+    monkeypatch.setattr(system, "boot_id", macos.boot_id)
+    monkeypatch.setattr(system, "started_at", macos.started_at)
+    monkeypatch.setattr(process_identity, "pid_namespace", cache(macos.pid_namespace))
     monkeypatch.setattr(macos, "libc", mac)
     monkeypatch.setattr(socket, "gethostname", lambda: mac.host)
     monkeypatch.setattr(psutil, "MACOS", True)
