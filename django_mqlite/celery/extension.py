@@ -9,7 +9,8 @@ from django.db import connections
 from kombu.utils.json import dumps
 
 from .. import timing
-from ..extensions.base import Extension, FailedTask, ShutdownEvents
+from ..extensions.base import FailedTask, ShutdownEvents
+from ..extensions.celery import CeleryHooks
 from ..handlers import Handler
 from ..message import CELERY
 from ..message.opaque import is_opaque
@@ -40,12 +41,9 @@ else:
 lazy_modules.append("django_mqlite.celery.transport")  # Kombu imports it for the first call
 
 
-class CeleryExtension(Extension):
-    label = "mqlite_celery"
+class CeleryExtension(CeleryHooks):
     tables: Mapping[str, tuple[str, ...]] = {"mqlite_celery": ("kind", "name", "member")}
-    content_type = CELERY
     queue_setting = "Celery's routes"
-    has_dotted_names = False
     has_async_tasks = False
     sweep_probe = ANY_DUE
 

@@ -14,6 +14,7 @@ from django.utils.functional import lazy
 
 from ..conf import get_settings
 from ..extensions import extensions
+from ..extensions.base import TaskKind
 from . import get_handlers
 from .discovery import broken_modules, handlers_can_be_read, is_excluded
 
@@ -38,7 +39,7 @@ def has_plain_messages() -> bool:
     Topics exist only in the database, but a handler or the broker reads their subscriptions.
     This loads the URLconf, so it must not be called while modules are being imported.
     """
-    has_tasks = any(extension.content_type for extension in extensions.values())
+    has_tasks = any(isinstance(extension, TaskKind) for extension in extensions.values())
     if not (has_tasks and apps.ready and handlers_can_be_read()):
         return True
     urlconf = getattr(settings, "ROOT_URLCONF", None)

@@ -4,8 +4,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from ..extensions import Extension
-from ..extensions.base import ShutdownEvents
+from ..extensions.base import ShutdownEvents, TaskKind
 from ..handlers import Handler
 from ..message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from ..models import Message
@@ -19,7 +18,7 @@ else:
     sending = LazyModule("django_mqlite.mail.sending")
 
 
-class MailExtension(Extension):
+class MailExtension(TaskKind):
     label = "mqlite_mail"
     content_type = MAIL
     queue_setting = "the email settings"

@@ -33,6 +33,10 @@ CELERY_OWN = ("celery:join", "celery:report")
 MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
 
 
+def has_workflow_role(message: "Message") -> bool:
+    return isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
+
+
 def key_of_task(path: str, key: str) -> str:
     """Return the unique key of a call for which the task's format string gives `key`."""
     return f"{original_path(path)}: {key}"

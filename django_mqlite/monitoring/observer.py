@@ -15,12 +15,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..exceptions import HandlersNotImported
-from ..extensions import workflow_extensions
 from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
 from ..handlers.retries import LONGEST_POSTPONEMENT_MS
 from ..logs import filter_task_logs
+from ..message.task_properties import has_workflow_role
 from ..queue.workers import parse_object, parse_worker
 from ..store.base.rows import Released
 from ..timing import epoch_ms
@@ -247,7 +247,7 @@ class WorkerMonitor(Observer):
 
 def _is_cancelled_run(message: "Message", outcome: Outcome | None) -> bool:
     is_cancelled = isinstance(outcome, Rejection) and outcome.reason == "Cancelled"
-    return is_cancelled and bool(workflow_extensions(message))
+    return is_cancelled and has_workflow_role(message)
 
 
 def _only_reports_death(message: "Message", outcome: Outcome | None) -> bool:

@@ -11,7 +11,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
-from ..extensions import extensions
+from ..extensions.workflows import workflow_hooks
 from ..queue.support.base import get_model
 from ..queue.support.conditions import HasId
 from ..queue.support.decorator import operation
@@ -72,8 +72,7 @@ def _referenced(using: str, ids: Sequence[int]) -> BulkCount:
 
 
 def _before_deleting(using: str, ids: Sequence[int]) -> None:
-    for extension in extensions.values():
-        extension.before_purge(using, ids)
+    workflow_hooks().before_purge(using, ids)
 
 
 def _lock_to_delete(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
@@ -83,8 +82,7 @@ def _lock_to_delete(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None
 def _delete(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
     kept = _referenced(connection.alias, ids)
     deletable = sorted(set(ids).difference(kept.referenced))
-    for extension in extensions.values():
-        extension.on_purge(connection.alias, deletable)
+    workflow_hooks().on_purge(connection.alias, deletable)
     return kept.plus(changes_store(connection).delete(deletable))
 
 

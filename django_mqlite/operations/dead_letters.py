@@ -1,6 +1,6 @@
 """Retry and count dead letters."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from django.db import connections
@@ -8,7 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
-from ..extensions import extensions
+from ..extensions.workflows import workflow_hooks
 from ..limits import read_rate
 from ..message.task_properties import REPLY_TO
 from ..queue.support.base import MessageT, from_rows, get_model, require_queue
@@ -61,7 +61,8 @@ def retrying(
 
     def retry(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
         nonlocal due, done
-        skipped = set() if force else moved_on(connection, ids, in_place=into is None)
+        hooks, in_place = workflow_hooks(), into is None
+        skipped = set(() if force else hooks.before_redrive(using, ids, in_place=in_place))
         ids = [id for id in ids if id not in skipped]
         first = max(due - now, 0) if due else delay_ms
         batch = [Redelivery(id, int(first + n * interval_ms)) for n, id in enumerate(ids)]
@@ -101,7 +102,7 @@ def _redrive_into(
     connection: BaseDatabaseWrapper, redeliveries: Sequence[Redelivery], into: str, *, now: int
 ) -> BulkCount:
     ids = [redelivery.id for redelivery in redeliveries]
-    check_new_ids(connection, ids)
+    workflow_hooks().check_new_ids(connection.alias, ids)
     referenced_ids = _referenced_letters(connection, ids)
     ids = [id for id in ids if id not in referenced_ids]
     store = dead_letters_store(connection)
@@ -117,7 +118,9 @@ def _redrive_into(
     redriven = store.redrive_into(redeliveries, into, now=now)
     if children:
         copies = for_connection(connection).lookup.with_message_ids([*children], UNFINISHED, into)
-        _after_redrive(connection, {children[result_id]: id for id, result_id, _ in copies})
+        workflow_hooks().after_redrive(
+            connection.alias, {children[result_id]: id for id, result_id, _ in copies}
+        )
     return BulkCount(redriven, referenced_ids, duplicates)
 
 
@@ -134,29 +137,11 @@ def _redrive_in_place(
     store = dead_letters_store(connection)
     redriven = store.redrive(redeliveries, now=now)
     if children := [id for id, address in redriven.items() if (address or "").startswith(REPLY_TO)]:
-        _after_redrive(connection, {id: id for id in children})
+        workflow_hooks().after_redrive(connection.alias, {id: id for id in children})
     if len(redriven) == len(redeliveries):
         return BulkCount(len(redriven))
     ids = [redelivery.id for redelivery in redeliveries]
     return BulkCount(len(redriven), duplicates=store.skipped_duplicates(ids))
-
-
-def _after_redrive(connection: BaseDatabaseWrapper, children: Mapping[int, int]) -> None:
-    for app in extensions.values():
-        app.after_redrive(connection.alias, children)
-
-
-def moved_on(connection: BaseDatabaseWrapper, ids: Sequence[int], *, in_place: bool) -> set[int]:
-    return {
-        id
-        for app in extensions.values()
-        for id in app.before_redrive(connection.alias, ids, in_place=in_place)
-    }
-
-
-def check_new_ids(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
-    for app in extensions.values():
-        app.check_new_ids(connection.alias, ids)
 
 
 def per_second(rate: str) -> float:

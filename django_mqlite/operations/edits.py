@@ -7,10 +7,11 @@ from django.db import connections
 
 from ..conf import get_settings
 from ..exceptions import UniqueKeyTaken
-from ..extensions import workflow_extensions
 from ..extensions.tasks import extension_for
+from ..extensions.workflows import workflow_hooks
 from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
+from ..message.task_properties import has_workflow_role
 from ..queue.sending.enqueue_rows import store_unless_key_is_taken
 from ..queue.support.base import get_model
 from ..queue.support.decorator import operation
@@ -21,7 +22,7 @@ from ..store.base.rows import Stored
 from ..transactions import write_transaction
 from ..types import TEXT_OPTIONS, BulkCount, NewMessage
 from .bulk import DEAD
-from .dead_letters import announce, check_new_ids, moved_on
+from .dead_letters import announce
 from .store.dead_letters import dead_letters_store
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ def redrive_with(using: str, id: int | str, data: Any) -> "Message | None":
 
 def edited_message(letter: "Message", data: Any) -> NewMessage:
     """Return the dead letter with this data. It can run the project's code, as enqueue() does."""
-    check_new_ids(connections[str(letter._state.db)], [letter.pk])
+    workflow_hooks().check_new_ids(str(letter._state.db), [letter.pk])
     properties = letter.properties if isinstance(letter.properties, dict) else {}
     message = NewMessage(
         letter.queue,
@@ -74,15 +75,15 @@ def _replace(using: str, letter: "Message", edited: NewMessage) -> "Message":
     with write_transaction(using) as (connection, now):
         # Rows are locked after keys and groups, so an error below has to roll the copy back.
         stored = store_unless_key_is_taken(connection, edited, now=now)
-        has_moved_on = id in moved_on(connection, [id], in_place=True)
+        has_moved_on = id in workflow_hooks().before_redrive(using, [id], in_place=True)
         get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)
         if not isinstance(stored, Stored):
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
         require_unreferenced(connection, id, "redrive_with")
         dead_letters_store(connection).link_edited(id, stored.id, now=now)
         copy: Message = get_model("Message").objects.using(using).get(pk=stored.id)
-        for extension in workflow_extensions(copy):
-            extension.on_edit(using, id, copy, has_moved_on=has_moved_on)
+        if has_workflow_role(copy):
+            workflow_hooks().on_edit(using, id, copy, has_moved_on=has_moved_on)
         for_connection(connection).retention.purge([id])
         announce(connection, BulkCount(1))
         return copy

@@ -7,10 +7,11 @@ from uuid import UUID
 from django.db.models import QuerySet
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from ..extensions import workflow_extensions
+from ..extensions.celery import celery_hooks
 from ..extensions.tasks import extension_for
+from ..extensions.workflows import workflow_hooks
 from ..message import CELERY, TASK
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
 from ..queue.lookup import depends_on_tenant, with_own_ids
@@ -80,7 +81,7 @@ def follow(result: Any, token: ProgressToken) -> ProgressToken | Report:
     is_result = hasattr(result, "task") and hasattr(result, "enqueued_at")
     if (is_id or is_result) and (call := _find_call(result)):
         return token._replace(number=call.pk, enqueued_at=epoch_ms(call.enqueued_at))
-    if (celery := extension_for(CELERY)) and (bar := celery.progress_bar(result, token)):
+    if bar := celery_hooks().progress_bar(result, token):
         return cast("ProgressToken | Report", bar)
     if is_id or is_result:
         return new_report("unknown")
@@ -124,8 +125,8 @@ def _tasks() -> QuerySet[Message]:
 
 def read_report(token: ProgressToken) -> Report:
     """Return the report of the token's call. A run, a batch or Celery takes further queries."""
-    if token.celery_id and (celery := extension_for(CELERY)):
-        return cast("Report", celery.progress_report(token))
+    if token.celery_id and extension_for(CELERY):
+        return cast("Report", celery_hooks().progress_report(token))
     columns = [*COLUMNS]
     if token.show_result:
         columns += ["result"]
@@ -134,8 +135,7 @@ def read_report(token: ProgressToken) -> Report:
     message = _tasks().filter(pk=token.number, enqueued_at=token.enqueued_at).only(*columns).first()
     if message is None:  # a deleted message may have succeeded, failed or never run
         return new_report("unknown")
-    runs = (extension.progress_of(message) for extension in workflow_extensions(message))
-    run = next(filter(None, runs), None)
+    run = workflow_hooks().progress_of(message)
     report = _task_report(message) if run is None else _run_report(message, run)
     if token.show_result and message.state == State.COMPLETED:
         result = plain_value(message.result)
@@ -150,7 +150,7 @@ def read_report(token: ProgressToken) -> Report:
 def _is_cancelled(message: Message) -> bool:
     """Return whether the call was stopped on purpose."""
     reason = message.dead_letter_reason  # an ordinary task can pass any reason to Reject
-    return reason == "Discarded" or (reason == "Cancelled" and bool(workflow_extensions(message)))
+    return reason == "Discarded" or (reason == "Cancelled" and has_workflow_role(message))
 
 
 def _task_report(message: Message) -> Report:

@@ -12,7 +12,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import check_consistent, declared_config, get_settings, queue_columns
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..extensions import extensions
+from ..extensions.celery import celery_hooks
 from ..extensions.tasks import queue_settings, required_queues
 from ..limits import Rate
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
@@ -152,8 +152,7 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
                 lock_queue(connection, name)
             if keep_work and store.queues.has_work(name):
                 return 0
-            for extension in extensions.values():
-                extension.before_deleting_queue(using, name)
+            celery_hooks().before_deleting_queue(using, name)
             return store.queues.empty_queue(name, limit=size)
 
     repeat_step(using, step)

@@ -9,7 +9,7 @@ from django.db import connections
 
 from .. import timing
 from ..conf import get_settings
-from ..extensions import new_observer
+from ..extensions import features
 from ..extensions.observer import Write
 from ..store import for_connection
 from ..transactions import write_transaction
@@ -144,7 +144,7 @@ def unregister(using: str, worker: str, *, died: bool = False) -> None:
     """Remove the worker from the register. `died`: it has ended without removing itself."""
     with write_transaction(using) as (connection, now):
         row = for_connection(connection).workers.take_record(worker)
-        new_observer(using).worker_removed(worker, row, died=died, now=now)
+        features.new_observer(using).worker_removed(worker, row, died=died, now=now)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

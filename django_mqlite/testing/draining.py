@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
+from ..extensions.celery import celery_hooks
 from ..extensions.tasks import (
-    created_queues,
     open_queues,
     queues_of_tasks,
     task_content_types,
@@ -121,7 +121,7 @@ def drain(
 
 def _warn_about_undeclared_queues(chosen: Sequence[str], using: str) -> None:
     """Log a hint if tasks are left because the test has removed their queue from the settings."""
-    declared = queues_of_tasks() | open_queues() | created_queues(using)
+    declared = queues_of_tasks() | open_queues() | celery_hooks().created_queues(using)
     others = set(Queue.objects.using(using).values_list("name", flat=True)) - declared
     tasks = Message.objects.using(using).filter(
         queue__in=others, state__in=UNFINISHED, content_type__in=task_content_types()
@@ -173,7 +173,7 @@ def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ..
 
 def _others_with_tasks(served: tuple[str, ...], using: str) -> list[str]:
     """Return the other queues that contain unfinished tasks. A worker would serve them too."""
-    queues = (open_queues() | created_queues(using)).difference(served)
+    queues = (open_queues() | celery_hooks().created_queues(using)).difference(served)
     tasks = Message.objects.using(using).filter(
         queue__in=queues, state__in=UNFINISHED, content_type__in=task_content_types()
     )

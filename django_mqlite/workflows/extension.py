@@ -3,13 +3,14 @@
 from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
-from .display.retry_advice import discard_warning, retry_advice, retry_refusal
+from .display.retry_advice import discard_warnings, retry_advice, retry_refusal
 from .recovery import claimed_children, edits, redrives
 from .steps.shutdown import serving
 from .sweep import StepsExtension
 
 
 class WorkflowsExtension(StepsExtension):
+    has_runs = True
     admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
 
     wrap_handler = staticmethod(runs.extended)
@@ -25,7 +26,7 @@ class WorkflowsExtension(StepsExtension):
     before_redrive = staticmethod(redrives.prepare_redrive)
     after_redrive = staticmethod(redrives.reopen_members)
     retry_refusal = staticmethod(retry_refusal)
-    discard_warning = staticmethod(discard_warning)
+    discard_warnings = staticmethod(discard_warnings)
     retry_advice = staticmethod(retry_advice)
     before_purge = staticmethod(runs.discard_open_children)
     on_purge = staticmethod(erasure.on_purge)

@@ -11,7 +11,7 @@ from django.db import connections
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
 from ..models import DeadLetter, Message
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
@@ -172,8 +172,8 @@ def _message_of(run: Any) -> Message | None:
 
 
 def progress_of(message: Message) -> RunProgress | None:
-    """Return the progress of a run or a batch, or None for a child task."""
-    if message.properties[WORKFLOW_ROLE] == "child":
+    """Return the progress of a run or a batch, or None for another task."""
+    if not has_workflow_role(message) or message.properties[WORKFLOW_ROLE] == "child":
         return None
     return steps_of(connections[str(message._state.db)]).progress(message.pk)
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from django.db import connections
 
-from ..extensions import Extension
+from ..extensions.workflows import WorkflowHooks
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.support.decorator import operation
@@ -99,10 +99,9 @@ def discard_unstarted(using: str, run: int, *, limit: int) -> int:
     return apply_to_ids(using, DISCARD, children)
 
 
-class StepsExtension(Extension):
+class StepsExtension(WorkflowHooks):
     """The part of WorkflowsExtension that works without the tasks framework."""
 
-    label = "mqlite_workflows"
     tables: Mapping[str, tuple[str, ...]] = {"mqlite_steps": ("run", "name", "position")}
     command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
     """Without the framework, their import raises an error that names the missing package."""

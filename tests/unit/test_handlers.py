@@ -11,7 +11,8 @@ from django.core.exceptions import ImproperlyConfigured
 
 from django_mqlite import handler, handlers
 from django_mqlite.exceptions import HandlersNotImported, NoHandler
-from django_mqlite.extensions import Extension, extensions, tasks
+from django_mqlite.extensions import extensions, tasks
+from django_mqlite.extensions.base import TaskKind
 from django_mqlite.queue.delivery.state import Delivery
 from tests.support.extensions import without_tasks
 
@@ -259,7 +260,7 @@ def letters(monkeypatch):
     """Register an extension for text/x-letter in the queue `letters`."""
     letter = handlers.Handler(queue="letters", function=print)
 
-    class Letters(Extension):
+    class Letters(TaskKind):
         content_type = "text/x-letter"
 
         def handler_of(self, message):

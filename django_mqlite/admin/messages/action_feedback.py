@@ -12,7 +12,7 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext, ngettext
 
 from ...exceptions import MqliteError
-from ...extensions import discard_warnings, retry_advice
+from ...extensions.workflows import workflow_hooks
 from ...models import Message
 from ...monitoring.inspection.delays import delay_warnings
 from ...monitoring.inspection.unserved import unserved_warnings
@@ -98,14 +98,19 @@ def note_of_discarded(matching: QuerySet[Message], action: Action) -> list[str]:
 def notes_of_stopping(action: Action, ids: Sequence[int]) -> list[str]:
     """Return what is left undone if the action discards or deletes these messages."""
     stopped = ids if action in (DISCARD, EMPTY) else ()
-    return [with_code(text) for text in discard_warnings(Message.objects.database, stopped)]
+    return [
+        with_code(text)
+        for text in workflow_hooks().discard_warnings(Message.objects.database, stopped)
+    ]
 
 
 def notes_of_advice(model_admin: BaseAdmin, request: HttpRequest, ids: Sequence[int]) -> list[str]:
     """Return what finishes the work of these dead letters, if a bulk retry is not enough."""
     if not (ids and model_admin.may_view_every_row(request)):
         return []  # the advice names other messages
-    return [with_code(text) for text in retry_advice(Message.objects.database, ids)]
+    return [
+        with_code(text) for text in workflow_hooks().retry_advice(Message.objects.database, ids)
+    ]
 
 
 def is_confirmed(request: HttpRequest) -> bool:

@@ -7,7 +7,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions import runs_condition
+from ...extensions.workflows import workflow_hooks
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
 from ...monitoring.inspection.runs import ALL_RUNS
@@ -76,7 +76,7 @@ def target_queues(
     admin: BaseAdmin, request: HttpRequest, rows: QuerySet[Message], *, keeps_ids: bool
 ) -> list[str]:
     """Return the visible queues that accept every one of these messages."""
-    if not keeps_ids and rows.filter(runs_condition(ALL_RUNS)).exists():
+    if not keeps_ids and rows.filter(workflow_hooks().runs_condition(ALL_RUNS)).exists():
         return []  # a new id would lose the run's steps
     queues = admin.visible_rows(request, Queue)
     refusals = (

@@ -15,7 +15,7 @@ from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions import retry_refusal
+from ...extensions.workflows import workflow_hooks
 from ...handlers.vocabulary import worded_lazy
 from ...models import Message
 from ...operations import changes
@@ -76,7 +76,7 @@ class Action:
         """Return why the action does not work on a message in one of the states, or ""."""
         if self.condition and not Message.objects.filter(self.condition, pk=message.pk).exists():
             return str(self.refused)
-        return retry_refusal(message) if self.name == REDRIVE.name else ""
+        return workflow_hooks().retry_refusal(message) if self.name == REDRIVE.name else ""
 
     @property
     def expected(self) -> str:

@@ -15,7 +15,7 @@ from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...extensions import runs_condition
+from ...extensions.workflows import workflow_hooks
 from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
 from ...monitoring.inspection.privacy import sensitive_tasks
@@ -166,7 +166,7 @@ class RunsFilter(TextFilter):
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if (reason := self.value()) and reason not in RUN_REASONS:
             raise IncorrectLookupParameters
-        return queryset.filter(runs_condition(reason)) if reason else queryset
+        return queryset.filter(workflow_hooks().runs_condition(reason)) if reason else queryset
 
 
 class EventFilter(TextFilter):
@@ -176,7 +176,9 @@ class EventFilter(TextFilter):
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         event = self.value()
-        return queryset.filter(runs_condition("event", event)) if event else queryset
+        return (
+            queryset.filter(workflow_hooks().runs_condition("event", event)) if event else queryset
+        )
 
 
 def selects_runs(request: HttpRequest) -> bool:

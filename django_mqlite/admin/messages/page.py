@@ -1,7 +1,6 @@
 """The page of a message: its permissions, its download, and the answer for one that is gone."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
 from contextlib import closing
 from itertools import islice
 from typing import Any
@@ -16,8 +15,9 @@ from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
-from ...extensions import Extension, workflow_extensions
+from ...extensions.workflows import workflow_hooks
 from ...message.mail import MAIL
+from ...message.task_properties import has_workflow_role
 from ...models import DeadLetter, Message
 from ...monitoring.inspection.find import heads_of
 from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
@@ -190,17 +190,17 @@ class MessagePage(MessageRows):
         message = options["obj"]
         if "shown_body" not in flatten_fieldsets(self.get_fieldsets(request, message)):
             message.content_view = ContentView(message, permitted=False)  # a subclass hides it
-        if workflow_extensions(message):
+        if has_workflow_role(message):
             attach_waits(Message.objects.database, [message], shown_name_of)
         attach_stopping(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)
         may_run = message.state in UNFINISHED or message.error_class == "TimeoutError"
-        if may_run or message.stopping_call or workflow_extensions(message):
+        if may_run or message.stopping_call or has_workflow_role(message):
             context |= self._explanation(request, message)
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["links"] = [(edit_label(message) + "…", self.url("edit", message.pk))]
-        for hooks in admin_hooks(workflow_extensions(message)).values():
+        if has_workflow_role(message) and (hooks := admin_hooks()):
             context |= hooks.panel(self, request, message)
         return super().render_change_form(request, context, *args, **options)
 
@@ -322,7 +322,7 @@ def _downloaded(message: Message) -> bytes:
 
 
 class AdminHooks(ABC):
-    """The hooks through which an extension adds to the page of a message with a WORKFLOW_ROLE."""
+    """The additions of the workflows app to the page of a message with a WORKFLOW_ROLE."""
 
     @abstractmethod
     def panel(self, page: MessagePage, request: HttpRequest, message: Message) -> dict[str, Any]:
@@ -333,6 +333,6 @@ class AdminHooks(ABC):
         """Answer a request for `page.url("extension", id, label, name)`."""
 
 
-def admin_hooks(extensions: Iterable[Extension]) -> dict[str, AdminHooks]:
-    """Return the hooks of those extensions that have any, by label."""
-    return {app.label: import_string(app.admin_hooks)() for app in extensions if app.admin_hooks}
+def admin_hooks() -> AdminHooks | None:
+    path = workflow_hooks().admin_hooks
+    return import_string(path)() if path else None

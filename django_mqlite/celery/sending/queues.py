@@ -58,10 +58,10 @@ def _create(using: str, name: str, *, is_served: bool) -> None:
             Record.objects.using(using).get_or_create(kind="queue", name=name, member="")
 
 
-def created_queues(using: str) -> list[str]:
+def created_queues(using: str) -> set[str]:
     """Return the queues that were created for this project's tasks, and still exist."""
     if not is_broker_of(celery_app()):
-        return []
+        return set()
     rows = Record.objects.using(using).filter(kind="queue")
     existing = rows.filter(name__in=Queue.objects.using(using).values("name"))
-    return list(existing.values_list("name", flat=True))
+    return set(existing.values_list("name", flat=True))

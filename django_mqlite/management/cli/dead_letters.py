@@ -6,7 +6,7 @@ from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
-from django_mqlite.extensions import retry_advice, retry_refusal
+from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.delays import delay_warnings
@@ -82,7 +82,7 @@ def _redrive(options: Options, output: Output) -> None:
     selection = select(matching, retry, options["limit"])
     ids = selection.confirmed
     _check_destination(into, among(matching, selection.ids))
-    advice = "" if is_forced else "\n".join(retry_advice(letters.database, ids))
+    advice = "" if is_forced else "\n".join(workflow_hooks().retry_advice(letters.database, ids))
     redriven = _retry_confirmed(selection, options, output)
     _answer_bulk(options, "redriven", redriven, output)
     notes = [_left_alone(len(redriven.discarded), output), advice]
@@ -98,7 +98,7 @@ def _redrive(options: Options, output: Output) -> None:
 
 
 def _check_resumable(letters: QuerySet[Message]) -> None:
-    for refusal in filter(None, map(retry_refusal, letters.defer("body"))):
+    for refusal in filter(None, map(workflow_hooks().retry_refusal, letters.defer("body"))):
         raise CommandError(f"{refusal} If its code has changed, pass --force.")
 
 

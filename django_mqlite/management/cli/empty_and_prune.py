@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions import discard_warnings
+from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.models import Message, Queue
 from django_mqlite.operations.bulk import select
 from django_mqlite.operations.changes import EMPTY, PRUNE
@@ -32,7 +32,8 @@ def _empty(options: Options, output: Output) -> None:
         f"Delete {plural(len(pending.ids), output.noun)} of queue {queue} ({', '.join(parts)})? "
         "This is permanent."
     )
-    question = "\n".join([*discard_warnings(pending.using, pending.confirmed), question])
+    warnings = workflow_hooks().discard_warnings(pending.using, pending.confirmed)
+    question = "\n".join([*warnings, question])
     deleted = output.apply_confirmed(pending, question, f"{output.noun}s", options)
     locked = len(deleted.running)
     text = f"{plural(deleted, output.noun)} of queue {queue} deleted."

@@ -1,12 +1,12 @@
-"""The hooks through which an extension adds to the commands."""
+"""The hooks through which the workflows app adds to the commands."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from django.utils.module_loading import import_string
 
-from django_mqlite.extensions import Extension
+from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.models import Message
 
 
@@ -43,6 +43,6 @@ class CommandHooks(ABC):
         """Resume a run; return False if there is nothing to resume. Raises ValueError."""
 
 
-def command_hooks(extensions: Iterable[Extension]) -> list[CommandHooks]:
-    """Return the hooks of those extensions that have any."""
-    return [import_string(app.command_hooks)() for app in extensions if app.command_hooks]
+def command_hooks() -> CommandHooks | None:
+    path = workflow_hooks().command_hooks
+    return import_string(path)() if path else None

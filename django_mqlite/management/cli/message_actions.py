@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions import discard_warnings
+from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.delays import delay_warnings
@@ -83,7 +83,8 @@ class Action:
         if self.confirm:
             question = self.confirm.format(count=plural(len(ids), output.noun))
             if self.on_many is DISCARD:
-                question = "\n".join([*discard_warnings(messages.database, ids), question])
+                warnings = workflow_hooks().discard_warnings(messages.database, ids)
+                question = "\n".join([*warnings, question])
             output.confirm_change(messages.database, ids, question, options)
         waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
         results = {id: act(id) for id in ids}
@@ -141,7 +142,7 @@ def _change_selected(
     if options["state"] == State.SCHEDULED:
         question += f" This includes retrying {output.noun}s, and runs that wait until a deadline."
     if operation is DISCARD:
-        question = "\n".join([*discard_warnings(messages.db, chosen), question])
+        question = "\n".join([*workflow_hooks().discard_warnings(messages.db, chosen), question])
     changed = output.apply_confirmed(selection, question, f"{output.noun}s", options)
     text = f"{plural(changed, output.noun)}{scope(options, 'queue')} {done}.{kept_lines(changed)}"
     if ended := sorted({*ids} - {*chosen, *changed.running}):

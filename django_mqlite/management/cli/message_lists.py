@@ -4,7 +4,7 @@ from argparse import ArgumentParser
 
 from django.db.models import Q
 
-from django_mqlite.extensions import runs_condition
+from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.plain_states import (
     attach_waits,
@@ -47,7 +47,7 @@ def _add_list_arguments(parser: ArgumentParser) -> None:
 def _page(options: Options) -> Page:
     messages = Message.objects.db_manager(options["database"])
     runs, paging = options["runs"], {"limit": options["limit"], "after": options["after"]}
-    of_runs = runs_condition(runs) if runs else Q()
+    of_runs = workflow_hooks().runs_condition(runs) if runs else Q()
     is_searched = given(options, "state", "group", "task", "search")
     if (runs not in (None, ALL_RUNS) and not is_searched) or (
         options["correlation_id"] and not options["search"]

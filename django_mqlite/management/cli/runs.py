@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions import extensions
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message
 from django_mqlite.types import State
@@ -127,7 +126,7 @@ def _caveat(app: CommandHooks, run: Message) -> str:
 
 
 def _find_run(options: Options) -> tuple[CommandHooks, Message]:
-    if not (apps := command_hooks(extensions.values())):
+    if (app := command_hooks()) is None:
         raise CommandError("This command needs 'django_mqlite.workflows' in INSTALLED_APPS.")
     messages = Message.objects.db_manager(options["database"])
     id = sequence_number(messages, options["id"])
@@ -139,7 +138,7 @@ def _find_run(options: Options) -> tuple[CommandHooks, Message]:
         "batch",
     ):
         raise CommandError(f"#{id} is neither a workflow's run nor a batch.")
-    return apps[0], run
+    return app, run
 
 
 # fmt: off

@@ -11,11 +11,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
-from django_mqlite.extensions import workflow_extensions
 from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.message.opaque import describe_result, shown_envelope
 from django_mqlite.message.shown_fields import View, shown_fields
+from django_mqlite.message.task_properties import has_workflow_role
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health.rules import FATAL, Problem, examine
 from django_mqlite.monitoring.health.survey import Survey
@@ -65,7 +65,7 @@ def _show(options: Options, output: Output) -> None:
     }
     attach_waits(messages.database, [message])
     text = list(_full_text(message, explanation))
-    for app in command_hooks(workflow_extensions(message)):
+    if has_workflow_role(message) and (app := command_hooks()):
         keys, more = app.show(message)
         full_document |= keys
         text += more

@@ -9,8 +9,8 @@ from typing import Any
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ...extensions import retry_advice
 from ...extensions.tasks import extension_for
+from ...extensions.workflows import workflow_hooks
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message import CELERY
 from ...message.mail import MAIL
@@ -338,7 +338,9 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
             "error. Waiting mail then leaves by itself; `manage.py mqlite retry %(queue)s` "
             "resends failed mail."
         )
-    elif call.has_workflow_role and (instead := retry_advice(survey.using, [call.id])):
+    elif call.has_workflow_role and (
+        instead := workflow_hooks().retry_advice(survey.using, [call.id])
+    ):
         advice = _(
             "`manage.py mqlite show %(id)d` has the error. Correct the cause. %(instead)s "
             "`manage.py mqlite retry %(calls)s` retries other calls, or says how to finish them."

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.db.models import QuerySet
 
-from ...extensions import extensions, runs_condition
+from ...extensions.workflows import workflow_hooks
 from ...message import TASK
 from ...queue.delivery.cancellation_leases import awaited_cancellations
 from ...types import Page, QueueStats, State
@@ -37,8 +37,7 @@ def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCou
     """Return the counts by queue. A run that awaits an event until a deadline counts as waiting."""
     timed: Counter[str | None] = Counter()
     if any(stats.counts[State.SCHEDULED] > stats.retrying for stats in queues):
-        for extension in extensions.values():
-            timed.update(extension.count_timed_waits(using, limit=MAX_WAITS))
+        timed.update(workflow_hooks().count_timed_waits(using, limit=MAX_WAITS))
     return {
         stats.queue: PlainCounts(
             ready=stats.counts[State.ACTIVE],
@@ -55,8 +54,9 @@ def plain_counts(using: str, queues: Sequence[QueueStats]) -> dict[str, PlainCou
 
 def waiting_parts(messages: QuerySet[Any]) -> list[QuerySet[Any]]:
     """Split the waiting messages into two query sets, because no one index has them all."""
+    awaits_event = workflow_hooks().runs_condition("event")
     return [
-        messages.filter(runs_condition("event")).exclude(state=State.DEFERRED).order_by("-pk"),
+        messages.filter(awaits_event).exclude(state=State.DEFERRED).order_by("-pk"),
         messages.filter(state=State.DEFERRED).order_by("queue", "pk"),
     ]
 
@@ -88,8 +88,8 @@ def attach_waits(
         if message.state in (State.SCHEDULED, State.DEFERRED) and message.content_type == TASK
     }
     quotes = {id: partial(quote, message) for id, message in suspended.items()}
-    for extension in extensions.values() if suspended else ():
-        for id, wait in extension.waits_of(using, quotes).items():
+    if suspended:
+        for id, wait in workflow_hooks().waits_of(using, quotes).items():
             suspended[id].run_wait = wait
 
 

@@ -2,8 +2,6 @@
 
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions import extensions
-
 ALL_RUNS = "all"
 
 RUN_REASONS = {
@@ -14,8 +12,3 @@ RUN_REASONS = {
     "sleep": _("sleeping"),
     "unused_event": _("with an unused event"),
 }
-
-
-def has_runs() -> bool:
-    """Return whether the workflows app is installed."""
-    return any(extension.runs_condition(ALL_RUNS) for extension in extensions.values())

@@ -7,8 +7,8 @@ from django.db import connections
 from django.utils.translation import gettext as _
 
 from ... import timing
-from ...extensions import extensions
 from ...extensions.tasks import extension_for, task_content_types
+from ...extensions.workflows import workflow_hooks
 from ...queue.support.base import get_model
 from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus
@@ -45,8 +45,7 @@ def task_warnings(
     known = {warning.id for warning in warnings}
     warnings += _long_running(using, (call for call in running if call.id not in known))
     warnings += _unknown_tasks(using, workers) if has_waiting and task_content_types() else ()
-    for extension in extensions.values() if has_waiting else ():
-        warnings += extension.warnings(using)
+    warnings += workflow_hooks().warnings(using) if has_waiting else ()
     merged: dict[tuple[str, str, str], TaskWarning] = {}
     for warning in warnings:
         first = merged.get(key := (warning.code, warning.task, warning.queue))
@@ -66,11 +65,8 @@ def warnings_about(
         rows = calls_store(connections[using]).longest_running(now=timing.now_ms())
         running = [row for row in rows if row.id == message.id]
         return {warning.code: warning.text for warning in _long_running(using, running)}
-    texts = {
-        warning.code: warning.text
-        for extension in (extensions.values() if message.has_workflow_role else ())
-        for warning in extension.warnings(using, message.id)
-    }
+    of_run = workflow_hooks().warnings(using, message.id) if message.has_workflow_role else ()
+    texts = {warning.code: warning.text for warning in of_run}
     task = message.subject or ""
     refusal = _refusal(task, workers) if message.uncounted_retries else ""
     if text := _absence(task, message.content_type) or refusal:

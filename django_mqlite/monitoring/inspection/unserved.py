@@ -5,7 +5,8 @@ from contextlib import suppress
 
 from django.utils.translation import gettext as _
 
-from ...extensions.tasks import created_queues, open_queues, queues_of_tasks
+from ...extensions.celery import celery_hooks
+from ...extensions.tasks import open_queues, queues_of_tasks
 from ...handlers import get_handlers
 from ...queue.support.base import get_model
 from ...queue.workers import live_workers
@@ -61,7 +62,7 @@ def unserved_warnings(using: str, queues: Iterable[str]) -> Iterator[str]:
 def _is_dormant(using: str, queue: str) -> bool:
     """Return whether the queue has tasks, and workers register for it only on finding one."""
     with suppress(Exception):  # `health` reports a broken module
-        declared = open_queues() | created_queues(using)
+        declared = open_queues() | celery_hooks().created_queues(using)
         dormant = declared - {*get_handlers(), *queues_of_tasks()}
         return queue in dormant and has_handler(using, queue)
     return False

@@ -7,7 +7,7 @@ from django.db import connections
 
 from ... import timing
 from ...exceptions import QueueNotFound
-from ...extensions import extensions
+from ...extensions.celery import celery_hooks
 from ...limits import QueueLimits
 from ...queue.support.base import checked_connection
 from ...queue.workers import live_workers
@@ -104,5 +104,5 @@ def _with_retries(using: str, stats: QueueStats) -> QueueStats:
     """Add the retries that are new messages, which the store counts only as scheduled."""
     if (scheduled := stats.counts[State.SCHEDULED]) == stats.retrying:
         return stats
-    retries = sum(app.count_retries(using, stats.queue) for app in extensions.values())
+    retries = celery_hooks().count_retries(using, stats.queue)
     return replace(stats, retrying=min(stats.retrying + retries, scheduled))

@@ -11,8 +11,7 @@ from typing import Any, NamedTuple
 from django.apps import apps
 from django.db.models import Case, Model, Q, QuerySet, Value, When
 
-from ...extensions import extensions
-from ...extensions.tasks import get_known_tasks
+from ...extensions.tasks import get_known_tasks, task_kinds
 from ...message import CELERY, TASK, encode_json
 from ...message.former_names import all_paths
 from ...message.task_properties import CELERY_OWN
@@ -138,7 +137,7 @@ def _one_of(name: str, values: Sequence[Any], tasks: Tasks) -> Q:
 def _stored_forms(value: object, name: str) -> set[str]:
     """Return the JSON texts as which tasks may store the value. Raises TypeError or ValueError."""
     forms, errors = set(), []
-    for encode in (encode for app in extensions.values() for encode in app.argument_encoders()):
+    for encode in (encode for kind in task_kinds() for encode in kind.argument_encoders()):
         try:
             forms.add(encode(value, name))
         except (TypeError, ValueError) as error:

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.models import QuerySet
 
-from ...extensions.tasks import extension_for
+from ...extensions.tasks import backend_hooks
 from ...message import TASK
 from ..support.base import get_model
 
@@ -22,6 +22,6 @@ def results(messages: QuerySet[Any]) -> Iterator[Any]:
     for start in range(0, len(ids), CHUNK):
         chunk = tasks.in_bulk(ids[start : start + CHUNK])
         for id in ids[start : start + CHUNK]:
-            if id in chunk and (backend := extension_for(TASK)):
+            if id in chunk and (backend := backend_hooks()):
                 with suppress(ValueError):  # NotATask, for a damaged body
                     yield backend.readable_result(chunk[id])

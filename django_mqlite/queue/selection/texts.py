@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.models import F, Q, Value
 
-from ...extensions import extensions
+from ...extensions.workflows import workflow_hooks
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...message.task_properties import STORES_STARTS, WORKFLOW_ROLE
@@ -103,4 +103,4 @@ def _matches(text: str) -> Q:
     recipient = InDocument(Envelope(F("body")), HasRecipient(text.replace("\0", "\uffff")))
     in_body = has_text("body", text, BodyContains)  # a search must not reveal a mail
     matches.append(Q(If(Q(content_type=MAIL), recipient, in_body)))
-    return any_of([*matches, *(app.containing(text) for app in extensions.values())])
+    return any_of([*matches, workflow_hooks().containing(text)])

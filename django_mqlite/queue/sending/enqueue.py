@@ -8,7 +8,7 @@ from django.db import connections, router
 from ... import timing
 from ...conf import declared_config, get_settings
 from ...exceptions import DuplicateConflict
-from ...extensions import new_observer
+from ...extensions import features
 from ...extensions.tasks import required_queues
 from ...handlers.middleware import with_middleware_properties, with_shared_scope
 from ...message import Draft, MessageOptions, new_message
@@ -173,7 +173,7 @@ def _warn_if_unserved(using: str) -> None:
     key, since = (using, str(connection.settings_dict["NAME"])), now - CHECK_INTERVAL_MS
     if _checked_at.get(key, 0) >= since:
         return
-    observer = new_observer(using)  # before the lock, because it imports monitoring
+    observer = features.new_observer(using)  # before the lock, because it imports monitoring
     with write_transaction(using):  # on SQLite, a transaction that reads first cannot wait to write
         times = [worker.seen_at for worker in workers.registered_workers(using)]
         seen_at = max([*times, observer.last_stop()])

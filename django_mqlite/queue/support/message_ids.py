@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...extensions import extensions
+from ...extensions.celery import celery_hooks
 from ...types import State
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_id, checked_text
@@ -93,7 +93,6 @@ def _messages_of_tasks(
     """Return the newest message of each task."""
     return {
         id: {number: its_queue}
-        for extension in extensions.values()
-        for number, id, state, its_queue in extension.messages_of_ids(connection.alias, ids)
+        for number, id, state, its_queue in celery_hooks().messages_of_ids(connection.alias, ids)
         if state in states and queue in (None, its_queue)
     }

@@ -11,7 +11,7 @@ from django.db.models.lookups import Exact, In, IsNull
 from django.db.models.sql import Query
 
 from ...columns import built_by
-from ...extensions import runs_condition
+from ...extensions.workflows import workflow_hooks
 from ...message import CELERY_RETRY
 from ...types import State
 from ...utils.foreign_code import safe_repr
@@ -71,11 +71,11 @@ def _condition(key: str) -> Q:
     if key == RETRYING:
         return Q(state=State.SCHEDULED) & is_retry
     if key == NOT_DUE:
-        return Q(state=State.SCHEDULED) & ~is_retry & ~runs_condition("event")
+        return Q(state=State.SCHEDULED) & ~is_retry & ~workflow_hooks().runs_condition("event")
     if key == WAITING:
         # SQLite combines two indexes only if it can search each by its first column.
         deferred, scheduled = (Q(state=state, queue__gte="") for state in PARTS[WAITING])
-        return deferred | scheduled & runs_condition("event")
+        return deferred | scheduled & workflow_hooks().runs_condition("event")
     return Q(state=State.ACTIVE, blocked=True) if key == BLOCKED else Q(state=key)
 
 

@@ -17,7 +17,7 @@ from django.db.models.lookups import Exact, In
 from django.db.models.sql.where import WhereNode
 
 from ...exceptions import MqliteError
-from ...extensions import extensions
+from ...extensions.celery import celery_hooks
 from ...extensions.tasks import extension_for, get_known_tasks, task_content_types, type_and_name_of
 from ...handlers.discovery import task_modules
 from ...message import CELERY, TASK
@@ -88,8 +88,8 @@ def is_path(name: str) -> bool:
 
 
 def is_whole_name(connection: BaseDatabaseWrapper, name: str) -> bool:
-    """Return whether the name is a path, or that of a task whose name may be any text."""
-    if is_path(name) or all(extension.has_dotted_names for extension in extensions.values()):
+    """Return whether the name is a path, or that of a Celery task, which may be any text."""
+    if is_path(name) or not extension_for(CELERY):
         return is_path(name)
     stored, _ = for_connection(connection).lookup.task_paths(name, lowest=name, limit=1)
     return name in stored or name in get_known_tasks()
@@ -193,8 +193,7 @@ def function_of(name: str, content_type: str | None) -> Callable[..., Any] | Non
     if content_type != CELERY:
         return getattr(_django_task(name), "func", None)
     with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-        if extension := extension_for(CELERY):
-            return extension.function_named(name)
+        return celery_hooks().function_named(name)
     return None
 
 

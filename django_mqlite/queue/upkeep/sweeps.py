@@ -7,7 +7,7 @@ from functools import partial
 from django.db import connections
 
 from ... import timing
-from ...extensions import new_observer
+from ...extensions import features
 from ...signals import send_dead_letter_after_commit, send_released_after_commit
 from ...store import for_connection
 from ...store.base.rows import LateLease, OrderingGroup, Released
@@ -51,7 +51,8 @@ def release_expired_leases(
         ids = [late.lease.id for late in kept if late not in expired]
         released = leases.release_expired_leases(now=now, limit=limit, since=since, kept=ids)
         lost = {late.lease.id for late in of_workers}
-        new_observer(using).runs_lost([message for message in released if message.id in lost])
+        observer = features.new_observer(using)
+        observer.runs_lost([message for message in released if message.id in lost])
         _send_released(using, released, now=now, reason="its lease expired")
     return len(released)
 
@@ -63,7 +64,7 @@ def release_worker(using: str, worker: str, *, reason: str, limit: int) -> int:
         cancellations = [c for c in store.cancellations.stored() if c.worker == worker]
         end_free_cancellations(connection, cancellations, now=now)
         released = store.leases.release_worker(worker, reason=reason, now=now, limit=limit)
-        new_observer(using).runs_lost(released)
+        features.new_observer(using).runs_lost(released)
         _send_released(using, released, now=now, reason=f"worker {worker} died: {reason}")
     return len(released)
 

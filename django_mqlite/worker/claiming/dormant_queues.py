@@ -10,7 +10,8 @@ from collections.abc import Callable, Container
 
 from django.db import connections
 
-from ...extensions.tasks import created_queues, task_content_types
+from ...extensions.celery import celery_hooks
+from ...extensions.tasks import task_content_types
 from ...models import Message
 from ...utils.engines import engine_of
 from ...utils.foreign_code import get_logger
@@ -22,7 +23,7 @@ PEEK_INTERVAL = 1.0
 """Seconds between two reads of a queue whose next message is not a task."""
 
 DISCOVERY_INTERVAL = 2.0
-"""Seconds between two queries for the queues that extensions have created."""
+"""Seconds between two queries for the queues that the Celery app has created."""
 
 
 def next_is_task(using: str, queue: str) -> bool | None:
@@ -45,14 +46,15 @@ class DormantQueues:
         """The queues that have had no task yet. Those that --queues names are in `served` too."""
 
     def discover(self, *, at_once: bool = False) -> bool:
-        """Add the queues that extensions have created; return whether there was a new one."""
+        """Add the queues that the Celery app has created; return whether there was a new one."""
         selection, now = self._options.selection, time.monotonic()
         if selection is None or not (at_once or now >= self._discover_at):
             return False
         self._discover_at = (
             now + DISCOVERY_INTERVAL * engine_of(connections[self._options.using]).query_cost
         )
-        new = selection.among(created_queues(self._options.using) - {*self.served, *self.waiting})
+        created = celery_hooks().created_queues(self._options.using)
+        new = selection.among(created - {*self.served, *self.waiting})
         self._peek_at.update(dict.fromkeys(new, 0.0))
         return bool(new)
 

@@ -10,8 +10,8 @@ still count, and a cancellation lease would not make its run or its callback wai
 from collections.abc import Iterator, Mapping
 from copy import copy
 
-from ...extensions import workflow_extensions
 from ...handlers import Handler
+from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
@@ -37,7 +37,7 @@ class Overruns:
             if (message := self._pool.overruns.popleft()).delivery.has_ended:
                 continue
             self.messages[message.delivery] = message
-            if not workflow_extensions(message):
+            if not has_workflow_role(message):
                 # A copy, because the settle changes the instance, which the code still uses.
                 settlement = timed_out(copy(message), self._handlers).settlement()
                 settlement.is_early = True
@@ -46,4 +46,4 @@ class Overruns:
     def end(self, message: Message) -> bool:
         """Forget a delivery whose code has stopped; return whether it has failed already."""
         is_known = self.messages.pop(message.delivery, None) is not None
-        return is_known and not workflow_extensions(message)
+        return is_known and not has_workflow_role(message)

@@ -165,7 +165,7 @@ class QueueChoice:
         self._may_have_work = True
 
     def discover(self, *, at_once: bool = False) -> None:
-        """Search for the queues that extensions have created, if it is time."""
+        """Search for the queues that the Celery app has created, if it is time."""
         if self.dormant.discover(at_once=at_once):
             self.expect_messages()
 

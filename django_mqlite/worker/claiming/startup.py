@@ -8,10 +8,10 @@ from contextlib import ExitStack
 from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
-from ...extensions import new_observer
+from ...extensions import features
+from ...extensions.celery import celery_hooks
 from ...extensions.tasks import (
     SET_TASKS,
-    created_queues,
     has_backend,
     open_queues,
     queues_of_tasks,
@@ -60,7 +60,7 @@ def check_writable(
             return _check_once(using, limits_waits=with_alert)
         except Error as error:
             if with_alert:
-                new_observer(using).start_failed(error)
+                features.new_observer(using).start_failed(error)
             if not (with_alert and is_lock_timeout(error)) or (shutdown and shutdown.requested):
                 text = f"Database {using!r} cannot be used: {error}; {advice(error)}."
                 raise NotReady(text) from error
@@ -123,7 +123,7 @@ def served_queues(
             raise NotReady(str(QueueNotFound(queue, known)))
     for queue in queues:
         can_be_served = queue in handled or (
-            queue in open_queues() | created_queues(using)
+            queue in open_queues() | celery_hooks().created_queues(using)
             and next_is_task(using, queue) is not False
         )
         if not can_be_served:
@@ -162,7 +162,7 @@ def dormant_queues(
     using: str, handlers: Mapping[str, Handler], selection: QueueSelection
 ) -> tuple[str, ...]:
     """Return the selected queues without a handler or known task; see DormantQueues."""
-    names = open_queues() | created_queues(using)
+    names = open_queues() | celery_hooks().created_queues(using)
     return tuple(selection.among(names - handlers.keys() - queues_of_tasks()))
 
 

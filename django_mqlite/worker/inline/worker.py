@@ -6,8 +6,8 @@ from datetime import timedelta
 from django.db.models import Q
 
 from ...exceptions import TransactionLeftOpen
-from ...extensions import discard_stopped
 from ...extensions.tasks import handler_of
+from ...extensions.workflows import workflow_hooks
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message, filter_task_logs
@@ -133,7 +133,7 @@ def claim(queue: str, using: str, *, worker: str) -> list[Message]:
     lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
     while True:
         claimed = Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
-        if not discard_stopped(using, claimed):
+        if not workflow_hooks().discard_stopped(using, claimed):
             return claimed
 
 

@@ -3,9 +3,9 @@
 from dataclasses import dataclass, field
 
 from ... import timing
-from ...extensions import workflow_extensions
 from ...handlers import Handler
 from ...handlers.retries import DEFAULT_POLICY, IS_RETRIED, NOT_RETRIED, RetryPolicy, outcome_of
+from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...queue.delivery.settle import ContextValues, NotStarted, Settlement
 from ...types import Abandonment, Completion, HandlerResult, Outcome, Rejection, State
@@ -37,7 +37,7 @@ class DeliveryResult:
             return
         if (delay_ms := self.message.delivery.ending.postponed_ms) is not None:
             # A workflow can be postponed after it has run steps, so it gets no refund.
-            kind = Abandonment if workflow_extensions(self.message) else NotStarted
+            kind = Abandonment if has_workflow_role(self.message) else NotStarted
             self.outcome = kind(delay_ms=delay_ms, counts=False)
         else:
             policy = self.retries._replace(decision=self.message.delivery.ending.decision)

@@ -10,8 +10,7 @@ from functools import partial
 from django.db import Error, connections
 
 from ... import timing
-from ...extensions import extensions, optional_apps
-from ...extensions.base import TickDispatcher
+from ...extensions import TickDispatcher, features, optional_apps
 from ...queue.delivery.turns import admit_dirty_keys
 from ...queue.upkeep.dead_letter_limits import Retention
 from ...queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
@@ -76,7 +75,7 @@ def housekeeping(retention: Retention) -> Mapping[str, Sweep]:
         "completed messages pruned": prune_completed,
         "dead letters pruned": partial(prune_dead_letters, retention=retention),
         "records pruned": prune_records,
-        **{name: sweep for app in extensions.values() for name, sweep in app.housekeeping.items()},
+        "match counts merged": features.merge_match_counts,
         "limit keys checked": admit_dirty_keys,
     }
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from ... import timing
-from ...extensions import new_observer
+from ...extensions import features
 from ...extensions.observer import Children, Stacks
 from ...models import Message
 from ...queue.support.batches import BATCH
@@ -42,7 +42,7 @@ class WorkerEntry:
     """The registration of this worker, which its heartbeats keep alive."""
 
     def __init__(self, options: WorkerOptions, children: Children | None = None) -> None:
-        self.observer = new_observer(options.using)
+        self.observer = features.new_observer(options.using)
         self.observer.worker_started(options.name, children, is_burst=options.burst)
         self._options = options
         self._process = this_process()

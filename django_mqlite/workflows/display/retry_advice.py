@@ -8,9 +8,8 @@ from django.db import connections
 from django.db.models import Exists, OuterRef, Q
 from django.utils.translation import gettext as _
 
-from ...extensions import workflow_extensions
 from ...message import TASK
-from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
+from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
 from ...models import Message
 from ...monitoring.inspection.privacy import quoted
 from ...queue.support.batches import BATCH as QUERY_SIZE
@@ -84,7 +83,7 @@ class Adviser:
             letter
             for letter in letters.order_by("pk")
             if letter.dead_letter_reason not in (None, "Cancelled", "Discarded")
-            and workflow_extensions(letter)
+            and has_workflow_role(letter)
         ]
 
     def advice(self, id: int, name: str | None) -> str:
@@ -195,7 +194,7 @@ def next_action(run: Message) -> str:
     return _for_members(run) if run.state == State.COMPLETED else ""
 
 
-def discard_warning(using: str, ids: Sequence[int]) -> str:
+def discard_warnings(using: str, ids: Sequence[int]) -> list[str]:
     """Return a warning if one of the messages is an unfinished run that may have to compensate."""
     for start in range(0, len(ids), QUERY_SIZE):
         states = Step.objects.using(using).filter(
@@ -203,8 +202,9 @@ def discard_warning(using: str, ids: Sequence[int]) -> str:
         )
         runs = states.exclude(value__contains='"compensates": false').values_list("run", flat=True)
         if among(Message.objects.using(using).filter(finished_at=None), list(runs)).exists():
-            return _(
+            warning = _(
                 "A run that is stopped in this way skips its compensation, such as a refund. To "
                 "let it undo its steps, use “Cancel run” or `manage.py mqlite cancel-run` instead."
             )
-    return ""
+            return [warning]
+    return []

@@ -28,11 +28,14 @@ a more distant run down to them."""
 RUN_ID = re.compile(f"{REPLY_TO}([0-9]{{1,18}})")
 
 
-def discard_stopped(using: str, claimed: Sequence[Message]) -> set[int]:
-    """Discard the claimed children that the sweep has not reached in time; return their ids."""
-    if stopped := stopped_children(using, claimed):
-        _discard(using, [child for child in claimed if child.pk in stopped])
-        wake_parents(using, list(stopped))
+def discard_stopped(using: str, claimed: Sequence[Message]) -> list[Message]:
+    """Discard and return the claimed children that the sweep has not reached in time."""
+    children = [m for m in claimed if m.reply_to and m.reply_to.startswith(REPLY_TO)]
+    if not (children and (ids := stopped_children(using, children))):
+        return []
+    stopped = [child for child in children if child.pk in ids]
+    _discard(using, stopped)
+    wake_parents(using, list(ids))
     return stopped
 
 

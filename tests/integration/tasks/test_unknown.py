@@ -321,8 +321,7 @@ def test_task_of_a_lazy_module_is_not_reported_as_missing(monkeypatch):
 
 
 def test_part_of_a_workflow_waits_for_a_worker_with_the_app(tasks_queue, run_once, monkeypatch):
-    for extension in extensions.values():
-        monkeypatch.setattr(type(extension), "wrap_handler", lambda *_: None)
+    monkeypatch.delitem(extensions, "mqlite_workflows", raising=False)
     enqueue(calls.note.module_path, properties={WORKFLOW_ROLE: "run"})
 
     run_once()

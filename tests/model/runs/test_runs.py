@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
 from django_mqlite import enqueue
-from django_mqlite.extensions import discard_stopped
 from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing.fake_clock import START_MS, FakeClock
 from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.worker.upkeep.reaper import run_round, urgent_sweeps
 from django_mqlite.workflows import Call, batch, cancel, send
+from django_mqlite.workflows.recovery.claimed_children import discard_stopped
 from tests.model.runs.nodes import UNFINISHED, Node
 from tests.model.runs.programs import (
     Batch,

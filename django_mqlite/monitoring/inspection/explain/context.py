@@ -6,9 +6,9 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....extensions.tasks import extension_for, queues_of_backends
+from ....extensions.celery import celery_hooks
+from ....extensions.tasks import queues_of_backends
 from ....limits import UNLIMITED, QueueLimits
-from ....message import CELERY
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
@@ -58,7 +58,7 @@ class ExplainContext:
 def commands_for(queue: str) -> dict[str, str]:
     """Return the `command` that starts a worker for this or any queue, and its queue `flag`."""
     with suppress(Exception):  # another rule reports a broken module
-        routed = set(celery.queues()) if (celery := extension_for(CELERY)) else set()
+        routed = set(celery_hooks().queues())
         if queue in routed or (routed and not queues_of_backends()):
             return {"command": "celery worker" + (queue and f" -Q {queue}"), "flag": "-Q"}
     return {"command": "manage.py runworker", "flag": "--queues"}

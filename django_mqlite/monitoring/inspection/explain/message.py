@@ -9,8 +9,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 
 from .... import timing
-from ....extensions import extensions
-from ....extensions.tasks import created_queues, open_queues, queues_of_tasks, task_content_types
+from ....extensions.celery import celery_hooks
+from ....extensions.tasks import open_queues, queues_of_tasks, task_content_types
+from ....extensions.workflows import workflow_hooks
 from ....handlers import get_handlers
 from ....limits import UNLIMITED, QueueLimits
 from ....queue.delivery.cancellation_leases import awaited_cancellations
@@ -62,8 +63,8 @@ def _explain_stored(
         )
     using, context = connection.alias, _read_context(connection, message, quote_errors)
     result = _with_error(using, explain_status(message, context))
-    for app in extensions.values() if message.has_workflow_role else ():
-        result = app.explain(
+    if message.has_workflow_role:
+        result = workflow_hooks().explain(
             using, message, result, now=context.now, reaper_runs=context.reaper_runs
         )
     if result.code == "lease_expired" or result.facts.get("worker_lives") is False:
@@ -77,14 +78,14 @@ def _explain_stored(
 
 def _with_error(using: str, usual: Explanation) -> Explanation:
     """Correct the explanation of a Celery task whose message was completed after a failure."""
-    for app in extensions.values() if usual.code in ("completed", "completed_and_gone") else ():
-        if error := app.expected_error(using, usual.facts["id"]):
-            text = _(
-                "failed with %(expected_error)s, which its task lists in `throws`, so it is not "
-                "kept as a failed task"
-            )
-            facts = {**usual.facts, "expected_error": error}
-            return replace(usual, text=text % facts, facts=facts)
+    is_completed = usual.code in ("completed", "completed_and_gone")
+    if is_completed and (error := celery_hooks().expected_error(using, usual.facts["id"])):
+        text = _(
+            "failed with %(expected_error)s, which its task lists in `throws`, so it is not "
+            "kept as a failed task"
+        )
+        facts = {**usual.facts, "expected_error": error}
+        return replace(usual, text=text % facts, facts=facts)
     return usual
 
 
@@ -150,6 +151,6 @@ def has_handler(using: str, queue: str, id: int | None = None) -> bool:
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
     tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
-    is_open = queue in open_queues() or queue in created_queues(using)
+    is_open = queue in open_queues() or queue in celery_hooks().created_queues(using)
     chosen = {"queue": queue, "state": State.ACTIVE} if id is None else {"pk": id}
     return is_open and tasks.filter(**chosen).exists()

@@ -1,0 +1,133 @@
+"""The hooks that only the workflows app implements."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, cast
+
+from django.db.models import Q
+
+from ..store.base.rows import MessageStatus
+from . import extensions
+from .base import Extension
+
+if TYPE_CHECKING:
+    from ..handlers import Handler
+    from ..models import Message
+    from ..types import Explanation, RunProgress, RunWait, TaskWarning
+
+
+class WorkflowHooks(Extension):
+    """The behavior of a project without the app, whose extension is a subclass."""
+
+    label = "mqlite_workflows"
+
+    has_runs = False
+
+    admin_hooks: str | None = None
+    """The path of a subclass of AdminHooks, which is in `admin/messages/page.py`."""
+
+    command_hooks: str | None = None
+    """The path of a subclass of CommandHooks, which is in `management/cli/hooks.py`."""
+
+    # Workers
+
+    def wrap_handler(self, message: "Message", handler: "Handler") -> "Handler | None":
+        """Return the handler of a task with a workflow role, or None if it cannot run here."""
+        return None
+
+    def discard_stopped(self, using: str, claimed: Sequence["Message"]) -> list["Message"]:
+        """Discard and return the claimed children whose run was cancelled or discarded."""
+        return []
+
+    def has_started(self, message: "Message") -> bool:
+        """Return True if an earlier delivery has done work that the task may have to undo."""
+        return False
+
+    # Operations
+
+    def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
+        """Raise RedriveRefused if one of these dead letters must keep its id."""
+
+    def before_redrive(self, using: str, ids: Sequence[int], *, in_place: bool) -> list[int]:
+        """Return the dead letters that a bulk redrive must skip. Runs in its transaction."""
+        return []
+
+    def after_redrive(self, using: str, children: Mapping[int, int]) -> None:
+        """Track redriven children, given their new ids by their old. Runs in the transaction."""
+
+    def on_edit(self, using: str, id: int, copy: "Message", *, has_moved_on: bool) -> None:
+        """Put the edited copy of dead letter `id` in its place, or raise ValueError.
+
+        Runs in the edit's transaction. `has_moved_on` is the answer of before_redrive().
+        """
+
+    def before_purge(self, using: str, ids: Sequence[int]) -> None:
+        """Finish the work that the sweep could not do without these messages."""
+
+    def on_purge(self, using: str, ids: Sequence[int]) -> None:
+        """Remove what it has stored about these messages. Runs in the deletion's transaction."""
+
+    # Queries and advice
+
+    def batch_of(self, message: "Message") -> Any:
+        """Return the `batch` of the message's result, or None."""
+        return None
+
+    def progress_of(self, message: "Message") -> "RunProgress | None":
+        """Return the progress of a run or a batch; None for another message."""
+        return None
+
+    def runs_condition(self, reason: str, event: str = "") -> Q:
+        """Return the condition for the runs that wait for `event`, or else for this reason.
+
+        An index serves it, unless the reason is "all".
+        """
+        return Q(pk__in=[])
+
+    def containing(self, text: str) -> Q:
+        """Return the condition for the messages that need a row of its tables with this text."""
+        return Q(pk__in=[])
+
+    def waits_of(
+        self, using: str, quotes: Mapping[int, Callable[[str], str]]
+    ) -> Mapping[int, "RunWait"]:
+        """Return what the runs among these scheduled or deferred messages wait for."""
+        return {}
+
+    def count_timed_waits(self, using: str, *, limit: int) -> Mapping[str | None, int]:
+        """Count the first runs that await an event: by queue if scheduled, or else under None."""
+        return {}
+
+    def explain(
+        self,
+        using: str,
+        message: MessageStatus,
+        usual: "Explanation",
+        *,
+        now: int,
+        reaper_runs: bool,
+    ) -> "Explanation":
+        """Return the explanation of the message: `usual`, or a better one."""
+        return usual
+
+    def warnings(self, using: str, id: int | None = None) -> Iterable["TaskWarning"]:
+        """Return the warnings about all runs, or about this one."""
+        return ()
+
+    def retry_refusal(self, letter: "Message") -> str:
+        """Return why a retry of the dead letter would fail at once, and what to do; or ""."""
+        return ""
+
+    def retry_advice(self, using: str, ids: Sequence[int]) -> list[str]:
+        """Return how to finish the work of dead letters for which a bulk redrive is not enough."""
+        return []
+
+    def discard_warnings(self, using: str, ids: Sequence[int]) -> list[str]:
+        """Return what is left undone if these messages are discarded or deleted."""
+        return []
+
+
+WITHOUT_APP = WorkflowHooks()
+
+
+def workflow_hooks() -> WorkflowHooks:
+    return cast(WorkflowHooks, extensions.get(WorkflowHooks.label, WITHOUT_APP))
