@@ -18,16 +18,16 @@ from .utils.first_use import LazyModule
 from .utils.validation import checked_integer, checked_name, checked_text
 
 if TYPE_CHECKING:
-    from .access_keys import keys
+    from .http import access_keys
     from .limits import QueueLimits
     from .models import AccessKey, Message
     from .monitoring.statistics import queues as statistics
     from .queue import queues
     from .schedules import control as schedules
     from .topics import subscriptions
-    from .types import KeyStats, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
+    from .types import KeyStats, NewKey, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
 else:
-    keys = LazyModule("django_mqlite.access_keys.keys")
+    access_keys = LazyModule("django_mqlite.http.access_keys")
     statistics = LazyModule("django_mqlite.monitoring.statistics.queues")
     queues = LazyModule("django_mqlite.queue.queues")
     schedules = LazyModule("django_mqlite.schedules.control")
@@ -362,7 +362,7 @@ class AccessKeyManager(DatabaseManager[KeyT]):
         monitor: Iterable[str] = (),
         call: Iterable[str] = (),
         expires_in: Duration | None = None,
-    ) -> keys.NewKey:
+    ) -> NewKey:
         """Create an access key; return it and its secret, which is not stored.
 
         `send`, `listen`, `manage`, `tasks` and `monitor` are patterns of queue and topic names,
@@ -374,7 +374,7 @@ class AccessKeyManager(DatabaseManager[KeyT]):
         pattern.
         """
         rights = (send, listen, manage, tasks, monitor, call)
-        return keys.create_key(self.using(self.database), name, rights, expires_in)
+        return access_keys.create_key(self.using(self.database), name, rights, expires_in)
 
     acreate_key = async_twin(create_key)
 
@@ -400,7 +400,7 @@ class AccessKeyManager(DatabaseManager[KeyT]):
     @operation
     def find_key(self, secret: str) -> KeyT | None:
         """Return the same key as authenticate(), without recording its use. Reads only."""
-        return keys.find_key(self, secret)
+        return access_keys.find_key(self, secret)
 
     @sensitive_variables()
     async def afind_key(self, secret: str) -> KeyT | None:
@@ -413,7 +413,7 @@ class AccessKeyManager(DatabaseManager[KeyT]):
 
         A failure is logged and does not matter: a request must not fail because of it.
         """
-        keys.record_use(self.database, key)
+        access_keys.record_use(self.database, key)
 
     arecord_use = async_twin(record_use)
 
@@ -423,6 +423,6 @@ class AccessKeyManager(DatabaseManager[KeyT]):
 
         It takes effect within 5 seconds, in every process. Raises AccessKeyNotFound.
         """
-        return keys.revoke(self.database, name)
+        return access_keys.revoke(self.database, name)
 
     arevoke = async_twin(revoke)

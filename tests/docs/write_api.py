@@ -120,6 +120,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "DeliveryTimes": "",
         "WorkerRecord": "",
         "ScheduleStatus": "",
+        "NewKey": "",
     },
     "django_mqlite.limits": {
         "QueueLimits": "is_set free_leases tokens room facts opens_at",
@@ -129,7 +130,6 @@ PUBLIC: dict[str, dict[str, str]] = {
     "": {
         "django_mqlite.message.MessageOptions": "",
         "django_mqlite.schedules.ScheduleOptions": "",
-        "django_mqlite.access_keys.NewKey": "",
         "django_mqlite.conf.sqlite_options": "",
         "django_mqlite.routers.MqliteRouter": "",
         "django_mqlite.routers.MqliteOnlyRouter": "",

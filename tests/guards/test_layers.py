@@ -76,7 +76,7 @@ def test_annotations_do_not_point_upwards(imports):
     contract = project["tool"]["importlinter"]["contracts"][0]
     layers = contract["layers"]
     # For type checkers, the public methods import the functions that they load on first use.
-    features = ("access_keys.keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
+    features = ("http.access_keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
     exceptions = [f"django_mqlite.*managers -> django_mqlite.{name}" for name in features]
     exceptions += ["django_mqlite.querysets -> django_mqlite.operations.*"]
     exceptions += contract["ignored_imports"]

@@ -8,12 +8,12 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command, load_command_class
 
 from django_mqlite import Draft, enqueue, enqueue_many, publish, task, testing
-from django_mqlite.access_keys import NewKey
 from django_mqlite.conf import get_settings
 from django_mqlite.models import AccessKey, Message, MetaEntry, Queue, Schedule, Subscription
 from django_mqlite.task_backend import Call
 from django_mqlite.task_backend import Draft as TaskDraft
 from django_mqlite.testing import drain
+from django_mqlite.types import NewKey
 from tests.support.backlogs import mqlite_output
 
 QUEUE_OPTIONS = {
@@ -137,7 +137,7 @@ def test_unknown_name_of_a_lazy_module_raises_attribute_error():
         import_module("django_mqlite.types").Clok  # noqa: B018 - it raises
 
 
-def test_new_key_is_in_access_keys(db):
+def test_new_key_is_in_types(db):
     assert type(AccessKey.objects.create_key("shop", send=["jobs"])) is NewKey
 
 

@@ -12,7 +12,7 @@ from tests.support.workers import IS_POSTGRESQL
 pytestmark = pytest.mark.usefixtures("subprocesses")
 
 FOLDERS = """
-    access_keys admin.messages admin.overview admin.queues admin.schedules admin.tasks celery client
+    admin.messages admin.overview admin.queues admin.schedules admin.tasks celery client
     http mail.sending management monitoring.alerts monitoring.health monitoring.inspection
     monitoring.statistics monitoring.store operations progress queue.delivery.claim
     queue.delivery.state queue.upkeep.sweeps schedules.store task_backend.runner testing

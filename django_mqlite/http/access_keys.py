@@ -6,7 +6,7 @@ import re
 import secrets
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from django.db import DatabaseError
 from django.db.models import QuerySet
@@ -17,7 +17,7 @@ from ..exceptions import AccessKeyExists, AccessKeyNotFound
 from ..queue.support.base import DatabaseManager, KeyT
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
-from ..types import RIGHTS
+from ..types import RIGHTS, NewKey
 from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_name, checked_text
 from .store import access_keys_store
@@ -43,13 +43,6 @@ _cache: dict[tuple[str, str], tuple[int, Any]] = {}
 
 _recorded_at: dict[tuple[str, str], int] = {}
 """The time of the last attempt to record the use of each key, even if it failed."""
-
-
-class NewKey(NamedTuple):
-    """A new access key and its secret, which cannot be retrieved later."""
-
-    key: "AccessKey"
-    secret: str
 
 
 @sensitive_variables()
