@@ -55,6 +55,7 @@ lint: $(INSTALLED) ## Check style, types and layers
 	$(MYPY_ON)darwin django_mqlite/utils/platforms/macos.py django_mqlite/utils/platforms/posix.py
 	$(MYPY_ON)win32 django_mqlite/utils/platforms/windows.py
 	$(BIN)/lint-imports --no-cache
+	$(PYTEST) -q tests/guards/test_layers.py -k annotations
 
 docs: $(INSTALLED) ## Build the manual as a website; warnings and broken internal links are errors
 	$(BIN)/python -m sphinx -W --keep-going -q -d build/doctrees -b html docs build/html

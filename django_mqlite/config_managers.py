@@ -18,20 +18,18 @@ from .utils.first_use import LazyModule
 from .utils.validation import checked_integer, checked_name, checked_text
 
 if TYPE_CHECKING:
-    from .http import access_keys
     from .limits import QueueLimits
     from .models import AccessKey, Message
-    from .monitoring.statistics import queues as statistics
     from .queue import queues
-    from .schedules import control as schedules
-    from .topics import subscriptions
     from .types import KeyStats, NewKey, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
 else:
-    access_keys = LazyModule("django_mqlite.http.access_keys")
-    statistics = LazyModule("django_mqlite.monitoring.statistics.queues")
     queues = LazyModule("django_mqlite.queue.queues")
-    schedules = LazyModule("django_mqlite.schedules.control")
-    subscriptions = LazyModule("django_mqlite.topics.subscriptions")
+
+# Type checkers do not import the features, which would then form a cycle with the models.
+access_keys = LazyModule("django_mqlite.http.access_keys")
+schedules = LazyModule("django_mqlite.schedules.control")
+statistics = LazyModule("django_mqlite.monitoring.statistics.queues")
+subscriptions = LazyModule("django_mqlite.topics.subscriptions")
 
 SCHEDULE_ROWS = models.Q(key__startswith="schedule:") | models.Q(key__startswith=RUNTIME_PREFIX)
 """The rows of mqlite_meta that are schedules."""

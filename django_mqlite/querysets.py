@@ -13,19 +13,19 @@ from .timing import Duration
 from .utils.first_use import LazyModule
 
 if TYPE_CHECKING:
-    from .operations import bulk, changes, dead_letters, erasure
-    from .operations import reschedule as rescheduling
     from .queue.selection import arguments, results, texts
     from .types import BulkCount
 else:
     arguments = LazyModule("django_mqlite.queue.selection.arguments")
     texts = LazyModule("django_mqlite.queue.selection.texts")
     results = LazyModule("django_mqlite.queue.selection.results")
-    bulk = LazyModule("django_mqlite.operations.bulk")
-    changes = LazyModule("django_mqlite.operations.changes")
-    dead_letters = LazyModule("django_mqlite.operations.dead_letters")
-    erasure = LazyModule("django_mqlite.operations.erasure")
-    rescheduling = LazyModule("django_mqlite.operations.reschedule")
+
+# Type checkers do not import the features, which would then form a cycle with the models.
+bulk = LazyModule("django_mqlite.operations.bulk")
+changes = LazyModule("django_mqlite.operations.changes")
+dead_letters = LazyModule("django_mqlite.operations.dead_letters")
+erasure = LazyModule("django_mqlite.operations.erasure")
+rescheduling = LazyModule("django_mqlite.operations.reschedule")
 
 __all__ = ["MessageQuerySet"]
 
@@ -155,7 +155,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         self._result_cache, count = None, erasure.delete(self)
         return count, {self.model._meta.label: int(count)} if count else {}
 
-    def _apply(self, change: "bulk.Operation") -> "BulkCount":
+    def _apply(self, change: object) -> "BulkCount":
         self._result_cache = None
         return bulk.select(self, change).apply()
 

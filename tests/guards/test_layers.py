@@ -17,7 +17,13 @@ import pytest
 from django_mqlite.queue.delivery.state import Delivery
 from tests.support.source import PACKAGE, ROOT, store_files, tree_of
 
+MODELS = "django_mqlite.models"
 FORBIDDEN_IN_STORE = {"datetime", "django", "os", "random", "secrets", "time", "uuid"}
+
+
+def layers_contract():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    return project["tool"]["importlinter"]["contracts"][0]
 
 
 def imported_packages(tree: ast.Module) -> Iterator[str]:
@@ -71,15 +77,21 @@ def test_imports_have_no_cycle(imports):
     assert order.index("django_mqlite.store") < order.index("django_mqlite.admin")
 
 
+def test_models_import_no_feature_even_for_annotations():
+    graph = grimp.build_graph(PACKAGE.name, cache_dir=None)
+    layers = layers_contract()["layers"]
+    above_core = re.findall(r"\w+", " ".join(layers[: layers.index("task_backend")]))
+
+    reached = {name.split(".")[1] for name in graph.find_upstream_modules(MODELS) if "." in name}
+
+    assert "queue" in reached
+    assert "monitoring" in above_core
+    assert reached.intersection(above_core) == set()
+
+
 def test_annotations_do_not_point_upwards(imports):
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-    contract = project["tool"]["importlinter"]["contracts"][0]
-    layers = contract["layers"]
-    # For type checkers, the public methods import the functions that they load on first use.
-    features = ("http.access_keys", "monitoring.*", "operations.*", "schedules.control", "topics.*")
-    exceptions = [f"django_mqlite.*managers -> django_mqlite.{name}" for name in features]
-    exceptions += ["django_mqlite.querysets -> django_mqlite.operations.*"]
-    exceptions += contract["ignored_imports"]
+    contract = layers_contract()
+    layers, exceptions = contract["layers"], contract["ignored_imports"]
     depths = {name: depth for depth, line in enumerate(layers) for name in re.findall(r"\w+", line)}
     depth_of = {module: depths[module.split(".")[1]] for module in imports if "." in module}
 
@@ -88,7 +100,9 @@ def test_annotations_do_not_point_upwards(imports):
         for module, depth in depth_of.items()
         for name in imports[module]
         if depth_of.get(name, depth) < depth
-        if not any(fnmatch(f"{module} -> {name}", exception) for exception in exceptions)
+        if not any(
+            fnmatch(f"{module} -> {name}", exception) for exception in contract["ignored_imports"]
+        )
     ]
 
     assert upwards == []
