@@ -100,9 +100,7 @@ def test_annotations_do_not_point_upwards(imports):
         for module, depth in depth_of.items()
         for name in imports[module]
         if depth_of.get(name, depth) < depth
-        if not any(
-            fnmatch(f"{module} -> {name}", exception) for exception in contract["ignored_imports"]
-        )
+        if not any(fnmatch(f"{module} -> {name}", exception) for exception in exceptions)
     ]
 
     assert upwards == []
