@@ -29,12 +29,8 @@ from ..exceptions import MqliteError
 from ..models import AccessKey, Queue, Schedule
 from ..monitoring.health import find_problems
 from ..monitoring.statistics.client_counts import ClientCounts
-from ..monitoring.statistics.delivery_stats import (
-    OUTCOMES,
-    DurationTotals,
-    counted_deliveries,
-    delivery_totals,
-)
+from ..monitoring.statistics.counting import Durations
+from ..monitoring.statistics.delivery_stats import counted_deliveries, delivery_totals
 from ..monitoring.statistics.queues import oldest_enqueued_at
 from ..monitoring.statistics.slots import busy_slots
 from ..monitoring.statistics.task_stats import counted_runs, stats_by_task
@@ -143,7 +139,7 @@ class DatabaseCollector(Collector):
             "mqlite_messages_completed",
             "Messages completed, by workers and by clients of the broker.",
             {
-                (queue,): total.outcomes["completed"] + total.completed_by_clients
+                (queue,): total.by_outcome["completed"] + total.completed_by_clients
                 for queue, total in totals.items()
             },
             labels=["queue"],
@@ -154,7 +150,7 @@ class DatabaseCollector(Collector):
             {
                 (queue, outcome): count
                 for queue, total in totals.items()
-                for outcome, count in total.outcomes.items()
+                for outcome, count in total.by_outcome.items()
             },
             labels=["queue", "outcome"],
         )
@@ -180,20 +176,20 @@ class DatabaseCollector(Collector):
             {
                 (*key, outcome): count
                 for key, counts in counted.items()
-                for outcome, count in zip(OUTCOMES, counts.outcomes, strict=False)
+                for outcome, count in counts.by_outcome.items()
             },
             labels=["task", "queue", "outcome"],
         )
         yield _histogram(
             "django_mqlite_task_wait_seconds",
             "Time from when a task was due until a worker claimed it.",
-            {key: counts.wait_totals for key, counts in counted.items()},
+            {key: counts.wait for key, counts in counted.items()},
             labels=["task", "queue"],
         )
         yield _histogram(
             "django_mqlite_task_run_seconds",
             "Time from the claim of a task to the end of its attempt.",
-            {key: counts.run_totals for key, counts in counted.items()},
+            {key: counts.run for key, counts in counted.items()},
             labels=["task", "queue"],
         )
         yield _gauges(
@@ -358,14 +354,14 @@ def _queue_gauges(name: str, text: str, values: Mapping[str, float]) -> Metric:
 
 
 def _histogram(
-    name: str, text: str, totals: Mapping[Any, DurationTotals], *, labels: list[str]
+    name: str, text: str, totals: Mapping[Any, Durations], *, labels: list[str]
 ) -> Metric:
     family = HistogramMetricFamily(name, text, labels=labels)
     for key, durations in totals.items():
         buckets = [
             (str(2**doublings / 1000), durations.below(doublings)) for doublings in DOUBLINGS
         ]
-        family.add_metric(key, [*buckets, ("+Inf", durations.count)], durations.sum_ms / 1000)
+        family.add_metric(key, [*buckets, ("+Inf", durations.number)], durations.sum_ms / 1000)
     return family
 
 

@@ -21,7 +21,7 @@ from ..handlers.periodic import import_errors
 from ..handlers.retries import LONGEST_POSTPONEMENT_MS
 from ..logs import filter_task_logs
 from ..message.task_properties import has_workflow_role
-from ..queue.workers import parse_object, parse_worker
+from ..queue.workers import parse_worker
 from ..store.base.rows import Released
 from ..timing import epoch_ms
 from ..types import Counters, Death, Outcome, Rejection, State, WorkerRecord
@@ -32,7 +32,7 @@ from .alerts.failure_mails import FailureMails
 from .alerts.outage import OutageAlert
 from .inspection.shown_calls import is_call
 from .statistics.deaths import has_worked, record_dead_worker, record_deaths, record_lost_runs
-from .statistics.delivery_stats import DeliveryCounter, checked_counters, keep_counters, negated
+from .statistics.delivery_stats import DeliveryCounter, keep_counters, negated, parse_counters
 from .statistics.task_counter import TaskCounter
 from .store.health import health_store
 from .store.statistics import statistics_store
@@ -235,7 +235,7 @@ class WorkerMonitor(Observer):
         elif row and (record := parse_worker(worker, *row)):
             queues = record.queues if has_worked(record) else ()
             health_store(connection).write_stop(queues, now=now)
-        if counters := checked_counters(parse_object(text)):
+        if counters := parse_counters(text):
             keep_counters(connection, counters, now=now)
 
     def last_stop(self) -> int:

@@ -9,7 +9,8 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext, ngettext
 
 from ... import timing
-from ...monitoring.statistics.task_counts import HOUR, Period, Window
+from ...monitoring.statistics.counting import Window
+from ...monitoring.statistics.task_counts import HOUR, Period
 from ...monitoring.statistics.task_jumps import Jump
 from ...monitoring.statistics.task_stats import TaskStats
 from ...monitoring.statistics.unfinished_calls import CallCounts

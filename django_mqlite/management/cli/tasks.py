@@ -8,7 +8,8 @@ from typing import Any
 from django_mqlite import timing
 from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.find import LastErrorText
-from django_mqlite.monitoring.statistics.task_counts import WINDOWS, EndedAttempt, Period, Window
+from django_mqlite.monitoring.statistics.counting import Window
+from django_mqlite.monitoring.statistics.task_counts import WINDOWS, EndedAttempt, Period
 from django_mqlite.monitoring.statistics.task_jumps import Jump
 from django_mqlite.monitoring.statistics.task_stats import (
     SORT_KEYS,

@@ -13,8 +13,8 @@ from ...types import UNFINISHED, State
 from ...utils.formatting import format_duration, format_estimate
 from ...utils.task_terms import name_for_task
 from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
-from ..statistics.delivery_stats import delivery_totals, middle_of_class
-from ..statistics.task_counts import CLASSES, TaskCounts
+from ..statistics.counting import middle_of_class
+from ..statistics.delivery_stats import delivery_totals
 from ..store.calls import RunningMessage
 from ..store.explain import explain_store
 from .failures import MIN_FAILED, failing_since, is_delayed_group, rename_advice
@@ -125,8 +125,7 @@ def is_usual(survey: Survey, call: RunningMessage) -> bool:
     """
     if call.queue in survey.queue_ages:
         return False
-    classes = delivery_totals(survey.counters, call.queue).run.classes
-    longest_ms = middle_of_class(max((label for label in classes if classes[label]), default=0))
+    longest_ms = middle_of_class(delivery_totals(survey.counters, call.queue).run.longest_class)
     usual_ms = LONGER_BY_FACTOR * longest_ms + 1.5 * survey.max_age()
     is_silent = survey.now - call.active_at > max(usual_ms, survey.slow_age(call.queue))
     return not (is_silent and any(worker.worker == call.worker for worker in survey.live))
@@ -142,8 +141,8 @@ def hung(survey: Survey) -> Iterator[Symptom]:
         if not call.is_run and survey.now - call.active_at > age_ms + LONGER_BY_MS:
             tasks[call.queue, call.task].append(call)
     for (queue, task), calls in tasks.items():
-        usual = usual_run(survey.counts(queue, task) if task else _counts_of_queue(survey, queue))
-        if usual is None:
+        totals = survey.counts(queue, task) if task else delivery_totals(survey.counters, queue)
+        if (usual := usual_run(totals)) is None:
             yield from _jam(survey, calls)
             continue
         for call in sorted(calls, key=lambda call: call.active_at):
@@ -168,12 +167,6 @@ def _jam(survey: Survey, calls: list[RunningMessage]) -> Iterator[Symptom]:
 def _is_within_limit(survey: Survey, call: RunningMessage) -> bool:
     message = get_model("Message").objects.using(survey.using).filter(pk=call.id).first()
     return message is None or survey.now - call.locked_at <= declared_limit_ms(message)
-
-
-def _counts_of_queue(survey: Survey, queue: str) -> TaskCounts:
-    totals = delivery_totals(survey.counters, queue)
-    classes = [totals.run.classes.get(label, 0) for label in range(CLASSES)]
-    return TaskCounts(outcomes=list(totals.outcomes.values()), run_classes=classes)
 
 
 def warnings(survey: Survey, code: str) -> Iterator[Symptom]:

@@ -14,8 +14,7 @@ from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus
 from ...types import UNFINISHED, State, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration, format_estimate
-from ..statistics.delivery_stats import OUTCOMES, middle_of_class
-from ..statistics.task_counts import Period, TaskCounts
+from ..statistics.counting import Totals, middle_of_class, percentiles
 from ..statistics.task_stats import counted_runs
 from ..statistics.unfinished_calls import call_groups
 from ..store.calls import RunningMessage, calls_store
@@ -98,7 +97,7 @@ def _long_running(using: str, running: Iterable[RunningMessage]) -> Iterator[Tas
     counted = counted_runs(using, lambda task, queue: (task, queue) in tasks) if calls else {}
     for call in sorted(calls, key=lambda call: call.active_at):
         task, ran_ms = call.task or "", now - call.locked_at
-        usual = usual_run(counted.get((task, call.queue), TaskCounts()))
+        usual = usual_run(counted.get((task, call.queue), Totals()))
         if usual and ran_ms > usual.limit_ms:
             text = _("has been running for %(time)s, but usually takes %(usual)s") % {
                 "time": format_duration(ran_ms),
@@ -115,15 +114,14 @@ class UsualRun(NamedTuple):
     max_ms: int
 
 
-def usual_run(counts: TaskCounts) -> UsualRun | None:
-    """Return the run times of a task, or None if it has not succeeded often enough."""
-    times = Period(0, run_classes=counts.run_classes).run
-    if times is None or counts.outcomes[OUTCOMES.index("completed")] < MIN_RUNS:
+def usual_run(totals: Totals) -> UsualRun | None:
+    """Return the run times of a task or a queue, or None if it has not succeeded often enough."""
+    times = percentiles(totals.run.classes)
+    if times is None or totals.by_outcome["completed"] < MIN_RUNS:
         return None
-    usual_ms = times.p95_ms if sum(counts.run_classes) >= MIN_RUNS_FOR_P95 else times.median_ms
-    longest = max(label for label, count in enumerate(counts.run_classes) if count)
+    usual_ms = times.p95_ms if totals.run.number >= MIN_RUNS_FOR_P95 else times.median_ms
     limit_ms = usual_ms * LONGER_BY_FACTOR + LONGER_BY_MS
-    return UsualRun(times.median_ms, limit_ms, max_ms=middle_of_class(longest + 1))
+    return UsualRun(times.median_ms, limit_ms, max_ms=middle_of_class(totals.run.longest_class + 1))
 
 
 def _unknown_tasks(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:

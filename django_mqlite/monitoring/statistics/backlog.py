@@ -124,7 +124,7 @@ def trends(
     if not counted:
         return {}
     backlogs = calls_store(connections[using]).backlogs(
-        counted, since=SERIES["minutes"].oldest(now) * MINUTE, period_ms=FLOW.period_ms, limit=limit
+        counted, since=SERIES["minutes"].since(now), period_ms=FLOW.period_ms, limit=limit
     )
     return {
         backlog.queue: _trend(backlog, counters, is_served=backlog.queue in served, now=now)
@@ -134,7 +134,7 @@ def trends(
 
 def _is_counted(counters: Counters, queue: str, *, is_served: bool) -> bool:
     totals = delivery_totals(counters, queue)
-    return not totals.completed_by_clients and (is_served or any(totals.outcomes.values()))
+    return not totals.completed_by_clients and (is_served or any(totals.outcomes))
 
 
 def _trend(backlog: Backlog, counters: Counters, *, is_served: bool, now: int) -> Trend:
@@ -158,9 +158,10 @@ def _trend(backlog: Backlog, counters: Counters, *, is_served: bool, now: int) -
 
 
 def _minutes_backwards(counts: Counts, size: int, *, now: int) -> Iterator[BacklogMinute]:
-    for minute in range(now // MINUTE, SERIES["minutes"].oldest(now) - 1, -1):
+    for start in reversed(SERIES["minutes"].starts(now)):
+        minute = start // MINUTE
         arrived, completed = counts[minute, ARRIVED], counts[minute, COMPLETED]
-        yield BacklogMinute(minute * MINUTE, arrived, completed, max(0, size))
+        yield BacklogMinute(start, arrived, completed, max(0, size))
         size += completed + counts[minute, FAILED] - arrived
 
 

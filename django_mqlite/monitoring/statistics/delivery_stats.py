@@ -4,12 +4,9 @@ The counts are kept in memory and written with a worker's registration, never wi
 """
 
 import json
-import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import Any, NamedTuple
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -19,6 +16,17 @@ from ...queue.workers import parse_object
 from ...store import for_connection
 from ...types import Counters, DeliveryTimes, PeriodTally, State
 from ..store.statistics import statistics_store
+from .counting import (
+    OUTCOMES,
+    Durations,
+    Histogram,
+    Totals,
+    Window,
+    duration_class,
+    histogram,
+    outcome_of,
+    percentiles,
+)
 
 COMPLETED, FAILED = 0, 1
 """The labels of the counts by minute and by half-hour."""
@@ -27,52 +35,40 @@ ARRIVED = 2
 """The label of a delivery in the period in which its message became due. Stored counts can also
 have the label 3, so do not give it a meaning."""
 
-
-class Series(NamedTuple):
-    """The length of a period in milliseconds, and the number of periods that are kept."""
-
-    period_ms: int
-    periods: int
-
-    def oldest(self, now: int) -> int:
-        """Return the number of the oldest period that is kept, counted from the epoch."""
-        return now // self.period_ms - self.periods + 1
-
-
-ALWAYS = Series(2**62, 1)
+ALWAYS = Window(2**62, 1)
 """A single period that does not end."""
 
-FLOW = Series(15_000, 44)
+FLOW = Window(15_000, 44)
 """The recent arrivals and ends, from which backlog.py computes rates."""
 
 SERIES = {
     "flow": FLOW,
-    "minutes": Series(60_000, 60),
-    "half_hours": Series(1_800_000, 48),
-    "waits": Series(600_000, 6),
-    "runs": Series(600_000, 6),
+    "minutes": Window(60_000, 60),
+    "half_hours": Window(1_800_000, 48),
+    "waits": Window(600_000, 6),
+    "runs": Window(600_000, 6),
     **dict.fromkeys(("outcomes", "wait_classes", "wait_ms", "run_classes", "run_ms"), ALWAYS),
 }
 """Waits and runs are counted by classes of duration, which are the labels of their series.
 
-The last five are totals since the first worker: they never decrease, as monitoring requires.
+The last five are totals since the first worker. A period is stored as its number since the epoch.
 """
-
-OUTCOMES = ("completed", "retried", "dead_lettered", "deferred")
-"""The outcomes of deliveries; the label of a total is the position of its outcome."""
 
 COMPLETED_BY_CLIENTS = -1
 """The label of a further total in the series of the outcomes."""
 
-CLASSES_PER_DOUBLING = 4
-"""A duration is known to about 9 %, which is enough for a median."""
+CLASSES = 256
+"""The number of classes of duration, which is enough for any 64-bit time."""
+
+Sums = defaultdict[str, Counter[tuple[str, int, int]]]
+"""The counts of each series, by queue, period and label."""
 
 
 class DeliveryCounter:
     """Count the deliveries of one worker, per queue and period."""
 
     def __init__(self) -> None:
-        self._counts: dict[str, Counter[tuple[str, int, int]]] = defaultdict(Counter)
+        self._counts: Sums = defaultdict(Counter)
         self._added: dict[tuple[str, str, int, int, int, int], list[int]] = {}
         """The count and the sums of times of similar deliveries that are not in a series yet."""
 
@@ -100,7 +96,7 @@ class DeliveryCounter:
     def _add_ends(
         self, queue: str, state: str, count: int, *, arrived_ms: int, ended_ms: int
     ) -> None:
-        labels = [("outcomes", 0, OUTCOMES.index(state if state in OUTCOMES else "retried"))]
+        labels = [("outcomes", 0, OUTCOMES.index(outcome_of(state)))]
         if state != State.DEFERRED:
             outcome = COMPLETED if state == State.COMPLETED else FAILED
             labels += [(name, ended_ms, outcome) for name in ("flow", "minutes", "half_hours")]
@@ -128,24 +124,30 @@ class DeliveryCounter:
     def recent(self, *, now: int) -> Counters:
         """Return the counts of the periods that are kept, and drop the older ones."""
         self._add_to_series()
-        for name, counts in self._counts.items():
-            oldest = SERIES[name].oldest(now)
-            for key in [key for key in counts if key[1] < oldest]:
-                del counts[key]
-        return _by_queue(self._counts)
+        return _kept(self._counts, now=now)
 
 
 def merge_counters(all_counters: Iterable[Counters], *, now: int) -> Counters:
     """Return the sums of several workers' counts for the periods that are kept."""
-    sums: dict[str, Counter[tuple[str, int, int]]] = defaultdict(Counter)
+    sums: Sums = defaultdict(Counter)
     for counters in all_counters:
         for name, queues in counters.items():
-            oldest = SERIES[name].oldest(now)
             for queue, rows in queues.items():
                 for period, label, count in rows:
-                    if period >= oldest:
-                        sums[name][queue, period, label] += count
-    return _by_queue(sums)
+                    sums[name][queue, period, label] += count
+    return _kept(sums, now=now)
+
+
+def _kept(sums: Sums, *, now: int) -> Counters:
+    """Delete the periods that are too old from the sums, and return the others as rows."""
+    counters: dict[str, dict[str, list[Sequence[int]]]] = {}
+    for name, counts in sums.items():
+        oldest = SERIES[name].since(now) // SERIES[name].period_ms
+        for key in [key for key in counts if key[1] < oldest]:
+            del counts[key]
+        for (queue, period, label), count in counts.items():
+            counters.setdefault(name, {}).setdefault(queue, []).append((period, label, count))
+    return counters
 
 
 def negated(counters: Counters) -> Counters:
@@ -164,26 +166,8 @@ def client_counters(completed: Mapping[str, int]) -> Counters:
     return {"outcomes": {queue: [(0, COMPLETED_BY_CLIENTS, n)] for queue, n in completed.items()}}
 
 
-def of_queues(counters: Counters, queues: Iterable[str]) -> Counters:
-    """Return the counts of these queues."""
-    kept = set(queues)
-    return {
-        name: {queue: rows for queue, rows in counts.items() if queue in kept}
-        for name, counts in counters.items()
-    }
-
-
-def _by_queue(sums: dict[str, Counter[tuple[str, int, int]]]) -> Counters:
-    counters: dict[str, dict[str, list[Sequence[int]]]] = {}
-    for name, counts in sums.items():
-        for (queue, period, label), count in counts.items():
-            rows = counters.setdefault(name, {}).setdefault(queue, [])
-            rows.append((period, label, count))
-    return counters
-
-
-def checked_counters(counters: Any) -> Counters:
-    """Return the counts, or none if another program has damaged them.
+def parse_counters(text: str | None) -> Counters:
+    """Return the stored counts, or none if another program has damaged them.
 
     Series of another release are left out.
     """
@@ -193,7 +177,7 @@ def checked_counters(counters: Any) -> Counters:
                 queue: [(int(period), int(label), int(count)) for period, label, count in rows]
                 for queue, rows in queues.items()
             }
-            for name, queues in counters.items()
+            for name, queues in parse_object(text).items()
             if name in SERIES
         }
     except (AttributeError, TypeError, ValueError):
@@ -207,70 +191,41 @@ def counts_by_period(counters: Counters, name: str, queue: str) -> Counter[tuple
 
 def periods(counters: Counters, name: str, queue: str, *, now: int) -> tuple[PeriodTally, ...]:
     """Return the queue's counts in each period of a series, the current period last."""
-    counts = counts_by_period(counters, name, queue)
-    series = SERIES[name]
-    oldest = series.oldest(now)
+    counts, window = counts_by_period(counters, name, queue), SERIES[name]
     return tuple(
         PeriodTally(
-            began_ms=period * series.period_ms,
-            completed=counts.get((period, COMPLETED), 0),
-            failed=counts.get((period, FAILED), 0),
+            began_ms=start,
+            completed=counts.get((start // window.period_ms, COMPLETED), 0),
+            failed=counts.get((start // window.period_ms, FAILED), 0),
         )
-        for period in range(oldest, oldest + series.periods)
+        for start in window.starts(now)
     )
 
 
 def delivery_times(counters: Counters, name: str, queue: str) -> DeliveryTimes | None:
     """Return the median and the 95th percentile of waits or runs; None without a delivery."""
-    counts = _totals(counters, name, queue)
-    if not counts.total():
-        return None
-    return DeliveryTimes(median_ms=_percentile(counts, 0.5), p95_ms=_percentile(counts, 0.95))
+    return percentiles(_classes(counters, name, queue))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DurationTotals:
-    """The sum of durations, and their number by class."""
-
-    sum_ms: int
-    classes: Mapping[int, int]
-
-    @property
-    def count(self) -> int:
-        """The number of durations."""
-        return sum(self.classes.values())
-
-    def below(self, doublings: int) -> int:
-        """Return the number of durations below 2 ** `doublings` milliseconds."""
-        limit = CLASSES_PER_DOUBLING * doublings
-        return sum(count for label, count in self.classes.items() if label <= limit)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DeliveryTotals:
-    """The deliveries of a queue since its first worker: by outcome, and their waits and runs."""
-
-    outcomes: Mapping[str, int]
+class DeliveryTotals(Totals):
     completed_by_clients: int
-    wait: DurationTotals
-    run: DurationTotals
 
 
 def delivery_totals(counters: Counters, queue: str) -> DeliveryTotals:
-    """Return the totals of a queue's deliveries."""
+    """Return the totals of a queue's deliveries since its first worker."""
     outcomes = _totals(counters, "outcomes", queue)
+    wait_ms, run_ms = (_totals(counters, name, queue)[0] for name in ("wait_ms", "run_ms"))
     return DeliveryTotals(
-        outcomes={outcome: outcomes[label] for label, outcome in enumerate(OUTCOMES)},
+        outcomes=[outcomes[label] for label in range(len(OUTCOMES))],
         completed_by_clients=outcomes[COMPLETED_BY_CLIENTS],
-        wait=DurationTotals(
-            sum_ms=_totals(counters, "wait_ms", queue)[0],
-            classes=_totals(counters, "wait_classes", queue),
-        ),
-        run=DurationTotals(
-            sum_ms=_totals(counters, "run_ms", queue)[0],
-            classes=_totals(counters, "run_classes", queue),
-        ),
+        wait=Durations(_classes(counters, "wait_classes", queue), wait_ms),
+        run=Durations(_classes(counters, "run_classes", queue), run_ms),
     )
+
+
+def _classes(counters: Counters, name: str, queue: str) -> Histogram:
+    return histogram(_totals(counters, name, queue), classes=CLASSES)
 
 
 def _totals(counters: Counters, name: str, queue: str) -> Counter[int]:
@@ -284,34 +239,17 @@ def _rows(counters: Counters, name: str, queue: str) -> Sequence[Sequence[int]]:
     return counters.get(name, {}).get(queue, ())
 
 
-def _percentile(counts: Counter[int], fraction: float) -> int:
-    rank, passed = math.ceil(counts.total() * fraction), 0
-    for label in sorted(counts):
-        passed += counts[label]
-        if passed >= rank:
-            return middle_of_class(label)
-    raise AssertionError("the rank is at most the number of deliveries")
-
-
-@lru_cache(maxsize=1_024)
-def duration_class(ms: int) -> int:
-    """Return the class of a duration: 0 below 1 ms, then four classes for each doubling."""
-    return 0 if ms < 1 else 1 + math.floor(CLASSES_PER_DOUBLING * math.log2(ms))
-
-
-def middle_of_class(label: int) -> int:
-    """Return a duration of the class, in milliseconds."""
-    return 0 if label < 1 else round(2 ** ((label - 0.5) / CLASSES_PER_DOUBLING))
-
-
 def keep_counters(connection: BaseDatabaseWrapper, counters: Counters, *, now: int) -> None:
     """Add counts to those of unregistered workers, inside a write transaction."""
     store = statistics_store(connection)
     store.lock_totals()
-    earlier = checked_counters(parse_object(store.unregistered_counters()))
-    counters = merge_counters([earlier, counters], now=now)
-    counters = of_queues(counters, for_connection(connection).queues.queue_names())
-    store.write_unregistered_counters(json.dumps(counters), now=now)
+    counters = merge_counters([parse_counters(store.unregistered_counters()), counters], now=now)
+    existing = set(for_connection(connection).queues.queue_names())
+    kept = {
+        name: {queue: rows for queue, rows in queues.items() if queue in existing}
+        for name, queues in counters.items()
+    }
+    store.write_unregistered_counters(json.dumps(kept), now=now)
 
 
 def counted_deliveries(using: str) -> Counters:
@@ -321,5 +259,4 @@ def counted_deliveries(using: str) -> Counters:
     twice, and totals never decrease.
     """
     texts = statistics_store(connections[using]).all_counters()
-    counters = [checked_counters(parse_object(text)) for text in texts]
-    return merge_counters(counters, now=timing.now_ms())
+    return merge_counters(map(parse_counters, texts), now=timing.now_ms())

@@ -10,7 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...types import State
 from ..store.statistics import statistics_store
-from .delivery_stats import OUTCOMES, duration_class
+from .counting import OUTCOMES, Durations, duration_class, histogram, outcome_of
 from .task_counts import (
     CLASSES,
     LAST_RUNS,
@@ -73,7 +73,7 @@ class _Unwritten:
         seconds: defaultdict[int, dict[Similar, int]] = defaultdict(dict)
         for similar, count in self.similar.items():
             second, state, _wait, _run = similar
-            outcomes[_outcome(state)] += count
+            outcomes[outcome_of(state)] += count
             if state != State.DEFERRED:
                 seconds[second][similar] = count
         total = _period(0, self.similar)
@@ -84,38 +84,26 @@ class _Unwritten:
             last_runs=last_runs,
             last_failure=_as_run(self.last_failure) if self.last_failure else None,
             outcomes=list(outcomes.values()),
-            wait_classes=total.wait_classes,
-            run_classes=total.run_classes,
-            wait_ms=self.wait_ms,
-            run_ms=self.run_ms,
+            wait=Durations(total.wait_classes, self.wait_ms),
+            run=Durations(total.run_classes, self.run_ms),
         )
 
 
 def _period(began_ms: int, similar: dict[Similar, int]) -> Period:
     completed = 0
-    waits, runs = [0] * CLASSES, [0] * CLASSES
+    waits, runs = defaultdict[int, int](int), defaultdict[int, int](int)
     for (_second, state, wait, run), count in similar.items():
         completed += count if state == State.COMPLETED else 0
         if run != UNTIMED:
-            waits[min(wait, CLASSES - 1)] += count
-            runs[min(run, CLASSES - 1)] += count
-    failed = sum(similar.values()) - completed
-    return Period(began_ms, completed, failed, _trimmed(waits), _trimmed(runs))
-
-
-def _trimmed(classes: list[int]) -> list[int]:
-    while classes and not classes[-1]:
-        classes.pop()
-    return classes
-
-
-def _outcome(state: str) -> str:
-    return str(state) if state in OUTCOMES else "retried"
+            waits[wait] += count
+            runs[run] += count
+    times = (histogram(counts, classes=CLASSES) for counts in (waits, runs))
+    return Period(began_ms, completed, sum(similar.values()) - completed, *times)
 
 
 def _as_run(ended: Ended) -> EndedAttempt:
     ended_at, id, state, waited_ms, ran_ms = ended
-    return EndedAttempt(ended_at, id, _outcome(state), max(0, waited_ms), max(0, ran_ms))
+    return EndedAttempt(ended_at, id, outcome_of(state), max(0, waited_ms), max(0, ran_ms))
 
 
 class TaskCounter:

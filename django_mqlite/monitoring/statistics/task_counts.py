@@ -5,42 +5,29 @@ about 50 periods, and LAST_RUNS runs.
 """
 
 import json
-import math
-from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate, zip_longest
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ...timing import CLOCK_TOLERANCE_MS
 from ...types import DeliveryTimes
-from .delivery_stats import OUTCOMES, DurationTotals, middle_of_class
+from .counting import (
+    OUTCOMES,
+    Durations,
+    Histogram,
+    Totals,
+    Window,
+    added,
+    merged_durations,
+    percentiles,
+)
 
 LAST_RUNS = 20
 
 CLASSES = 128
 """The number of classes of duration. The last one begins at about five weeks."""
-
-Histogram = Sequence[int]
-"""The number of durations in each class; see duration_class()."""
-
-
-class Window(NamedTuple):
-    """A time span that ends now: the length of its periods, and their number."""
-
-    period_ms: int
-    periods: int
-
-    def start_of(self, ms: int) -> int:
-        """Return the start of the period that contains a time."""
-        return ms - ms % self.period_ms
-
-    def since(self, now: int) -> int:
-        """Return the start of the oldest period."""
-        return self.start_of(now) - (self.periods - 1) * self.period_ms
-
 
 HOUR, DAY = Window(300_000, 12), Window(3_600_000, 24)
 WINDOWS = {"hour": HOUR, "day": DAY}
@@ -78,19 +65,11 @@ class Period(NamedTuple):
 
     @property
     def wait(self) -> DeliveryTimes | None:
-        return _times(self.wait_classes)
+        return percentiles(self.wait_classes)
 
     @property
     def run(self) -> DeliveryTimes | None:
-        return _times(self.run_classes)
-
-
-def _times(classes: Histogram) -> DeliveryTimes | None:
-    passed = list(accumulate(classes))
-    if not (passed and passed[-1]):
-        return None
-    median, p95 = (bisect_left(passed, math.ceil(passed[-1] * part)) for part in (0.5, 0.95))
-    return DeliveryTimes(median_ms=middle_of_class(median), p95_ms=middle_of_class(p95))
+        return percentiles(self.run_classes)
 
 
 def sum_of(periods: Sequence[Period], began_ms: int = 0) -> Period:
@@ -98,39 +77,19 @@ def sum_of(periods: Sequence[Period], began_ms: int = 0) -> Period:
     if len(periods) < 2:
         return Period(began_ms, *periods[0][1:]) if periods else Period(began_ms)
     _starts, completed, failed, waits, runs = zip(*periods, strict=True)
-    return Period(began_ms, sum(completed), sum(failed), _added(waits), _added(runs))
-
-
-def _added(lists: Iterable[Sequence[int]]) -> list[int]:
-    return list(map(sum, zip_longest(*lists, fillvalue=0)))
+    return Period(began_ms, sum(completed), sum(failed), added(waits), added(runs))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TaskCounts:
-    """The periods of the last day, oldest first; the last runs, newest first; and the totals.
-
-    The totals never decrease, as monitoring requires. `outcomes` has a number for each of OUTCOMES.
-    """
+class TaskCounts(Totals):
+    """The totals; the periods of the last day, oldest first; and the last runs, newest first."""
 
     periods: Sequence[Period] = ()
     last_runs: Sequence[EndedAttempt] = ()
     last_failure: EndedAttempt | None = None
-    outcomes: Sequence[int] = (0,) * len(OUTCOMES)
-    wait_classes: Histogram = ()
-    run_classes: Histogram = ()
-    wait_ms: int = 0
-    run_ms: int = 0
     last_success_ms: int = 0
     failing_since_ms: int = 0
     """The end of the first failed run after the last success, or of a later one; 0 for none."""
-
-    @property
-    def wait_totals(self) -> DurationTotals:
-        return DurationTotals(sum_ms=self.wait_ms, classes=dict(enumerate(self.wait_classes)))
-
-    @property
-    def run_totals(self) -> DurationTotals:
-        return DurationTotals(sum_ms=self.run_ms, classes=dict(enumerate(self.run_classes)))
 
     def total(self, window: Window, *, now: int) -> Period:
         """Return the runs of a window as one period."""
@@ -139,11 +98,8 @@ class TaskCounts:
 
     def trend(self, window: Window, *, now: int) -> list[Period]:
         """Return every period of a window, the current one last."""
-        parts = defaultdict(list)
-        for period in self.periods:
-            parts[window.start_of(period.began_ms)].append(period)
-        starts = range(window.since(now), now + 1, window.period_ms)
-        return [sum_of(parts[start], start) for start in starts]
+        counted = {period.began_ms: period for period in _grouped(self.periods, window.start_of)}
+        return [counted.get(start, Period(start)) for start in window.starts(now)]
 
 
 def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
@@ -160,11 +116,9 @@ def merged(all_counts: Sequence[TaskCounts], *, now: int) -> TaskCounts:
         periods=_grouped(periods, lambda ms: min(ms, now)),  # a clock may have been set back
         last_runs=runs[:LAST_RUNS],
         last_failure=max(filter(None, map(attrgetter("last_failure"), all_counts)), default=None),
-        outcomes=_added([(0,) * len(OUTCOMES), *(counts.outcomes for counts in all_counts)]),
-        wait_classes=_added(counts.wait_classes for counts in all_counts),
-        run_classes=_added(counts.run_classes for counts in all_counts),
-        wait_ms=sum(counts.wait_ms for counts in all_counts),
-        run_ms=sum(counts.run_ms for counts in all_counts),
+        outcomes=added([(0,) * len(OUTCOMES), *(counts.outcomes for counts in all_counts)]),
+        wait=merged_durations([counts.wait for counts in all_counts]),
+        run=merged_durations([counts.run for counts in all_counts]),
     )
 
 
@@ -216,8 +170,8 @@ def to_json(counts: TaskCounts) -> str:
         "last_runs": list(map(_packed_run, counts.last_runs)),
         "last_failure": counts.last_failure and _packed_run(counts.last_failure),
         "outcomes": counts.outcomes,
-        "classes": [_packed(counts.wait_classes), _packed(counts.run_classes)],
-        "ms": [counts.wait_ms, counts.run_ms],
+        "classes": [_packed(counts.wait.classes), _packed(counts.run.classes)],
+        "ms": [counts.wait.sum_ms, counts.run.sum_ms],
         "streak": [counts.last_success_ms, counts.failing_since_ms],
     }
     return json.dumps(document, separators=(",", ":"))
@@ -241,10 +195,8 @@ def from_json(text: str | None) -> TaskCounts:
             last_runs=last_runs,
             last_failure=_unpacked_run(run) if (run := document["last_failure"]) else None,
             outcomes=_numbers(document["outcomes"]),
-            wait_classes=wait_classes,
-            run_classes=run_classes,
-            wait_ms=wait_ms,
-            run_ms=run_ms,
+            wait=Durations(wait_classes, wait_ms),
+            run=Durations(run_classes, run_ms),
         )
     except (LookupError, RecursionError, TypeError, ValueError):
         return TaskCounts()

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ...utils.formatting import format_estimate, format_share
-from .delivery_stats import duration_class
+from .counting import duration_class
 from .task_counts import Period, sum_of
 
 MIN_RUNS_BEFORE = 20

@@ -14,7 +14,8 @@ from ...exceptions import MqliteError
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import KnownTask
 from ..store.statistics import statistics_store
-from .task_counts import TaskCounts, Window, from_json, merged
+from .counting import Window
+from .task_counts import TaskCounts, from_json, merged
 from .task_jumps import Jump, jumps
 
 LISTED_FOR_MS = 30 * 86_400_000

@@ -59,7 +59,7 @@ def test_workers_add_up_runs_by_task(clock):
         (ids[1], "retried", 2_100, 100),
         (ids[0], "completed", 2_000, 100),
     ]
-    assert (task.counts.last_failure.id, task.counts.run_ms) == (ids[1], 3_200)
+    assert (task.counts.last_failure.id, task.counts.run.sum_ms) == (ids[1], 3_200)
 
 
 def test_wait_for_the_settle_is_not_run_time(clock):
@@ -80,7 +80,7 @@ def test_wait_for_the_settle_is_not_run_time(clock):
     settles.write()
     entry.remove()
 
-    assert task_stats("default")[0].counts.run_ms == 2_000
+    assert task_stats("default")[0].counts.run.sum_ms == 2_000
 
 
 def test_plain_messages_and_idle_workers_touch_no_task(clock):

@@ -7,10 +7,10 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message, MetaEntry, Queue
+from django_mqlite.monitoring.statistics.counting import duration_class
 from django_mqlite.monitoring.statistics.delivery_stats import (
     DeliveryCounter,
     delivery_times,
-    duration_class,
     merge_counters,
     periods,
 )

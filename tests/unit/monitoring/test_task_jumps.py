@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from django_mqlite.monitoring.statistics.delivery_stats import duration_class
+from django_mqlite.monitoring.statistics.counting import duration_class
 from django_mqlite.monitoring.statistics.task_counts import CLASSES, Period
 from django_mqlite.monitoring.statistics.task_jumps import jumps
 

@@ -30,7 +30,7 @@ def test_completion_is_committed_first_and_needs_no_connection_of_the_handler(qu
     assert run_handler(complete, threads=3).code == 0
 
     assert seen == [(True, "gone")] * 3
-    assert delivery_totals(counted_deliveries("default"), "jobs").outcomes["completed"] == 3
+    assert delivery_totals(counted_deliveries("default"), "jobs").by_outcome["completed"] == 3
 
 
 def test_handler_learns_that_its_lease_has_ended(queue):
