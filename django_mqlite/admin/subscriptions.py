@@ -37,7 +37,7 @@ class SubscriptionForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
     """Topic, name and filter, and a sample message to try the filter on."""
 
     sample_subject = forms.CharField(label=_("subject"), required=False)
-    sample_properties = PropertiesField(label=_("properties"))
+    sample_properties = PropertiesField(label=_("properties"), required=False)
     sample_group_id = forms.CharField(label=_("group id"), required=False)
     sample_correlation_id = forms.CharField(label=_("correlation id"), required=False)
     sample_reply_to = forms.CharField(label=_("reply to"), required=False)

@@ -4,18 +4,17 @@ import math
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
 from typing import Any
 
-from ..message import decode, encode
+from ..message import DURATIONS, OPTIONS, decode, encode
 from ..timing import EPOCH, Duration, epoch_ms, milliseconds, moment
 from .transport import OWN_SERVICE, QUEUE_SERVICE, LeaseLost, Transport
 
 TEXTS = (
     "message_id", "correlation_id", "reply_to", "group_id", "limit_key", "content_type", "subject",
 )  # fmt: skip
-DURATIONS = ("ttl", "debounce", "debounce_max")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,23 +49,17 @@ class Outgoing:
         """
         if self.delay is not None and self.visible_at is not None:
             raise ValueError("Pass either delay or visible_at, not both.")
-        body, content_type = encode(self.data, self.content_type or None)
-        fields = {
-            **{name: getattr(self, name) for name in (*TEXTS, "unique_key")},
-            "body": b64encode(body).decode(),
-            "content_type": self.content_type or content_type,
-            "properties": dict(self.properties),
-            "priority": self.priority,
-            "max_delivery_count": self.max_delivery_count,
-            "delay_ms": 0 if self.delay is None else milliseconds(self.delay, "delay"),
-            "scheduled_enqueue_time_ms": 0
-            if self.visible_at is None
-            else epoch_ms(self.visible_at),
-        }
+        document = {f.name: getattr(self, f.name) for f in fields(Outgoing)}
+        body, content_type = encode(document.pop("data"), self.content_type or None)
+        document["body"] = b64encode(body).decode()
+        document["content_type"] = self.content_type or content_type
+        document["properties"] = dict(self.properties)
+        if (at := document.pop("visible_at")) is not None:
+            document["scheduled_enqueue_time_ms"] = epoch_ms(at)
         for name in DURATIONS:
-            if (duration := getattr(self, name)) is not None:
-                fields[f"{name}_ms"] = milliseconds(duration, name, minimum=1)
-        return {name: value for name, value in fields.items() if value}
+            if (duration := document.pop(name)) is not None:
+                document[f"{name}_ms"] = OPTIONS[name].check(duration, name)
+        return {name: value for name, value in document.items() if value}
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -1,9 +1,9 @@
 """A message's options, and the validation of a new message before any SQL runs."""
 
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, TypedDict, Unpack
+from typing import Any, Literal, NamedTuple, TypedDict, Unpack
 
 from ..exceptions import PriorityRefused
 from ..timing import Duration, epoch_ms, milliseconds
@@ -19,15 +19,18 @@ from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, timeout_ms_of
 __all__ = [
     "CELERY",
     "CELERY_RETRY",
+    "DURATIONS",
     "FROM_OUTSIDE",
     "JSON",
     "LAST_VISIBLE_AT",
     "MAX_PROPERTIES",
+    "OPTIONS",
     "ORIGIN",
     "TASK",
     "TEXT",
     "Draft",
     "MessageOptions",
+    "ScheduledMessageOptions",
     "check_body_size",
     "decode",
     "encode",
@@ -43,27 +46,15 @@ LAST_VISIBLE_AT = 221_845_392_000_000
 """The year 9000, so that a TTL which starts then ends within the range of datetime."""
 
 
-class MessageOptions(TypedDict, total=False):
-    """The keyword options of enqueue(); durations are timedeltas or seconds."""
+class ScheduledMessageOptions(TypedDict, total=False):
+    """The options of enqueue() that a schedule can give to its messages."""
 
-    delay: Duration | None
-    """Deliver the message after this delay. Cannot be combined with `visible_at`."""
-    visible_at: datetime | None
-    """Deliver the message at this time."""
     ttl: Duration | None
     """The time to live from the delivery time; limited by the queue's."""
     priority: int
     """Higher priorities go first. Not allowed with `group_id` or in a `strict_fifo` queue."""
     max_attempts: int | None
     """The number of deliveries before it becomes a dead letter; the queue's by default."""
-    message_id: str | None
-    """Your own id for the message, which is also the deduplication key."""
-    unique_key: str | None
-    """Only one unfinished message of the queue can have this key; others are not stored."""
-    debounce: Duration | None
-    """Deliver the message after this delay; a repeat with its `unique_key` replaces it."""
-    debounce_max: Duration | None
-    """The longest total delay that repeats can cause; unlimited by default."""
     limit_key: str | None
     """The key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`."""
     correlation_id: str | None
@@ -78,6 +69,23 @@ class MessageOptions(TypedDict, total=False):
     """Derived from the data by default; bytes have none. A str is encoded in its charset."""
     properties: Mapping[str, str] | None
     """Not used by the queue, except in filters. At most 64 KiB together as JSON."""
+
+
+class MessageOptions(ScheduledMessageOptions, total=False):
+    """The keyword options of enqueue(); durations are timedeltas or seconds."""
+
+    delay: Duration | None
+    """Deliver the message after this delay. Cannot be combined with `visible_at`."""
+    visible_at: datetime | None
+    """Deliver the message at this time."""
+    message_id: str | None
+    """Your own id for the message, which is also the deduplication key."""
+    unique_key: str | None
+    """Only one unfinished message of the queue can have this key; others are not stored."""
+    debounce: Duration | None
+    """Deliver the message after this delay; a repeat with its `unique_key` replaces it."""
+    debounce_max: Duration | None
+    """The longest total delay that repeats can cause; unlimited by default."""
 
 
 class Draft:
@@ -120,8 +128,8 @@ def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
     fields = {}
     for name, value in options.items():
         if value is not None or name == "priority":
-            field, check = _CHECKS.get(name) or (name, checked_text)
-            fields[field] = check(value, name)
+            option = OPTIONS[name]
+            fields[option.field or name] = option.check(value, name)
     if options.get("debounce") is not None or "debounce_max_ms" in fields:
         check_debounce(options)
         fields.setdefault("debounce_max_ms", LAST_VISIBLE_AT)
@@ -165,14 +173,63 @@ def _properties(value: Mapping[str, str], name: str) -> str:
     return encoded
 
 
-_CHECKS: Mapping[str, tuple[str, Callable[[Any, str], Any]]] = {
-    "delay": ("delay_ms", milliseconds),
-    "visible_at": ("visible_at", _visible_at),
-    "debounce": ("delay_ms", partial(milliseconds, minimum=1)),
-    "debounce_max": ("debounce_max_ms", partial(milliseconds, minimum=1)),
-    "ttl": ("ttl_ms", partial(milliseconds, minimum=1)),
-    "priority": ("priority", partial(checked_integer, minimum=-MAX_INTEGER)),
-    "max_attempts": ("max_delivery_count", checked_integer),
-    "properties": ("properties", _properties),
+def _(label: str) -> str:
+    """Mark a label for makemessages. The admin translates it: this module cannot import Django."""
+    return label
+
+
+class Option(NamedTuple):
+    """An option of a message. Schedules, commands, the admin and HTTP derive theirs from it."""
+
+    kind: type
+    check: Callable[[Any, str], Any] = checked_text
+    field: str = ""
+    """The field of NewMessage that gets the result of `check`, if it has another name."""
+    schedules: Literal["none", "of messages", "all"] = "none"
+    label: str = ""
+    """The label in the admin's form, if the form has the option."""
+    flag: str = ""
+    """The flag and the placeholder in `mqlite enqueue`, if the command has the option."""
+    help: str = ""
+
+
+_positive_ms = partial(milliseconds, minimum=1)
+
+# fmt: off
+OPTIONS: Mapping[str, Option] = {
+    "delay": Option(timedelta, milliseconds, "delay_ms", label=_("Delay in seconds"),
+        flag="--delay DURATION", help="due after this long, such as 15m"),
+    "visible_at": Option(datetime, _visible_at),
+    "ttl": Option(timedelta, _positive_ms, "ttl_ms", schedules="of messages",
+        label=_("Time to live in seconds"),
+        flag="--ttl DURATION", help="expire after this long, such as 2d"),
+    "priority": Option(int, partial(checked_integer, minimum=-MAX_INTEGER), schedules="all",
+        label=_("Priority"), flag="--priority N", help="higher priorities come first (default: 0)"),
+    "max_attempts": Option(int, checked_integer, "max_delivery_count", schedules="of messages"),
+    "group_id": Option(str, schedules="of messages", label=_("Group id"),
+        flag="--group ID", help="process the messages of this group in order"),
+    "subject": Option(str, schedules="of messages", label=_("Subject"),
+        flag="--subject TEXT", help="short text about the message, shown in lists"),
+    "message_id": Option(str, label=_("Message id"),
+        flag="--message-id ID", help="id of your own, also for deduplication"),
+    "unique_key": Option(str, label=_("Unique key"),
+        flag="--unique-key KEY", help="skip if an unfinished message of the queue has this key"),
+    "debounce": Option(timedelta, _positive_ms, "delay_ms", label=_("Debounce in seconds"),
+        flag="--debounce DURATION",
+        help="due after this long; until then, a repeat with its --unique-key replaces it"),
+    "debounce_max": Option(timedelta, _positive_ms, "debounce_max_ms",
+        label=_("Maximum debounce in seconds"),
+        flag="--debounce-max DURATION", help="longest delay through repeats"),
+    "limit_key": Option(str, schedules="all", label=_("Limit key"),
+        flag="--limit-key KEY", help="key for the queue's limits per key and fairness"),
+    "correlation_id": Option(str, schedules="of messages", label=_("Correlation id"),
+        flag="--correlation-id ID", help="id that connects this message with others"),
+    "reply_to": Option(str, schedules="of messages", label=_("Reply to"),
+        flag="--reply-to NAME", help="queue or topic in which an answer is expected"),
+    "content_type": Option(str, schedules="of messages"),
+    "properties": Option(Mapping, _properties, schedules="of messages", label=_("Properties"),
+        flag="--property NAME=VALUE", help="property of the message; may be repeated"),
 }
-"""The field and the validation of each option that is not a string."""
+# fmt: on
+
+DURATIONS = tuple(name for name, option in OPTIONS.items() if option.kind is timedelta)

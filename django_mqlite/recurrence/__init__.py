@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta, tzinfo
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any
 
 from ..exceptions import MqliteError
-from ..message import encode_json, new_message
+from ..message import OPTIONS, ScheduledMessageOptions, encode_json, new_message
 from ..timing import Duration, moment
 from ..utils.expansion import MAX_STORABLE
 from ..utils.first_use import LazyModule
@@ -35,8 +35,11 @@ LATE_AFTER_MS = 60_000
 """A tick that is dispatched later than this is missed, for `catch_up="none"`."""
 
 
-class ScheduleOptions(TypedDict, total=False):
-    """The options of a schedule: when it ticks, and what each tick enqueues."""
+class ScheduleOptions(ScheduledMessageOptions, total=False):
+    """The options of a schedule: when it ticks, and what each tick enqueues.
+
+    Of the options of enqueue(), a task takes only `priority` and `limit_key`, instead of its own.
+    """
 
     cron: str
     """Five fields, six with seconds first, or a macro such as "@daily". Not with `every`."""
@@ -56,39 +59,15 @@ class ScheduleOptions(TypedDict, total=False):
     """The queue; for a task, instead of the task's own."""
     data: Any
     """The data of the message; by default None."""
-    priority: int
-    """As in enqueue()."""
-    limit_key: str | None
-    """As in enqueue(); for a task, instead of the task's own."""
-    group_id: str | None
-    """As in enqueue(); not for a task."""
-    subject: str | None
-    """As in enqueue(); not for a task."""
-    ttl: Duration | None
-    """As in enqueue(); not for a task."""
-    max_attempts: int | None
-    """As in enqueue(); not for a task."""
-    correlation_id: str | None
-    """As in enqueue(); not for a task."""
-    reply_to: str | None
-    """As in enqueue(); not for a task."""
-    content_type: str | None
-    """As in enqueue(); not for a task."""
-    properties: Mapping[str, str] | None
-    """As in enqueue(); not for a task."""
     catch_up: str
     """The missed ticks to enqueue: "latest" (one message, the default), "none" or "all"."""
     overlap: str
     """"skip" enqueues nothing while the previous message is unfinished; the default is "allow"."""
 
 
-INTEGER_OPTIONS = ("priority", "max_attempts")
-CALL_OPTIONS = ("priority", "limit_key")
-TASK_OPTIONS = ("task", "args", "kwargs", "queue", *CALL_OPTIONS)
-MESSAGE_OPTIONS = (
-    "queue", "data", "priority", "group_id", "subject", "ttl", "max_attempts",
-    "correlation_id", "reply_to", "content_type", "properties", "limit_key",
-)  # fmt: skip
+INTEGER_OPTIONS = {name for name, option in OPTIONS.items() if option.kind is int}
+CALL_OPTIONS = [name for name, option in OPTIONS.items() if option.schedules == "all"]
+MESSAGE_OPTIONS = [name for name, option in OPTIONS.items() if option.schedules != "none"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -175,8 +154,8 @@ def _refuse(options: Mapping[str, Any], names: tuple[str, ...], where: str, why:
 
 
 def _task(options: Mapping[str, Any], where: str) -> dict[str, Any]:
-    others = tuple(name for name in MESSAGE_OPTIONS if name not in TASK_OPTIONS)
-    _refuse(options, others, where, "it is for messages; set it on the task")
+    others = (name for name in MESSAGE_OPTIONS if name not in CALL_OPTIONS)
+    _refuse(options, ("data", *others), where, "it is for messages; set it on the task")
     path = options["task"]
     if not is_dotted_path(path):
         raise ValueError(
@@ -204,11 +183,7 @@ def _task(options: Mapping[str, Any], where: str) -> dict[str, Any]:
 def _message(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     _refuse(options, ("args", "kwargs"), where, "it is for tasks; use 'data'")
     _check_queue(options["queue"], where)
-    own = {
-        name: options[name]
-        for name in MESSAGE_OPTIONS
-        if name in options and name not in ("queue", "data")
-    }
+    own = {name: options[name] for name in MESSAGE_OPTIONS if name in options}
     try:
         new_message(options["queue"], options.get("data"), max_body_bytes=MAX_STORABLE, **own)
     except (TypeError, ValueError) as error:

@@ -16,7 +16,7 @@ from ..conf import get_settings
 from ..extensions.tasks import get_known_tasks
 from ..handlers.known_tasks import KnownTask
 from ..handlers.middleware import SavedContext, current_context
-from ..message import LAST_VISIBLE_AT, encode_json, new_message
+from ..message import DURATIONS, LAST_VISIBLE_AT, encode_json, new_message
 from ..message.former_names import current_path
 from ..recurrence import Schedule, ScheduleOptions, read_schedule
 from ..recurrence.cron import Cron
@@ -203,7 +203,7 @@ def _as_json(name: str, option: str, value: Any) -> Any:
         return _task_path(value, where)
     if option == "timezone":
         return str(value)
-    if option in ("every", "phase", "ttl") and isinstance(value, timedelta):
+    if option in ("every", "phase", *DURATIONS) and isinstance(value, timedelta):
         return value.total_seconds()
     try:
         plain = dict(value) if isinstance(value, Mapping) else value

@@ -1,7 +1,9 @@
 """Forms with a body: redrive a dead letter with an edited one, and enqueue a message."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from django import forms
@@ -10,12 +12,13 @@ from django.contrib.admin.models import ADDITION, CHANGE
 from django.core.exceptions import PermissionDenied
 from django.db import OperationalError
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils import translation
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
-from ...message import CELERY, TASK, is_json, is_text
+from ...message import CELERY, OPTIONS, TASK, is_json, is_text
 from ...message.former_names import current_path
 from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
@@ -58,7 +61,7 @@ class PropertiesField(forms.JSONField):
 
     def __init__(self, **options: Any) -> None:
         text = _('A JSON object whose values are texts, such as {"tenant": "acme"}.')
-        super().__init__(required=False, decoder=StrictDecoder, help_text=text, **options)
+        super().__init__(decoder=StrictDecoder, help_text=text, **options)
 
 
 class BodyForm(forms.Form):
@@ -211,33 +214,33 @@ def _after_redrive(
     return HttpResponseRedirect(model_admin.page_or_list_url(request, copy.pk))
 
 
+OPTION_FIELDS: dict[type, Callable[..., forms.Field]] = {
+    str: forms.CharField,
+    int: forms.IntegerField,
+    timedelta: forms.FloatField,
+    Mapping: partial(PropertiesField, initial=dict),
+}
+FIRST_FIELDS = (
+    "target", "format", "body", "subject", "group_id", "limit_key", "priority", "delay", "ttl",
+    "properties",
+)  # fmt: skip
+
+
 class EnqueueForm(BodyForm):
     """A new message. A topic publishes it to its subscriptions."""
 
-    OPTIONS = (
-        "delay", "ttl", "priority", "group_id", "subject", "message_id", "unique_key",
-        "correlation_id", "reply_to", "properties", "limit_key", "debounce", "debounce_max",
-    )  # fmt: skip
-
     target = forms.ChoiceField(label=_("Queue or topic"))
-    subject = forms.CharField(label=_("Subject"), required=False)
-    group_id = forms.CharField(label=_("Group id"), required=False)
-    limit_key = forms.CharField(label=_("Limit key"), required=False)
-    priority = forms.IntegerField(label=_("Priority"), required=False)
-    delay = forms.FloatField(label=_("Delay in seconds"), required=False, min_value=0)
-    ttl = forms.FloatField(label=_("Time to live in seconds"), required=False)
-    properties = PropertiesField(label=_("Properties"), initial=dict)
-    message_id = forms.CharField(label=_("Message id"), required=False)
-    unique_key = forms.CharField(label=_("Unique key"), required=False)
-    debounce = forms.FloatField(label=_("Debounce in seconds"), required=False)
-    debounce_max = forms.FloatField(label=_("Maximum debounce in seconds"), required=False)
-    correlation_id = forms.CharField(label=_("Correlation id"), required=False)
-    reply_to = forms.CharField(label=_("Reply to"), required=False)
-
-    field_order = ("target", "format", "body")
 
     def __init__(self, *args: Any, queues: list[str], topics: list[str], **options: Any) -> None:
         super().__init__(*args, **options)
+        for name, option in OPTIONS.items():
+            if option.label:
+                label = translation.gettext_lazy(option.label)
+                limits = {"min_value": 0} if name == "delay" else {}
+                self.fields[name] = OPTION_FIELDS[option.kind](
+                    label=label, required=False, **limits
+                )
+        self.order_fields(FIRST_FIELDS)
         choices = [
             (_("Queues"), [(f"queue:{name}", name) for name in queues]),
             (_("Topics"), [(f"topic:{name}", name) for name in topics]),
@@ -248,7 +251,7 @@ class EnqueueForm(BodyForm):
     @property
     def options(self) -> Mapping[str, Any]:
         """The options of enqueue() that were filled in."""
-        values = {name: self.cleaned_data.get(name) for name in self.OPTIONS}
+        values = {name: self.cleaned_data.get(name) for name in OPTIONS}
         return {name: value for name, value in values.items() if value not in (None, "", {})}
 
 

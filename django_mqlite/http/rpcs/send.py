@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from ... import timing
 from ...exceptions import (
@@ -15,7 +15,15 @@ from ...exceptions import (
     QueueNotFound,
     TopicNotFound,
 )
-from ...message import FROM_OUTSIDE, LAST_VISIBLE_AT, ORIGIN, Draft, MessageOptions
+from ...message import (
+    DURATIONS,
+    FROM_OUTSIDE,
+    LAST_VISIBLE_AT,
+    OPTIONS,
+    ORIGIN,
+    Draft,
+    MessageOptions,
+)
 from ...models import Message
 from ...queue.sending.enqueue import new_messages_of
 from ...queue.support.base import runs_foreign_code
@@ -33,6 +41,8 @@ from .validation import check_not_negative, duration, queue_of
 
 MAX_MERGED_BYTES = 16 * 1024
 """The largest body that shares a statement, so that the statement stays short."""
+
+DURATION_FIELDS = {f"{name}_ms": name for name in DURATIONS}
 
 HELLO = {"body": "aGVsbG8=", "content_type": "text/plain"}
 
@@ -83,7 +93,7 @@ def send(request: SendRequest, context: Context) -> SendResponse:
     if not request.messages:
         return SendResponse(seq_numbers=None)
     common = _common_options(request)
-    drafts = [Draft(message.body, **message_texts(message)) for message in request.messages]
+    drafts = [Draft(message.body, **plain_options(message)) for message in request.messages]
     stored = _store(context, queue_of(request), drafts, common)
     return SendResponse(seq_numbers=[getattr(message, "pk", 0) for message in stored])
 
@@ -204,26 +214,18 @@ def send_with_options(request: SendWithOptionsRequest, context: Context) -> Send
 
 
 def _options(message: OutgoingMessage) -> MessageOptions:
-    check_not_negative(message, "delay_ms", "scheduled_enqueue_time_ms", "ttl_ms")
-    check_not_negative(message, "max_delivery_count", "debounce_ms", "debounce_max_ms")
+    check_not_negative(message, *DURATION_FIELDS, "scheduled_enqueue_time_ms", "max_delivery_count")
     if message.delay_ms and message.scheduled_enqueue_time_ms:
         raise invalid_argument("Send either delay_ms or scheduled_enqueue_time_ms, not both.")
-    options = message_texts(message)
-    options["priority"] = message.priority
-    options["unique_key"] = message.unique_key or None
+    options: Any = plain_options(message)
+    for field, name in DURATION_FIELDS.items():
+        if getattr(message, field):
+            options[name] = duration(message, field)
     if message.max_delivery_count:
         options["max_attempts"] = message.max_delivery_count
-    if message.ttl_ms:
-        options["ttl"] = duration(message, "ttl_ms")
-    if message.delay_ms:
-        options["delay"] = duration(message, "delay_ms")
-    if message.debounce_ms:
-        options["debounce"] = duration(message, "debounce_ms")
-    if message.debounce_max_ms:
-        options["debounce_max"] = duration(message, "debounce_max_ms")
     if message.scheduled_enqueue_time_ms:
         options["visible_at"] = _future(message.scheduled_enqueue_time_ms)
-    return options
+    return cast(MessageOptions, options)
 
 
 def _future(epoch_milliseconds: int) -> datetime:
@@ -235,21 +237,12 @@ def _future(epoch_milliseconds: int) -> datetime:
     return timing.EPOCH + timedelta(milliseconds=epoch_milliseconds)
 
 
-def message_texts(message: wire.Message | OutgoingMessage) -> MessageOptions:
-    """Return the options that a message of the wire has: its texts and properties."""
-    properties = message.properties
+def plain_options(message: wire.Message | OutgoingMessage) -> MessageOptions:
+    """Return the options that are set in the fields of the same name."""
+    options = {name: value for name in OPTIONS if (value := getattr(message, name, None))}
     if is_reserved(message.content_type):
-        properties = {**properties, ORIGIN: FROM_OUTSIDE}
-    return {
-        "message_id": message.message_id or None,
-        "correlation_id": message.correlation_id or None,
-        "reply_to": message.reply_to or None,
-        "group_id": message.group_id or None,
-        "limit_key": message.limit_key or None,
-        "content_type": message.content_type or None,
-        "subject": message.subject or None,
-        "properties": properties or None,
-    }
+        options["properties"] = {**message.properties, ORIGIN: FROM_OUTSIDE}
+    return cast(MessageOptions, options)
 
 
 def _store(

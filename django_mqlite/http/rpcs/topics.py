@@ -14,7 +14,7 @@ from ..expr.parser import translate
 from ..rights import denied, is_listed
 from ..wire import EmptyResponse, OkResponse, Request, Response
 from .context import Context
-from .send import HELLO, message_texts
+from .send import HELLO, plain_options
 from .services import ADMIN_SERVICE, OWN_SERVICE, rpc
 from .validation import new_name, queue_of
 
@@ -139,7 +139,7 @@ def test_filter(request: TestFilterRequest, context: Context) -> TestFilterRespo
 def _sample_variables(message: wire.Message) -> FilterVariables:
     enqueued_at = message.enqueued_at_ms or timing.now_ms()
     largest = get_settings().max_body_bytes
-    new = new_message("sample", message.body, max_body_bytes=largest, **message_texts(message))
+    new = new_message("sample", message.body, max_body_bytes=largest, **plain_options(message))
     variables = FilterVariables(new, enqueued_at)
     variables["visible_at"] = timing.moment(message.visible_at_ms or enqueued_at)
     return variables

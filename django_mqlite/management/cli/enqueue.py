@@ -2,15 +2,16 @@
 
 import io
 from argparse import ArgumentParser
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 from typing import Any, TextIO, cast
 
 from django.core.management.base import CommandError
 
 from django_mqlite.conf import get_settings
 from django_mqlite.exceptions import DuplicateConflict, GroupRequired, MessageTooLarge
-from django_mqlite.message import encode
+from django_mqlite.message import OPTIONS, encode
 from django_mqlite.models import Message
 
 from ..terminal.arguments import Options, Subcommand, duration, name_and_value
@@ -26,10 +27,8 @@ from ..terminal.input import (
 )
 from ..terminal.output import Output, as_command_error, plural
 
-ENQUEUE_OPTIONS = (
-    "delay", "ttl", "priority", "group_id", "subject", "message_id", "unique_key", "correlation_id",
-    "reply_to", "limit_key", "debounce", "debounce_max",
-)  # fmt: skip
+FLAGS = {name: option for name, option in OPTIONS.items() if option.flag}
+PARSERS: dict[type, Any] = {str: None, int: int, timedelta: duration, Mapping: name_and_value}
 
 
 def _add_enqueue_arguments(parser: ArgumentParser) -> None:
@@ -48,43 +47,10 @@ def _add_message_arguments(parser: ArgumentParser) -> None:
     add("--text", action="store_true", help="DATA is text, not JSON")
     add("--lines", action="store_true", help="each line of DATA is a message, as in JSON Lines")
     add_encoding(parser)
-    add("--delay", type=duration, metavar="DURATION", help="due after this long, such as 15m")
-    add("--ttl", type=duration, metavar="DURATION", help="expire after this long, such as 2d")
-    add(
-        "--priority",
-        type=int,
-        default=0,
-        metavar="N",
-        help="higher priorities come first (default: 0)",
-    )
-    add(
-        "--group", dest="group_id", metavar="ID", help="process the messages of this group in order"
-    )
-    add("--subject", metavar="TEXT", help="short text about the message, shown in lists")
-    add("--message-id", metavar="ID", help="id of your own, also for deduplication")
-    add(
-        "--unique-key",
-        metavar="KEY",
-        help="skip if an unfinished message of the queue has this key",
-    )
-    add(
-        "--debounce",
-        type=duration,
-        metavar="DURATION",
-        help="due after this long; until then, a repeat with its --unique-key replaces it",
-    )
-    add("--debounce-max", type=duration, metavar="DURATION", help="longest delay through repeats")
-    add("--limit-key", metavar="KEY", help="key for the queue's limits per key and fairness")
-    add("--correlation-id", metavar="ID", help="id that connects this message with others")
-    add("--reply-to", metavar="NAME", help="queue or topic in which an answer is expected")
-    add(
-        "--property",
-        dest="properties",
-        type=name_and_value,
-        action="append",
-        metavar="NAME=VALUE",
-        help="property of the message; may be repeated",
-    )
+    for name, option in FLAGS.items():
+        flag, metavar = option.flag.split()
+        parse, action = PARSERS[option.kind], "append" if option.kind is Mapping else "store"
+        add(flag, dest=name, type=parse, action=action, metavar=metavar, help=option.help)
 
 
 def _enqueue(options: Options, output: Output) -> None:
@@ -178,10 +144,8 @@ def _refusals() -> Iterator[None]:
 
 
 def _message_options(options: Options) -> dict[str, Any]:
-    return {
-        "properties": dict(options["properties"] or ()) or None,
-        **{name: options[name] for name in ENQUEUE_OPTIONS},
-    }
+    given = {name: options[name] for name in FLAGS if options[name] is not None}
+    return given | {"properties": dict(options["properties"] or ()) or None}
 
 
 @contextmanager

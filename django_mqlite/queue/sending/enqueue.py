@@ -11,7 +11,7 @@ from ...exceptions import DuplicateConflict
 from ...extensions import features
 from ...extensions.tasks import required_queues
 from ...handlers.middleware import with_middleware_properties, with_shared_scope
-from ...message import Draft, MessageOptions, new_message
+from ...message import OPTIONS, Draft, MessageOptions, new_message
 from ...routers import PIN_DATABASE, workers_alias
 from ...store import for_connection
 from ...store.base.rows import MessageRow, Stored
@@ -55,8 +55,6 @@ CHECK_INTERVAL_MS = 3_600_000
 """The time between two checks of a database for workers, and the period that each one covers."""
 
 _checked_at: dict[tuple[str, str], int] = {}
-
-OPTIONS = frozenset(MessageOptions.__annotations__)
 
 
 @operation(retries=True)
