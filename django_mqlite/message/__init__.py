@@ -128,7 +128,7 @@ def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
     fields = {}
     for name, value in options.items():
         if value is not None or name == "priority":
-            option = OPTIONS[name]
+            option = OPTIONS.get(name) or Option(str)  # NewMessage refuses an unknown one
             fields[option.field or name] = option.check(value, name)
     if options.get("debounce") is not None or "debounce_max_ms" in fields:
         check_debounce(options)

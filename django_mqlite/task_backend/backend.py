@@ -22,7 +22,7 @@ from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
-from ..message import FROM_OUTSIDE, ORIGIN, TASK, encode_json, new_message
+from ..message import FROM_OUTSIDE, OPTIONS, ORIGIN, TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
 from ..queue.lookup import own_task
 from ..queue.support.base import get_model
@@ -52,6 +52,7 @@ from .eager import run_when_committed, when_committed
 from .from_messages import named_task, new_result, new_result_id, readable_result, registered_task
 from .keys import check_pattern, formatted_key, hashed_keys, is_pattern
 from .options import (
+    NAMES,
     MqliteTask,
     TaskOptions,
     as_of_now,
@@ -72,6 +73,9 @@ DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
 KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
 """The options that depend on the arguments of a call, and their fields of the message."""
+
+PASSED_ON = [name for name in NAMES if name in OPTIONS and name not in KEY_FIELDS]
+"""The options that are also those of a call's message."""
 
 Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
@@ -312,16 +316,10 @@ class MqliteBackend(BaseTaskBackend):
             content_type=TASK,
             subject=task.module_path,
             priority=int(task.priority),
-            group_id=options.group_id,
-            correlation_id=options.correlation_id,
-            message_id=options.message_id,
-            max_attempts=options.max_attempts,
-            ttl=options.ttl,
             unique_key=task.module_path if options.debounce else None,  # each call replaces it
-            debounce=options.debounce,
-            debounce_max=options.debounce_max,
             visible_at=None if task.run_after is None else aware_time(task.run_after),
             properties=self._properties(task, options),
+            **{name: value for name in PASSED_ON if (value := getattr(options, name)) is not None},
         )
 
     def _properties(self, task: AnyTask, options: TaskOptions) -> dict[str, str]:

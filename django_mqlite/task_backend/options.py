@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import FrozenInstanceError, dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from inspect import ismethod
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, get_args
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeVar, Unpack, cast, get_args
 
 from asgiref.sync import sync_to_async
 
@@ -36,39 +36,89 @@ else:
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskOptions:
-    """The options of task_options(), which the framework does not have.
+def _must_be(expected: str, is_valid: Callable[[Any], object]) -> Callable[[Any, str], None]:
+    def check(value: object, name: str) -> None:
+        if not is_valid(value):
+            raise ValueError(f"{name} must be {expected}, not {value!r}")
 
-    Type checkers cannot derive a signature from these fields, so task_options(), MqliteTask,
-    CallOptions and DeclaredOptions repeat them. A test compares each with this class.
+    return check
 
-    `message_id`: the result's id, and the deduplication key within the queue's `dedup_window`.
+
+_attempts = _must_be("a whole number of at least 1", lambda n: type(n) is int and 0 < n < 2**31)
+_flag = _must_be("True or False", lambda flag: isinstance(flag, bool))
+_id = _must_be(
+    "a str of 1 to 1024 characters", lambda text: isinstance(text, str) and 0 < len(text) <= 1024
+)
+_key = _must_be(
+    "a format string such as 'tenant-{0}'",
+    lambda key: key is False or (isinstance(key, str) and key),
+)
+_unique = _must_be(
+    "True, False or a format string such as 'report-{0}'",
+    lambda key: isinstance(key, bool) or (isinstance(key, str) and key),
+)
+
+
+def _duration(value: Duration, name: str) -> None:
+    if _is_duration(name, value):
+        milliseconds(value, name, minimum=1)
+
+
+def _retry(value: Any, name: str) -> None:
+    retry_policy(**{name: value})
+
+
+def _paths(paths: object, name: str) -> None:
+    is_list = isinstance(paths, list | tuple) and all(isinstance(p, str) and p for p in paths)
+    if paths and not is_list:
+        raise TypeError(
+            f"{name} must be a list such as ['shop.tasks.greet'], not {safe_repr(paths)}"
+        )
+
+
+@dataclass(frozen=True, kw_only=True, init=False, repr=False, eq=False)
+class StoredOptions:
+    """The options that a single call can set. They are stored with it, because a worker runs it.
+
+    Each has its type and the check of any value but None. An option that messages have too is
+    passed on to the call's message.
     """
 
-    max_attempts: int | None = None
-    backoff: Backoff | None = None
-    group_id: str | None = None
-    correlation_id: str | None = None
-    message_id: str | None = None
-    ttl: Duration | None = None
-    unique: bool | str | None = None
-    timeout: Duration | Literal[False] | None = None
-    retry_on: ExceptionClasses | None = None
-    give_up_on: ExceptionClasses | None = None
-    atomic: bool | None = None
-    schedulable: bool = False
-    limit_key: str | Literal[False] | None = None
-    debounce: Duration | None = None
-    debounce_max: Duration | None = None
-    former_names: Sequence[str] = ()
+    max_attempts: Annotated[int | None, _attempts] = None
+    backoff: Annotated[Backoff | None, _retry] = None
+    group_id: Annotated[str | None, _id] = None
+    correlation_id: Annotated[str | None, _id] = None
+    message_id: Annotated[str | None, _id] = None
+    """The result's id, and the deduplication key within the queue's `dedup_window`."""
+    ttl: Annotated[Duration | None, _duration] = None
+    unique: Annotated[bool | str | None, _unique] = None
+    timeout: Annotated[Duration | Literal[False] | None, _duration] = None
+    limit_key: Annotated[str | Literal[False] | None, _key] = None
+    debounce: Annotated[Duration | None, _duration] = None
+    debounce_max: Annotated[Duration | None, _duration] = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False)
+class TaskOptions(StoredOptions):
+    """The options that the framework does not have; those below apply to all calls of a task.
+
+    Type checkers cannot derive a signature from these fields, so task_options(), CallOptions and
+    DeclaredOptions repeat them. A test compares each with this class.
+    """
+
+    retry_on: Annotated[ExceptionClasses | None, _retry] = None
+    give_up_on: Annotated[ExceptionClasses | None, _retry] = None
+    atomic: Annotated[bool | None, _flag] = None
+    schedulable: Annotated[bool, _flag] = False
+    former_names: Annotated[Sequence[str], _paths] = ()
 
 
 NO_OPTIONS = TaskOptions()
 
-NAMES = tuple(f.name for f in fields(TaskOptions) if f.name in CallOptions.__annotations__)
-"""The options that a single call can set. They are stored with it, because a worker runs it."""
-DURATIONS = tuple(f.name for f in fields(TaskOptions) if timedelta in get_args(f.type))
+NAMES = tuple(f.name for f in fields(StoredOptions))
+TYPES = {f.name: get_args(f.type)[0] for f in fields(TaskOptions)}
+CHECKS = {f.name: get_args(f.type)[1] for f in fields(TaskOptions)}
+DURATIONS = tuple(name for name in NAMES if timedelta in get_args(TYPES[name]))
 NO_DEBOUNCE = {"debounce": None, "debounce_max": None}
 _ATTRIBUTE = "_mqlite_task_options"
 
@@ -127,7 +177,7 @@ def task_options(  # noqa: PLR0913 - the options of a task
     option.
     """
     max_attempts = integer_from_text(max_attempts)
-    given = {name: value for name, value in locals().items() if name in TaskOptions.__annotations__}
+    given = {name: value for name, value in locals().items() if name in CHECKS}
     options = checked_options(TaskOptions(**given))
     check_consistent(options)
 
@@ -161,17 +211,12 @@ def method_error(method: Callable[..., Any]) -> Exception:
 def add_options(function: Callable[..., Any], options: Mapping[str, Any]) -> None:
     """Apply task_options() to the function, and keep the other options that it already has."""
     earlier = getattr(function, _ATTRIBUTE, NO_OPTIONS)
-    kept = {f.name: getattr(earlier, f.name) for f in fields(TaskOptions)}
-    del kept["message_id"]
+    kept = {name: getattr(earlier, name) for name in CHECKS if name != "message_id"}
     task_options(**{**kept, **options})(function)
 
 
-def _register(function: Callable[..., Any], names: object) -> None:
+def _register(function: Callable[..., Any], names: Sequence[str]) -> None:
     module = function.__module__
-    if not (isinstance(names, list | tuple) and all(isinstance(n, str) and n for n in names)):
-        raise InvalidTask(
-            f"former_names must be a list such as ['shop.tasks.greet'], not {safe_repr(names)}"
-        )
     paths = [name if "." in name else f"{module}.{name}" for name in names]
     try:
         register_former_paths(f"{module}.{function.__qualname__}", paths)
@@ -180,23 +225,13 @@ def _register(function: Callable[..., Any], names: object) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTask(TypedTask[P, R_co], AnyTask):
+class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
     """A Task with the options of task_options(), and a `message_id` that sets the result's id.
 
     The attributes are those that `.using(…)` or Django's own `@task(…)` has set.
     """
 
-    max_attempts: int | None = None
     backoff: Duration | None = None
-    group_id: str | None = None
-    correlation_id: str | None = None
-    message_id: str | None = None
-    ttl: Duration | None = None
-    unique: bool | str | None = None
-    timeout: Duration | Literal[False] | None = None
-    limit_key: str | Literal[False] | None = None
-    debounce: Duration | None = None
-    debounce_max: Duration | None = None
     _delay_ms: int | None = field(default=None, compare=False, repr=False)
     """The duration that using() got as `run_after`; the field itself must be a datetime."""
 
@@ -378,8 +413,9 @@ def _own_options(task: AnyTask) -> dict[str, Any]:
 def checked_options(options: TaskOptions) -> TaskOptions:
     """Return the options; raise InvalidTask for an invalid one."""
     try:
-        _check_flags(options)
-        _check_values(options)
+        for name, check in CHECKS.items():
+            if (value := getattr(options, name)) is not None:
+                check(value, name)
     except (TypeError, ValueError) as error:
         raise InvalidTask(str(error)) from error
     return options
@@ -402,30 +438,3 @@ def check_consistent(options: TaskOptions, run_after: datetime | None = None) ->
         raise InvalidTask("A task with debounce cannot have a run_after: debounce sets that time.")
     if maximum and not 0 < debounce <= maximum:
         raise InvalidTask("debounce_max needs a debounce, and must be at least as long.")
-
-
-def _check_flags(options: TaskOptions) -> None:
-    for name in ("atomic", "schedulable"):
-        if not isinstance(value := getattr(options, name), bool | None):
-            raise TypeError(f"{name} must be True or False, not {value!r}")
-
-
-def _check_values(options: TaskOptions) -> None:
-    attempts, unique = options.max_attempts, options.unique
-    if attempts is not None and not (type(attempts) is int and 0 < attempts < 2**31):
-        raise ValueError(f"max_attempts must be a whole number of at least 1, not {attempts!r}")
-    retry_policy(options.retry_on, options.give_up_on, options.backoff)
-    if not (unique is None or isinstance(unique, bool) or (isinstance(unique, str) and unique)):
-        raise ValueError(
-            f"unique must be True, False or a format string such as 'report-{{0}}', not {unique!r}"
-        )
-    key = options.limit_key
-    if not (key is None or key is False or (isinstance(key, str) and key)):
-        raise ValueError(f"limit_key must be a format string such as 'tenant-{{0}}', not {key!r}")
-    for name in DURATIONS:
-        if name != "backoff" and _is_duration(name, getattr(options, name)):  # see retry_policy()
-            milliseconds(getattr(options, name), name, minimum=1)
-    for name in ("group_id", "correlation_id", "message_id"):
-        value = getattr(options, name)
-        if value is not None and not (isinstance(value, str) and 0 < len(value) <= 1024):
-            raise ValueError(f"{name} must be a str of 1 to 1024 characters, not {value!r}")

@@ -310,7 +310,11 @@ def fields(value: Any) -> list[str]:
     """Return the fields of a value type or the members of an enum."""
     if isinstance(value, enum.EnumType):
         return list(value.__members__)
-    return [name for name in inspect.get_annotations(value) if not name.startswith("_")]
+    bases = [
+        base for base in reversed(value.__mro__) if base.__module__.startswith("django_mqlite")
+    ]
+    names = dict.fromkeys(name for base in bases for name in inspect.get_annotations(base))
+    return [name for name in names if not name.startswith("_")]
 
 
 def summary(owner: Any, name: str) -> str:
