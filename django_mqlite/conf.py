@@ -15,8 +15,8 @@ from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
 from .limits import read_rate
+from .message.body_encoding import DEFAULT_MAX_BODY_BYTES
 from .message.mail import is_mail_queue
-from .message.size_limits import DEFAULT_MAX_BODY_BYTES
 from .recurrence import Schedule, read_schedule
 from .timing import Duration, milliseconds
 from .types import OrderingMode, QueueConfig

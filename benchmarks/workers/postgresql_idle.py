@@ -12,7 +12,7 @@ from django.db import connection
 
 from benchmarks.measure import Row
 from benchmarks.processes import count_workers, running_worker, wait_until
-from django_mqlite.worker.upkeep.idleness import IDLE_AFTER, IDLE_INTERVAL
+from django_mqlite.worker.upkeep.reaper import IDLE_AFTER, IDLE_INTERVAL
 
 
 def run() -> list[Row]:

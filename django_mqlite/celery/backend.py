@@ -2,7 +2,9 @@
 
 import math
 import time
+import warnings
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from threading import Event
 from typing import Any
@@ -11,8 +13,11 @@ from celery import states
 from celery.backends.base import BaseBackend
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import result_from_tuple
+from django.apps import apps
 from django.db import connections
 from kombu.exceptions import EncodeError
+from kombu.utils import json
+from kombu.utils.encoding import bytes_to_str
 
 from .. import timing
 from ..conf import get_settings
@@ -21,12 +26,15 @@ from ..models import Message
 from ..queue.waiting import next_notification, poll_pause
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
+from ..transactions.notifier import database_path
 from ..transactions.outages import optional_write
 from ..transactions.pools import release_pooled_connections
+from ..transactions.schema_check import has_current_tables
 from ..types import Completion
 from ..utils.foreign_code import get_logger
-from .callers import as_broker
-from .results import chords, key_values
+from ..utils.validation import checked_text
+from .callers import as_broker, reconnecting
+from .results import chords, storage
 from .results.storage import forget, put, put_row, stored, stored_results
 from .runs import TaskRun, current_run, write_records
 from .sending.groups import collecting_group
@@ -38,10 +46,73 @@ from .store import Records
 
 logger = get_logger("django_mqlite")
 
+KIND = "value"
+
+
 MIN_PAUSE_SHARE = 0.02
 """The minimum pause between reads, as a fraction of the wait so far: busy queues notify nonstop."""
 
 Meta = dict[str, Any]
+
+
+# set(), get() and delete() are the methods of Celery's key-value backends, such as that for Redis.
+# Projects call them in AppConfig.ready() to test the backend, and so also when `migrate` starts.
+
+
+def set_value(key: str | bytes, value: object, keep_ms: int) -> None:
+    """Store the value as Kombu's JSON, which has bytes. Raises the errors of a result's value."""
+    name = _name_of(key)
+    check_result(value, limit := result_limit())
+    if len(text := json.dumps(value)) > limit:
+        raise MessageTooLarge(len(text), limit)
+    _if_migrated("set", lambda: storage.put(KIND, name, text, keep_ms))
+
+
+def get_value(key: str | bytes) -> Any:
+    """Return the value, or None."""
+    name = _name_of(key)
+    text = _if_migrated("get", lambda: storage.stored(KIND, name))
+    return None if text is None else json.loads(text)
+
+
+def delete_value(key: str | bytes) -> None:
+    name = _name_of(key)
+    _if_migrated("delete", lambda: storage.forget(KIND, name))
+
+
+def _name_of(key: str | bytes) -> str:
+    return checked_text(bytes_to_str(key), "key")
+
+
+@as_broker
+def _if_migrated(method: str, query: Callable[[], str | None]) -> str | None:
+    connection = connections[Message.objects.database]
+    with nullcontext() if apps.ready else _during_setup(connection):
+        if storage.is_database_forbidden() or reconnecting(lambda: _has_tables(connection)):
+            return query()
+    logger.warning("the result backend's %s() does nothing until you run `migrate`", method)
+    return None
+
+
+@contextmanager
+def _during_setup(connection: Any) -> Iterator[None]:
+    """Query without Django's warning, and leave no connection for a server's forks to share."""
+    is_new = connection.connection is None
+    try:
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "Accessing the database during", RuntimeWarning)
+            yield
+    finally:
+        if is_new:
+            connection.close()
+            getattr(connection, "close_pool", lambda: None)()
+
+
+def _has_tables(connection: Any) -> bool:
+    if (path := database_path(connection.alias)) and not path.exists():  # connecting may fail
+        return False
+    has_records = "mqlite_celery" in connection.introspection.table_names()
+    return has_records and has_current_tables(connection)
 
 
 class ResultBackend(BaseBackend):  # type: ignore[misc]
@@ -155,10 +226,10 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     def set(self, key: str | bytes, value: object, expires: Any = None, **_: Any) -> None:
         """Store a value for `expires`, or else `result_expires`, apart from the results."""
         seconds = self.expires if expires is None else self.prepare_expires(expires, float)
-        key_values.set_value(key, value, _lifetime_ms(seconds))
+        set_value(key, value, _lifetime_ms(seconds))
 
-    get = staticmethod(key_values.get_value)
-    delete = staticmethod(key_values.delete_value)
+    get = staticmethod(get_value)
+    delete = staticmethod(delete_value)
 
     apply_chord = chords.apply_chord
     set_chord_size = chords.set_chord_size

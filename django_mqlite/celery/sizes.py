@@ -7,7 +7,7 @@ from django.db import connections
 from kombu.exceptions import EncodeError
 
 from ..conf import get_settings
-from ..message.size_limits import body_too_large
+from ..message.body_encoding import body_too_large
 from ..models import Message
 from ..utils.engines import engine_of
 from ..utils.expansion import MAX_STORABLE, ValueTooLarge, check_size, json_parts

@@ -8,8 +8,12 @@ from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..other_apps.dbbackup import DJANGOS_ENGINE, file_connector, is_before_version_5
-from ..other_apps.query_caches import cachalot_uses_local_memory
+from ..other_apps import (
+    DJANGOS_ENGINE,
+    cachalot_uses_local_memory,
+    file_connector,
+    is_before_version_5,
+)
 from ..sqlite3.project import ENGINE
 from . import checked_connection
 

@@ -5,11 +5,11 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Tags, register
 
-from . import declarations, drift, middleware, other_apps, postgresql, settings, sqlite
+from . import declarations, drift, other_apps, postgresql, settings, sqlite
 
 CONFIGURATION_CHECKS = (
     declarations.check_declarations,
-    middleware.check_middleware,
+    settings.check_middleware,
     other_apps.check_other_apps,
     postgresql.check_pools,
     postgresql.check_postgresql,

@@ -1,16 +1,20 @@
-"""Authentication of requests by root tokens and access keys."""
+"""Authentication of requests by root tokens and access keys; without those, by their origin."""
 
 import hmac
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Protocol
 
 from django.core.exceptions import ImproperlyConfigured
+from django.http.request import split_domain_port, validate_host
 
 from ..exceptions import MqliteError
 from ..models import AccessKey
 from ..types import RIGHTS, Right
 from .access_keys import known_key
+from .errors import Refusal
 from .tokens import configured_tokens, tokens_in
 
 
@@ -104,3 +108,36 @@ def configured_keyring(
     if tokens_file is not None:
         tokens += tokens_in(tokens_file)
     return Keyring(using=using, tokens=tokens)
+
+
+def check_origin(host: str | None, origin: str | None, *, hosts: Sequence[str], cors: str) -> None:
+    """Raise Refusal unless the headers Host and Origin are absent, the broker's own, or allowed.
+
+    This protects a broker without authentication. Any page in a browser may send a POST to a
+    loopback address. If it points its own name at that address (DNS rebinding), it may also read
+    the answer.
+    """
+    if host is not None and not _is_own(host, hosts):
+        raise _foreign("Host", "ALLOWED_HOSTS")
+    if origin is not None and cors != "*":
+        allowed = {cors, f"http://{host}", f"https://{host}"} - {""}
+        if origin not in allowed:
+            raise _foreign("Origin", "MQLITE_CORS")
+
+
+def _is_own(host: str, hosts: Sequence[str]) -> bool:
+    # Django takes a name with an underscore for invalid, but containers have such names.
+    domain = host.lower()[: len(split_domain_port(host.replace("_", "-"))[0])]
+    try:
+        ip_address(domain.strip("[]"))
+    except ValueError:
+        return validate_host(domain, [".localhost", *hosts])
+    return True
+
+
+def _foreign(header: str, setting: str) -> Refusal:
+    return Refusal(
+        403,
+        "permission_denied",
+        f"A broker without access keys refuses this {header}: add it to {setting}, or use keys.",
+    )

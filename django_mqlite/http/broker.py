@@ -15,11 +15,10 @@ from ..routers import queue_alias
 from ..utils.foreign_code import get_logger
 from ..utils.formatting import printable
 from . import wire
-from .authentication import Key, Keyring, configured_keyring
+from .authentication import Key, Keyring, check_origin, configured_keyring
 from .errors import Refusal, refusal_of
 from .metrics import process_counts, render
 from .openapi import document
-from .origins import check_origin
 from .rights import check_right
 from .rpcs import MQLITE_METHODS, RPCS
 from .rpcs.context import Context

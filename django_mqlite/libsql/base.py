@@ -1,8 +1,8 @@
 """The database wrapper: Django's for SQLite, on connections to a server."""
 
 import math
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from typing import Any, NoReturn
 
@@ -10,16 +10,18 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError
 from django.db import NotSupportedError
 from django.db.backends.base.client import BaseDatabaseClient
+from django.db.backends.base.creation import BaseDatabaseCreation
 from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 
 from ..utils.engines import Engine
 from ..utils.introspection import DatabaseIntrospection
-from .connection import Connection
-from .creation import DatabaseCreation
-from .cursor import DjangoCursor
+from .connection import Connection, DjangoCursor
 from .server import TOKEN, LibsqlServer, http_address
 from .values import lacks_function
+
+MARKER = "django_test_database"
+"""A table that shows that the tests own the database. Two addresses may name the same one."""
 
 TIMEOUT = 30.0
 """The default for the seconds that a request waits for the server, and for its write lock."""
@@ -29,6 +31,47 @@ NAMESAKES = frozenset({
     "STDDEV_POP", "STDDEV_SAMP", "VAR_POP", "VAR_SAMP",
 })  # fmt: skip
 """The server has functions of these names that are not Django's. Its MD5() returns bytes."""
+
+
+class DatabaseCreation(BaseDatabaseCreation):
+    def _get_test_db_name(self) -> str:
+        name = self.connection.settings_dict["TEST"]["NAME"]
+        if http_address(name) is None:
+            raise ImproperlyConfigured(
+                f"Tests cannot create a libSQL database for {self.connection.alias!r}. Use the "
+                "ENGINE 'django_mqlite.sqlite3' in tests, or set TEST['NAME'] to the address of "
+                "an empty database."
+            )
+        return str(name)
+
+    def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
+        with self._test_database() as (cursor, tables):
+            if tables and MARKER not in tables:
+                raise ImproperlyConfigured(
+                    f"The database at {self._get_test_db_name()} has tables that no test run has "
+                    "created. Set TEST['NAME'] to the address of an empty database."
+                )
+            if not keepdb:
+                self._drop(cursor, tables)
+            cursor.execute(f"CREATE TABLE IF NOT EXISTS {MARKER} (id INTEGER)")
+        return self._get_test_db_name()
+
+    def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
+        with self._test_database() as (cursor, tables):
+            self._drop(cursor, tables)
+
+    @contextmanager
+    def _test_database(self) -> Iterator[tuple[Any, dict[str, str]]]:
+        connection = self.connection.copy()
+        connection.settings_dict["NAME"] = self._get_test_db_name()
+        with closing(connection), connection.cursor() as cursor:
+            tables = connection.introspection.get_table_list(cursor)
+            yield cursor, {table.name: "VIEW" if table.type == "v" else "TABLE" for table in tables}
+
+    def _drop(self, cursor: Any, tables: dict[str, str]) -> None:
+        cursor.execute("PRAGMA foreign_keys = OFF")
+        for name in sorted(tables, key=MARKER.__eq__):
+            cursor.execute(f"DROP {tables[name]} IF EXISTS {self.connection.ops.quote_name(name)}")
 
 
 @cache

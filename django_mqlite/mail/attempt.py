@@ -1,9 +1,12 @@
 """Pass a mail to the real backend, and find out which recipients it was sent to."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from email.utils import parseaddr
+from functools import cache
 from smtplib import SMTP, SMTPRecipientsRefused
 from typing import Any
 
@@ -21,13 +24,19 @@ from .failures import (
 )
 from .replies import MANDRILL_ACCOUNT
 from .stored import StoredEmail
-from .traffic import Traffic
 
 ACCEPTED = {"sent", "queued", "unknown"}
 """Anymail's statuses of a recipient whose mail the provider has taken."""
 
 MAX_ID = 200
 """The characters to keep of a server's reply or a provider's id."""
+
+EVENTS = frozenset(("smtplib.connect", "smtplib.send", "http.client.connect", "http.client.send"))
+
+OFFLINE_BACKENDS = frozenset(
+    f"django.core.mail.backends.{name}" for name in ("console", "dummy", "filebased", "locmem")
+)
+"""The modules whose backends open no connection, and so need no hook."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -211,3 +220,52 @@ def _mailbox(address: str) -> str:
     with suppress(UnicodeError):  # not with the codec "idna", which refuses Anymail's "ß"
         labels = [x[4:].encode().decode("punycode") if x[:4] == "xn--" else x for x in labels]
     return f"{local_part}{at}{'.'.join(labels)}".casefold()
+
+
+class Traffic:
+    """The use of smtplib and http.client during one attempt.
+
+    It shows how far a backend gets if it does not expose an SMTP connection. A timeout or a reset
+    has the same class before and after the mail is transmitted, but only the second can cause a
+    duplicate. The audit events of the two modules distinguish them.
+    """
+
+    def __init__(self, backend: object) -> None:
+        self._needs_hook = type(backend).__module__ not in OFFLINE_BACKENDS
+        self._has_started = self._has_transmitted = False
+
+    @property
+    def has_stopped_early(self) -> bool:
+        """True if the backend has used these modules, but has not transmitted the mail."""
+        return self._has_started and not self._has_transmitted
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        if self._needs_hook:
+            _install_hook()
+        token = _current.set(self)
+        try:
+            yield
+        finally:
+            _current.reset(token)
+
+    def note(self, event: str, data: Any) -> None:
+        self._has_started = True
+        if event == "smtplib.send":
+            self._has_transmitted |= data[-5:] == b"\r\n.\r\n"
+        elif event == "http.client.send":
+            is_for_proxy = isinstance(data, bytes) and data.startswith(b"CONNECT ")
+            self._has_transmitted |= not is_for_proxy
+
+
+_current: ContextVar[Traffic | None] = ContextVar("mqlite_mail_traffic", default=None)
+
+
+@cache
+def _install_hook() -> None:
+    sys.addaudithook(_on_event)
+
+
+def _on_event(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in EVENTS and (traffic := _current.get()):
+        traffic.note(event, arguments[-1])

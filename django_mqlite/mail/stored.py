@@ -16,9 +16,8 @@ from django.core.mail import EmailMessage, EmailMultiAlternatives
 
 from ..message.mail import MAX_MAIL_BYTES, read_envelope
 from ..utils.expansion import check_size
-from .credentials import MAX_DEPTH, has_credential
 from .mailers import ROUTING
-from .values import decode, encode, flatten, parts_of
+from .values import MAX_DEPTH, decode, encode, flatten, has_credential, parts_of
 
 VERSION, REMAINDER_VERSION = 1, 2
 """The versions of the stored envelope: of a whole mail, and of one for its remaining recipients."""

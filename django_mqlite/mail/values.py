@@ -3,6 +3,7 @@
 Strings, numbers, booleans and None stay as they are. Any other value becomes `[type, data]`.
 """
 
+import re
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime
@@ -27,6 +28,15 @@ MAX_PLAIN_TEXT = 100_000
 """A longer text is stored as base64, because JSON's escapes could multiply its size."""
 
 AS_TEXT = (datetime, date, Decimal, UUID)
+
+CREDENTIAL = re.compile(
+    r"(password|passwd|passphrase|pwd|(\b|_)(pass|auth)|secret|credential"
+    r"|(access|api|private|secret)[-_]?key|(access|api|auth|bearer|refresh|server)[-_]?token)[s\d]?$",
+    re.IGNORECASE,
+)
+
+MAX_DEPTH = 5
+SEARCHED = (str, bytes, tuple, list, Mapping)
 
 
 class LegacyPart(MIMEBase):
@@ -95,3 +105,19 @@ DECODERS: Mapping[str, Callable[[Any], Any]] = {
     "Decimal": Decimal,
     "UUID": UUID,
 }
+
+
+def has_credential(name: object, value: object, depth: int) -> bool:
+    """Return whether the name, or a key up to `depth` levels below, is that of a credential."""
+    level: list[tuple[object, Any]] = [(name, value)]
+    for _ in range(depth + 1):
+        level = [(key, item) for key, item in level if isinstance(item, SEARCHED) and item]
+        if any(CREDENTIAL.search(str(key)) for key, _ in level):
+            return True
+        distinct = {id(item): item for _, item in level if not isinstance(item, str | bytes)}
+        level = [pair for item in distinct.values() for pair in _items(item)]
+    return False
+
+
+def _items(container: Any) -> Iterable[tuple[object, Any]]:
+    return container.items() if isinstance(container, Mapping) else enumerate(container)

@@ -10,9 +10,21 @@ from ..timing import Duration, epoch_ms, milliseconds
 from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import MAX_INTEGER, checked_integer, checked_text
-from .body_encoding import CELERY, JSON, TASK, TEXT, decode, encode, encode_again, is_json, is_text
+from .body_encoding import (
+    CELERY,
+    JSON,
+    MAX_PROPERTIES,
+    TASK,
+    TEXT,
+    check_body_size,
+    check_properties_size,
+    decode,
+    encode,
+    encode_again,
+    is_json,
+    is_text,
+)
 from .opaque import TrustedBody, refuse_opaque
-from .size_limits import MAX_PROPERTIES, check_body_size, check_properties_size
 from .strict_json import Encoder, encode_json
 from .task_properties import CELERY_RETRY, FROM_OUTSIDE, ORIGIN, timeout_ms_of
 

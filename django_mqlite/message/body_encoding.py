@@ -1,14 +1,14 @@
-"""Encode data as a message's body, and decode a body by its content type."""
+"""Encode data as a message's body within the size limits, and decode a body by its content type."""
 
 import json
 from email.message import Message
 from functools import lru_cache
 from typing import Any
 
+from ..exceptions import MessageTooLarge
 from ..utils.expansion import MAX_STORABLE, ValueTooLarge
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import codec_name, encode_text
-from .size_limits import body_too_large
 from .strict_json import Encoder, encode_json
 
 TEXT = "text/plain; charset=utf-8"
@@ -19,6 +19,12 @@ CELERY = "application/vnd.django-mqlite.celery+json"
 """The content type of a Celery task; the subject is its name."""
 
 BINARY = (bytes, bytearray, memoryview)
+
+DEFAULT_MAX_BODY_BYTES = 1024 * 1024
+"""The default of MQLITE['MAX_BODY_BYTES']."""
+
+MAX_PROPERTIES = 65_536
+"""The size of all properties as JSON. Filters read them; large data belongs in the body."""
 
 
 def encode(
@@ -116,3 +122,23 @@ def encode_again(
         JSON: is_json(content_type),
     }
     return body, (content_type if content_type and fits[default_type] else default_type)
+
+
+def check_body_size(body: bytes, limit: int) -> None:
+    """Raise MessageTooLarge if the encoded body has more than `limit` bytes."""
+    if len(body) > limit:
+        raise MessageTooLarge(len(body), limit)
+
+
+def body_too_large(error: ValueTooLarge) -> MessageTooLarge:
+    """Return the error for a body that was refused before it was encoded."""
+    return MessageTooLarge(error.size, error.limit, is_exact=False)
+
+
+def check_properties_size(encoded: str) -> None:
+    """Raise ValueError if the JSON text of the properties is too large."""
+    if (size := len(encoded.encode())) > MAX_PROPERTIES:
+        raise ValueError(
+            f"properties take {size:,} bytes as JSON; at most {MAX_PROPERTIES:,} are allowed. Put "
+            "larger values into the message's data."
+        )

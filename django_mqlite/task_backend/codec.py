@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import Any
 
 from ..exceptions import MessageTooLarge
-from ..message.size_limits import body_too_large
+from ..message.body_encoding import body_too_large
 from ..message.strict_json import encode_json
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.expansion import ValueTooLarge, check_size, normalized_parts

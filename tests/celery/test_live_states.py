@@ -10,7 +10,7 @@ from celery.exceptions import Ignore
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 
-from django_mqlite.celery.results import live_states
+from django_mqlite.celery import runs
 from django_mqlite.testing import drain
 
 pytestmark = [
@@ -110,7 +110,7 @@ def test_final_state_waits_for_the_end_of_the_transaction(task, seen):
 def test_frequent_states_share_a_connection_until_the_task_ends(
     task, opened, monkeypatch, frequent, count
 ):
-    monkeypatch.setattr(live_states, "FREQUENT", frequent)
+    monkeypatch.setattr(runs, "FREQUENT", frequent)
     used = []
 
     @task(bind=True)
@@ -170,7 +170,7 @@ def test_state_joins_the_transaction_if_no_connection_is_left(task, seen, monkey
 
 
 def test_broken_second_connection_is_replaced(task, opened, seen, monkeypatch):
-    monkeypatch.setattr(live_states, "FREQUENT", 3_600)
+    monkeypatch.setattr(runs, "FREQUENT", 3_600)
 
     @task(bind=True)
     def report(self):
@@ -189,7 +189,7 @@ def test_broken_second_connection_is_replaced(task, opened, seen, monkeypatch):
 
 
 def test_fork_does_not_use_the_second_connection_of_its_task(task, opened, monkeypatch):
-    monkeypatch.setattr(live_states, "FREQUENT", 3_600)
+    monkeypatch.setattr(runs, "FREQUENT", 3_600)
 
     @task(bind=True)
     def report(self):

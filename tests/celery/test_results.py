@@ -205,7 +205,7 @@ def test_why_names_an_expected_error(app, add, fail, clock, kept, later):
 
 
 def test_value_over_the_limit_is_refused(app, monkeypatch):
-    monkeypatch.setattr("django_mqlite.celery.results.key_values.result_limit", lambda: 1_000)
+    monkeypatch.setattr("django_mqlite.celery.backend.result_limit", lambda: 1_000)
 
     with pytest.raises(MessageTooLarge):
         app.backend.set("a", "ü" * 500)

@@ -7,9 +7,9 @@ from io import BytesIO
 import pytest
 from django.db import OperationalError
 
+from django_mqlite import other_apps
 from django_mqlite.checks.sqlite import check_journal_mode
 from django_mqlite.conf import sqlite_options
-from django_mqlite.other_apps import dbbackup
 from django_mqlite.sqlite3.driver import Database
 from django_mqlite.sqlite3.mounts import network_file_system
 from django_mqlite.utils.platforms import system
@@ -108,7 +108,7 @@ def test_dbrestore_keeps_a_mounted_file_out_of_wal_mode(start, host, open_databa
     assert web("save(), save()") == "(1, 2)"
     command = open_database(name=host, timeout="20s")
 
-    dbbackup._restore_dump(command, backup)
+    other_apps._restore_dump(command, backup)
 
     execute(command, "INSERT INTO orders VALUES (2)")
     assert (web(f"save(), {MODE}"), orders_in(host)) == ("(2, 'delete')", 2)

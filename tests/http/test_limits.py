@@ -15,7 +15,7 @@ import pytest
 from django_mqlite.http import limits
 from django_mqlite.http.rpcs import RPCS
 from django_mqlite.queue.sending import enqueue
-from django_mqlite.topics import publish, routing
+from django_mqlite.topics import routing
 from tests.http.serving import Client, b64, start_server
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -150,7 +150,7 @@ def test_bulk_send_does_not_run_in_the_writer(local, monkeypatch, subscriptions,
     for _ in range(subscriptions):
         local.subscription(name)
     threads = set()
-    module = publish if subscriptions else enqueue
+    module = routing if subscriptions else enqueue
     monkeypatch.setattr(module, "notify_after_commit", lambda _: threads.add(current_thread().name))
 
     local.send(name, *[b""] * messages)

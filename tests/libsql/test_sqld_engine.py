@@ -15,7 +15,7 @@ from django.db.models import F, StdDev, Value, Variance, functions
 from django_mqlite import MessageTooLarge, enqueue, enqueue_many
 from django_mqlite.http.writer import Job, Writer
 from django_mqlite.libsql import OutcomeUnknown, TransactionLost
-from django_mqlite.libsql.creation import MARKER
+from django_mqlite.libsql.base import MARKER
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.operations.bulk import select
 from django_mqlite.operations.changes import DISCARD

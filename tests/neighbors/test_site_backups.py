@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_mqlite.other_apps.dbbackup import file_connector, is_before_version_5
+from django_mqlite.other_apps import file_connector, is_before_version_5
 from tests.support.workers import IS_POSTGRESQL
 
 pytestmark = pytest.mark.exhaustive

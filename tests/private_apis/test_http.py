@@ -67,7 +67,7 @@ def test_transaction_mode_of_a_connection_decides_its_next_begin(monkeypatch):
     assert queries[0]["sql"] == "BEGIN DEFERRED"
 
 
-# http/origins.py
+# http/authentication.py
 
 
 def test_split_domain_port_returns_the_domain_first():

@@ -3,7 +3,7 @@
 import sys
 from importlib import import_module
 
-from django_mqlite.other_apps.imports import after_import
+from django_mqlite.other_apps import after_import
 
 
 def test_callback_waits_for_the_import(tmp_path, monkeypatch):

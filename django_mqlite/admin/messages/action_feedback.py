@@ -15,13 +15,12 @@ from ...exceptions import MqliteError
 from ...extensions.workflows import workflow_hooks
 from ...models import Message
 from ...monitoring.inspection.delays import delay_warnings
-from ...monitoring.inspection.unserved import unserved_warnings
+from ...monitoring.inspection.unserved import by_cause, unserved_warnings
 from ...operations.bulk import DISCARDED, check
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State
 from ..base import BaseAdmin, nothing_changed
 from ..formatting import LazyText, with_code
-from ..unserved import by_cause
 from .action_forms import ActionForm, target_queues
 from .actions import DISCARD, EMPTY, REDRIVE, RESCHEDULE, RUN_NOW, Action
 

@@ -14,11 +14,11 @@ from ...models import DeadLetter
 from ...monitoring.health.rules import TASK, Finding
 from ...monitoring.inspection.explain.context import commands_for
 from ...monitoring.inspection.privacy import masks_any
+from ...monitoring.inspection.unserved import by_cause
 from ...types import State
 from ..formatting import grouped, joined, printable, with_code
 from ..marks import ALARM, FINE, WARNING, mark
 from ..messages.page import MessagePage
-from ..unserved import by_cause
 from ..words import TITLES, ngettext_lazy
 from .situation import Situation, Urls
 

@@ -14,22 +14,33 @@ from django.utils.translation import gettext
 from django.views.decorators.debug import sensitive_post_parameters
 
 from ...handlers.known_tasks import KnownTask
-from ...models import Message
+from ...models import Message, Task
 from ...queue.sending.enqueue import prepare_destination
 from ...transactions import write_transaction
 from ...utils.foreign_code import safe_repr
-from ..base import log
+from ..base import BaseAdmin, log
 from ..call_checks import lacking_groups
 from ..formatting import with_code
 from ..messages.forms import REFUSALS, check_visible, report_enqueued
-from .base import BaseTaskAdmin
 from .form_fields import argument_field, shown_default
+
+KEY_PREFIX = "task:"
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 
 GROUP = "group-id"
 """The name of the field for the group, which no parameter can have."""
+
+
+class BaseTaskAdmin(BaseAdmin):
+    def row(self, path: str) -> Task:
+        """Return the object that stands for a task in permission checks and in the admin log."""
+        return Task(key=f"{KEY_PREFIX}{path}")
+
+    def task_url(self, path: str, name: str = "change") -> str:
+        """Return the URL of a task's page, or of another view of the task."""
+        return self.url(name, path)
 
 
 class RunForm(forms.Form):

@@ -11,6 +11,7 @@ from typing import Any
 from uuid import uuid4
 
 from celery.utils.functional import maybe_list
+from django.db import connections
 from kombu import serialization
 from kombu.entity import Queue
 from kombu.matcher import match
@@ -19,17 +20,25 @@ from kombu.utils.json import dumps
 from ... import timing
 from ...message.opaque import is_opaque
 from ...models import Message
-from ...types import State, WorkerRecord
+from ...operations import changes
+from ...queue.support.decorator import operation
+from ...transactions import after_commit, write_transaction
+from ...transactions.lock_waits import write_when_unlocked
+from ...types import UNFINISHED, State, WorkerRecord
 from ...utils.foreign_code import get_logger
+from ...utils.validation import checked_text
+from .. import store
+from ..callers import as_broker, replace_dropped_connection
 from ..exceptions import NotSupported
 from ..project import celery_app, import_tasks, stored_name
 from ..results.storage import is_storable
-from ..runs import read, write_records
+from ..results.sweep import sweep
+from ..runs import read, write, write_records
+from ..sending.refusals import logging_refusal
 from ..store import Records
 from .backlog import delayed_in, tasks, waiting_in
 from .nodes import KEEP_MS, Description, custom_commands, live_nodes, queues_of
 from .probes import load_project
-from .revoke import request_revocation
 
 logger = get_logger("django_mqlite")
 
@@ -44,6 +53,9 @@ EVENT_COMMANDS = ("disable_events", "enable_events", "heartbeat")
 
 STATES = {"locked": "active", "active": "reserved", "scheduled": "scheduled"}
 """Celery's word for each state of a message."""
+
+REVOCATION_MS = 30 * 86_400_000
+"""The time for which a mark applies to a retry, or to a task that follows another."""
 
 
 def run_command(published: dict[str, Any]) -> list[dict[str, Any]]:
@@ -241,3 +253,41 @@ def _stored(message: Message) -> dict[str, Any]:
 
 def _eta(message: Message) -> str:
     return str(_stored(message).get("headers", {}).get("eta") or message.visible_at.isoformat())
+
+
+def request_revocation(arguments: dict[str, Any]) -> list[str]:
+    """Run Celery's command `revoke`; return the ids of its tasks.
+
+    A task that cannot be discarded, because it is running or has not been sent yet, gets a *mark*.
+    The trigger of migration 0003 flags the next message of a marked task, the worker refuses it,
+    and the sweep then deletes the mark.
+    """
+    ids = [checked_text(str(id), "task_id") for id in maybe_list(arguments["task_id"]) or ()]
+    using, subject = Message.objects.database, "a revocation"
+
+    def discard() -> None:
+        replace_dropped_connection(connections[using])
+        revoke(using, ids, terminate=arguments.get("terminate"))
+
+    with logging_refusal(subject):
+        write(partial(write_when_unlocked, using, discard, subject))
+    return ids
+
+
+@operation(retries=True)
+def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
+    """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
+    stoppable = [state for state in UNFINISHED if terminate or state != State.LOCKED]
+    discarded = 0
+    with write_transaction(using) as (connection, now):
+        for task_id in task_ids:
+            rows = store.Records(connection, now).messages(task_id)
+            if ids := [id for id, state in rows if state in UNFINISHED]:
+                discarded += (count := changes.discard(connection, ids, now, stoppable))
+                if count == len(ids):
+                    continue
+            elif rows and max(rows)[1] == State.DEAD_LETTERED:  # a mark would hit its redrive
+                continue
+            store.Records(connection, now).put("revoked", task_id, str(now), REVOCATION_MS)
+        if discarded:
+            after_commit(using, partial(as_broker(sweep), using, limit=discarded))

@@ -12,9 +12,8 @@ from ...queue.support.conditions import older_than
 from ...utils.validation import checked_text
 from ..rights import check_stored_tasks
 from ..wire import Integer, Request, Response
-from .context import Context
+from .context import Context, check_not_negative, duration, queue_of
 from .services import ADMIN_SERVICE, ORDERS, rpc
-from .validation import check_not_negative, duration, queue_of
 
 
 class RedriveRequest(Request):

@@ -7,9 +7,8 @@ from ...queue.delivery.leases import renew_leases
 from ...types import Lease
 from ..errors import invalid_argument
 from ..wire import Integer, OkResponse, Request, Response
-from .context import Context
+from .context import Context, check_not_negative, duration, queue_of
 from .services import ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
-from .validation import check_not_negative, duration, queue_of
 
 MAX_RENEWED = 512
 

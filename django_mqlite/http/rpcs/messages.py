@@ -16,10 +16,9 @@ from ..errors import Refusal, invalid_argument
 from ..limits import MAX_ANSWER_BYTES, count_fitting
 from ..rights import check_stored_tasks, check_tasks, has_hidden_tasks
 from ..wire import Integer, OkResponse, Request, Response
-from .context import Context
+from .context import Context, check_not_negative, queue_of
 from .receive import M, MessagesResponse, milliseconds_of, to_wire
 from .services import ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
-from .validation import check_not_negative, queue_of
 
 MAX_PEEKED = 1_000
 DEFAULT_PEEKED = 32

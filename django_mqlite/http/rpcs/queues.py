@@ -13,9 +13,8 @@ from ...types import OrderingMode
 from ..errors import invalid_argument
 from ..rights import is_listed
 from ..wire import EmptyResponse, Integer, OkResponse, Request, Response
-from .context import Context
+from .context import Context, duration, new_name, queue_of
 from .services import ADMIN_SERVICE, ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
-from .validation import duration, new_name, queue_of
 
 
 class QueueConfig(Request):

@@ -19,9 +19,8 @@ from ..authentication import Key
 from ..limits import MAX_ANSWER_BYTES, count_fitting
 from ..rights import check_tasks
 from ..wire import Integer, Request, Response
-from .context import Context
+from .context import Context, queue_of
 from .services import ORDERS, QUEUE_SERVICE, rpc
-from .validation import queue_of
 
 MAX_MESSAGES = 256
 MAX_WAIT_MS = 20_000

@@ -35,9 +35,8 @@ from ..errors import Refusal, invalid_argument
 from ..limits import BULK, MAX_FILTER_SECONDS, check_copies
 from ..rights import is_reserved
 from ..wire import Integer, Request, Response
-from .context import Context
+from .context import Context, check_not_negative, duration, queue_of
 from .services import ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
-from .validation import check_not_negative, duration, queue_of
 
 MAX_MERGED_BYTES = 16 * 1024
 """The largest body that shares a statement, so that the statement stays short."""

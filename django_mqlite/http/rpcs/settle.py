@@ -8,7 +8,7 @@ from ...types import Abandonment, Completion, Deferral, Outcome, Rejection
 from ..errors import invalid_argument
 from ..limits import MAX_FAILED
 from ..wire import Integer, OkResponse, Request
-from .context import Context
+from .context import Context, check_not_negative, duration
 from .leases import (
     BATCH_ITEM,
     LEASE,
@@ -20,7 +20,6 @@ from .leases import (
     lease_of,
 )
 from .services import ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
-from .validation import check_not_negative, duration
 
 REASON = {"dead_letter_reason": "NoAddress", "dead_letter_description": "the customer moved"}
 

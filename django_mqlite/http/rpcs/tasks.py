@@ -24,11 +24,10 @@ from ..authentication import Key
 from ..errors import Refusal, invalid_argument
 from ..rights import denied
 from ..wire import Integer, Request, Response
-from .context import Context
+from .context import Context, check_not_negative, duration
 from .receive import milliseconds_of
 from .send import Postponed
 from .services import OWN_SERVICE, rpc
-from .validation import check_not_negative, duration
 
 
 class CallTaskRequest(Request):

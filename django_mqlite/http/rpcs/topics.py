@@ -13,10 +13,9 @@ from ..errors import Refusal
 from ..expr.parser import translate
 from ..rights import denied, is_listed
 from ..wire import EmptyResponse, OkResponse, Request, Response
-from .context import Context
+from .context import Context, new_name, queue_of
 from .send import HELLO, plain_options
 from .services import ADMIN_SERVICE, OWN_SERVICE, rpc
-from .validation import new_name, queue_of
 
 
 class Filter(Request):

@@ -1,6 +1,7 @@
 """The advice for a queue that no worker serves, and the warning for a retry into one."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from django.utils.translation import gettext as _
@@ -14,6 +15,9 @@ from ...types import State, WorkerRecord
 from ...utils.formatting import TASK_TYPES
 from .explain.context import commands_for
 from .explain.message import has_handler
+
+QUEUE_FLAG = "-Q {}`"
+"""The end of the command that starts Celery's worker, which accepts a list of queues."""
 
 
 def unserved_advice(using: str, queue: str, live: Sequence[WorkerRecord]) -> str:
@@ -66,3 +70,15 @@ def _is_dormant(using: str, queue: str) -> bool:
         dormant = declared - {*get_handlers(), *queues_of_tasks()}
         return queue in dormant and has_handler(using, queue)
     return False
+
+
+def by_cause(reports: Mapping[str, str]) -> Iterator[tuple[list[str], str]]:
+    """Yield the queues whose reports have the same cause and advice, with that text.
+
+    The first sentence of each report is dropped: it only states that the queue has no worker.
+    """
+    queues, blank = defaultdict[str, list[str]](list), QUEUE_FLAG.format("")
+    for queue, report in sorted(reports.items()):
+        queues[report.partition(". ")[2].replace(QUEUE_FLAG.format(queue), blank)].append(queue)
+    for text, names in queues.items():
+        yield names, text.replace(blank, QUEUE_FLAG.format(",".join(names)))

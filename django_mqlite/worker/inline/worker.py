@@ -1,10 +1,17 @@
 """Inline delivery: handle messages as a worker would, in the caller's thread and connection."""
 
-from collections.abc import Callable, Mapping
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import timedelta
+from functools import partial
+from typing import cast
 
 from django.db.models import Q
 
+from ... import timing
 from ...exceptions import TransactionLeftOpen
 from ...extensions.tasks import handler_of
 from ...extensions.workflows import workflow_hooks
@@ -14,6 +21,7 @@ from ...logs import CurrentMessage, current_message, filter_task_logs
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...queue.delivery.settle import settle_message
+from ...queue.delivery.state import Delivery
 from ...queue.lookup import message_of_task
 from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
@@ -21,11 +29,11 @@ from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
 from ..running.handler_calls import run_handler
 from ..running.result import DeliveryResult, delivery_result, failed
+from ..running.watcher import Watcher
 from ..surroundings.cleanup import sync_state_from_database
 from ..surroundings.context import isolated_context
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
-from .timeouts import within_timeout
 
 LEASE = timedelta(hours=1)
 """The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
@@ -178,3 +186,64 @@ def _settle(result: DeliveryResult, using: str) -> None:
         # The lease has ended: the message was discarded or released, for example.
         states = Message.objects.using(using).filter(pk=message.pk).values_list("state", flat=True)
         message.state = states.first() or message.state
+
+
+@contextmanager
+def within_timeout(handler: Handler, message: Message, timeout_ms: int | None) -> Iterator[Handler]:
+    """Start the delivery's timeout, and yield the handler to call.
+
+    A coroutine is cancelled, and Celery's limits raise their exceptions. Any other function is not
+    interrupted, so it fails only if it raises an exception after its timeout.
+    """
+    delivery, running = message.delivery, [message]
+    watcher = Watcher(running.copy)
+
+    def watch(delivery: Delivery) -> None:
+        if delivery.timer.raises_at_timeout:
+            watcher.watch(delivery)
+
+    delivery.timer.use_clock(partial(_real_and_moved_ms, timing.clock_in_use()))
+    delivery.code.use_this_thread()
+    delivery.watch_deadline(watch)
+    delivery.start(timeout_ms)
+    if timeout_ms is not None and handler.is_async:
+        handler = replace(handler, function=partial(_run_async, handler, watcher))
+    try:
+        yield handler
+    finally:
+        running.clear()
+
+
+def _real_and_moved_ms(clock: timing.Clock) -> int:
+    """Return the real time plus that of a FakeClock.
+
+    A handler in a test can exceed its timeout by running long, or by advancing the clock.
+    """
+    moved_ms = 0 if isinstance(clock, timing.SystemClock) else clock.now_ms()
+    return time.monotonic_ns() // 1_000_000 + moved_ms
+
+
+async def _run_async(handler: Handler, watcher: Watcher, message: Message) -> object:
+    delivery, loop, task = message.delivery, asyncio.get_running_loop(), asyncio.current_task()
+    timeout: asyncio.Future[BaseException] = loop.create_future()
+
+    def cancel(error: BaseException) -> None:
+        if task is not None and not timeout.done():
+            timeout.set_result(error)
+            delivery.timer.cancel()  # it may catch the cancellation and return, as in a worker
+            task.cancel()
+
+    def cancel_soon(error: BaseException) -> None:
+        with suppress(RuntimeError):  # the coroutine has just ended, and its loop with it
+            loop.call_soon_threadsafe(cancel, error)
+
+    delivery.code.cancel_with(cancel_soon)
+    watcher.watch(delivery)
+    try:
+        return await cast(Awaitable[object], handler.function(message))
+    except asyncio.CancelledError as cancelled:
+        if timeout.done():
+            raise timeout.result() from cancelled
+        raise
+    finally:
+        timeout.cancel()

@@ -10,6 +10,7 @@ from functools import partial
 from django.db import Error, connections
 
 from ... import timing
+from ...conf import get_settings
 from ...extensions import TickDispatcher, features, optional_apps
 from ...queue.delivery.turns import admit_dirty_keys
 from ...queue.upkeep.dead_letter_limits import Retention
@@ -26,7 +27,7 @@ from ...queue.upkeep.sweeps import (
     repair_groups,
 )
 from ...queue.workers import registered_workers
-from ...store.base.rows import OrderingGroup
+from ...store.base.rows import NextEvents, OrderingGroup
 from ...transactions import service_connection, yield_to_other_writers
 from ...types import WorkerRecord
 from ...utils.engines import engine_of
@@ -37,7 +38,6 @@ from ..preload import preload
 from ..shutdown import Shutdown
 from .checkpoints import Checkpoints
 from .database_check import DatabaseCheck
-from .idleness import Idleness
 from .late_leases import LateLeases
 from .registry import WorkerEntry, may_be_dead, release_dead_workers
 from .watchdogs import watched
@@ -46,6 +46,15 @@ BATCH = 250
 """Maximum rows of a batch, so that no other writer waits long."""
 
 Sweep = Callable[..., int]
+
+IDLE_AFTER = 17.0
+"""Seconds without activity until checks are postponed. Each of them runs once in that time."""
+
+IDLE_INTERVAL = 60.0
+"""Seconds between the routine checks of an idle worker, unless HEALTH_MAX_AGE is lower."""
+
+LEAD_TIME = 2.0
+"""Seconds before a scheduled event at which the checks resume, so that they do not delay it."""
 
 
 def batch_size(using: str) -> int:
@@ -298,3 +307,31 @@ class Reaper:
             return errors.failed(error)
         errors.cleared()
         return min(seconds, STANDALONE_POLL_INTERVAL * self.query_cost)
+
+
+class Idleness:
+    """The activity that one reaper has seen. On SQLite, it never postpones anything.
+
+    An idle worker on PostgreSQL postpones the housekeeping, the health check and the check for a
+    copied database. No task waits for them, and they rarely find anything new while it is idle.
+    """
+
+    def __init__(self) -> None:
+        self.postpones_checks = False
+        self._events: NextEvents | None = None
+        self._idle_from = self._check_at = 0.0
+
+    def record_activity(self) -> None:
+        self.postpones_checks = False
+        self._idle_from = time.monotonic() + IDLE_AFTER
+
+    def record_search(self, events: NextEvents, *waits: float | None) -> None:
+        """Decide until the next search. `waits` are the seconds until the scheduled events."""
+        known, self._events = self._events, events._replace(took_ms=0)
+        is_near = any(wait is not None and wait < LEAD_TIME for wait in waits)
+        if events.may_have_work or is_near or self._events != known:
+            self.record_activity()
+        now = time.monotonic()
+        self.postpones_checks = self._idle_from <= now < self._check_at
+        if not self.postpones_checks:
+            self._check_at = now + min(IDLE_INTERVAL, get_settings().health_max_age_ms / 1_000)

@@ -19,8 +19,8 @@ from django_mqlite.schedules import dispatcher
 from django_mqlite.utils.process_identity import ProcessIdentity
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.upkeep import database_check, idleness, reaper, registry
-from django_mqlite.worker.upkeep.idleness import IDLE_AFTER, IDLE_INTERVAL
+from django_mqlite.worker.upkeep import database_check, reaper, registry
+from django_mqlite.worker.upkeep.reaper import IDLE_AFTER, IDLE_INTERVAL
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     make_consumer,
     poll_until_idle,
@@ -42,7 +42,7 @@ messages = Message.objects
 @pytest.fixture
 def run_for(queue, make_consumer, clock, monkeypatch):
     """Start a worker and let it become idle; return a function that runs it for some seconds."""
-    for module in (alerts, observer, dispatcher, database_check, idleness, reaper, registry):
+    for module in (alerts, observer, dispatcher, database_check, reaper, registry):
         monkeypatch.setattr(module, "time", consumer_module.time)
     entry = registry.WorkerEntry(WorkerOptions(using="default", queues=("jobs",)))
     consumer = make_consumer(reaper=True, entry=entry)

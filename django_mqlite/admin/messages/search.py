@@ -1,10 +1,11 @@
-"""The tasks that a short name stands for, in the search or the filter of a list of messages."""
+"""The search in a list of messages: for a task by a short name, and for mail by an address."""
 
 from typing import NamedTuple
 
 from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
 from django.http import HttpRequest
 
+from ...message.mail import MAIL, MAIL_SUBJECT, has_address
 from ...models import Message
 from ...queue.support.task_names import (
     IS_TASK,
@@ -14,6 +15,7 @@ from ...queue.support.task_names import (
     tasks_named,
 )
 from ..formatting import printable
+from .content import content_of
 from .page import MessagePage
 
 
@@ -70,3 +72,22 @@ def _is_visible(model_admin: MessagePage, request: HttpRequest, path: str) -> bo
         return True
     messages = model_admin.get_queryset(request).filter(IS_TASK, subject=path)
     return model_admin.viewable(request, messages).exists()
+
+
+def searched_address(request: HttpRequest) -> str | None:
+    """Return the request's search if it may be an address, and if any mail is stored."""
+    if not hasattr(request, "mqlite_address"):
+        text = request.GET.get(SEARCH_VAR, "").strip()
+        mail = Message.objects.filter(subject=MAIL_SUBJECT, content_type=MAIL)
+        vars(request)["mqlite_address"] = text if "@" in text and mail.exists() else None
+    address: str | None = vars(request)["mqlite_address"]
+    return address
+
+
+def is_visible_match(message: Message, address: str) -> bool:
+    """Return False for a mail that was found by a recipient whom the user may not see."""
+    return (
+        message.content_type != MAIL
+        or address in (message.message_id, message.correlation_id)
+        or has_address(content_of(message).recipients(), address)
+    )

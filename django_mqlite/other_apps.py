@@ -1,27 +1,73 @@
-"""Let django-dbbackup back up and restore a SQLite database in WAL mode.
-
-Its own connectors are adapted, because projects' settings and existing backups name them.
-"""
+"""Adapt installed apps that do not recognize the SQLite engine, or would cache the queue's rows."""
 
 import shutil
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from tempfile import SpooledTemporaryFile, TemporaryDirectory
-from typing import IO, Any
+from types import ModuleType
+from typing import IO, Any, NamedTuple
 
+from django.apps import apps
 from django.conf import UserSettingsHolder, settings
 from django.core.management.base import CommandError
 
-from ..routers import queue_alias
-from ..sqlite3.mounts import leave_wal_mode, was_mounted
-from ..sqlite3.project import ENGINE
-from ..utils.foreign_code import without_proxies
+from .routers import queue_alias
+from .sqlite3.mounts import leave_wal_mode, was_mounted
+from .sqlite3.project import ENGINE
+from .utils.foreign_code import without_proxies
 
 DJANGOS_ENGINE = "django.db.backends.sqlite3"
 FILE_HEADER = b"SQLite format 3\0"
 SQLITE_BUSY, SQLITE_LOCKED = 5, 6
+
+
+def adapt_other_apps() -> None:
+    """Adapt each module when the project imports it, because some read their settings only once."""
+    for module, adapt in ADAPTERS.items():
+        if apps.is_installed(module.partition(".")[0]):
+            after_import(module, adapt)
+
+
+def after_import(name: str, callback: Callable[[ModuleType], None]) -> None:
+    """Pass the module to `callback`: now if it is imported, and otherwise when it is.
+
+    django-dbbackup reads its settings on import. If the package imported it at startup, a test that
+    overrides STORAGES would write its backups among the real ones.
+    """
+    if name in sys.modules:
+        callback(sys.modules[name])
+    else:
+        sys.meta_path.insert(0, _Finder(name, callback))
+
+
+class _Finder(NamedTuple):
+    name: str
+    callback: Callable[[ModuleType], None]
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name != self.name or (spec := PathFinder.find_spec(name, path, target)) is None:
+            return None
+        loader: Any = spec.loader
+        execute = loader.exec_module
+
+        def exec_module(module: ModuleType) -> None:
+            execute(module)
+            if module.__name__ == name:  # the modules of a ZIP file share their loader
+                # A new list, because another thread's import may be iterating over this one.
+                sys.meta_path = [finder for finder in sys.meta_path if finder is not self]
+                self.callback(module)
+
+        loader.exec_module = exec_module
+        return spec
+
+
+# django-dbbackup. Its own connectors are adapted, because settings and existing backups name them.
 
 
 def is_before_version_5() -> bool:
@@ -143,3 +189,63 @@ def accept_earlier_backups(module: Any) -> None:
             module.settings = settings
 
     module.Command._check_metadata = check_metadata  # noqa: SLF001
+
+
+# django-cachalot and django-cacheops. Neither sees all writes of the queue's SQL and triggers, so
+# they would keep returning old rows.
+
+
+def own_labels() -> list[str]:
+    """Return the labels of the package's installed apps, including those that are not ready yet."""
+    configs = apps.get_app_configs()
+    return [app.label for app in configs if app.name.partition(".")[0] == "django_mqlite"]
+
+
+def adapt_cachalot(module: Any) -> None:
+    """Exclude the package's apps, and cache the project's queries on the engine too."""
+    excluded = getattr(settings, "CACHALOT_UNCACHABLE_APPS", ())
+    settings.CACHALOT_UNCACHABLE_APPS = (*excluded, *own_labels())
+    if not cachalot_uses_local_memory():  # a worker could not invalidate that cache
+        module.SUPPORTED_DATABASE_ENGINES.add(ENGINE)
+    module.cachalot_settings.load()
+
+
+def cachalot_uses_local_memory() -> bool:
+    """Return whether each process has its own cache of queries."""
+    cache = settings.CACHES.get(getattr(settings, "CACHALOT_CACHE", "default"), {})
+    return cache.get("BACKEND") == "django.core.cache.backends.locmem.LocMemCache"
+
+
+def adapt_cacheops(module: Any) -> None:
+    """Exclude the package's apps from the profile "*.*"."""
+    for label in own_labels():
+        module.prepare_profiles().setdefault(f"{label}.*", None)
+
+
+# django-extensions and django-migration-linter
+
+
+def _adapt_django_extensions(module: Any) -> None:
+    module.SQLITE_ENGINES = (*module.SQLITE_ENGINES, ENGINE)
+
+
+def _adapt_migration_linter(module: Any) -> None:
+    """Skip the package's migrations: the linter raises TypeError on their SQL for two vendors."""
+    is_ignored = module.MigrationLinter.should_ignore_migration
+
+    def should_ignore_migration(linter: Any, app_label: str, *args: Any, **options: Any) -> Any:
+        is_own = app_label in own_labels()
+        return is_own or is_ignored(linter, app_label, *args, **options)
+
+    module.MigrationLinter.should_ignore_migration = should_ignore_migration
+
+
+ADAPTERS = {
+    "cachalot.settings": adapt_cachalot,
+    "cacheops.conf": adapt_cacheops,
+    "dbbackup.db.base": map_engine,
+    "dbbackup.db.sqlite": use_backup_api,
+    "dbbackup.management.commands.dbrestore": accept_earlier_backups,
+    "django_extensions.settings": _adapt_django_extensions,
+    "django_migration_linter.migration_linter": _adapt_migration_linter,
+}
