@@ -160,7 +160,7 @@ def slow_search_ms():
 def private_outages():
     """Keep the database errors of one test from raising an alert in another."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("django_mqlite.monitoring.alerts.time_stamps.temporary_directories", list)
+        patch.setattr("django_mqlite.monitoring.alerts.outage.temporary_directories", list)
         yield
 
 

@@ -22,7 +22,7 @@ from django.db import connections
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.monitoring.alerts.time_stamps import TimeStamp, temporary_directories
+from django_mqlite.monitoring.alerts.outage import TimeStamp, temporary_directories
 from django_mqlite.worker.upkeep.registry import release_all
 from tests.settings import ENGINE
 from tests.support import postgresql, sqld

@@ -14,8 +14,7 @@ from django.utils.translation import gettext, ngettext
 from ...exceptions import MqliteError
 from ...extensions.workflows import workflow_hooks
 from ...models import Message
-from ...monitoring.inspection.delays import delay_warnings
-from ...monitoring.inspection.unserved import by_cause, unserved_warnings
+from ...monitoring.inspection.delays import by_cause, delay_warnings, unserved_warnings
 from ...operations.bulk import DISCARDED, check
 from ...queue.support.references import format_ids
 from ...types import BulkCount, State

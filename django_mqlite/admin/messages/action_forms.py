@@ -10,7 +10,7 @@ from django.utils.translation import gettext_lazy as _
 from ...extensions.workflows import workflow_hooks
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
-from ...monitoring.inspection.runs import ALL_RUNS
+from ...monitoring.inspection.plain_states import ALL_RUNS
 from ...operations.reschedule import read_run_after, rescheduling
 from ...types import OrderingMode
 from ...utils.validation import MAX_INTEGER

@@ -18,8 +18,7 @@ from ...models import Message, Queue
 from ...monitoring.inspection.find import LastErrorText, heads_of
 from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
 from ...monitoring.inspection.privacy import has_masks
-from ...monitoring.inspection.shown_calls import load_small_calls
-from ...monitoring.inspection.shown_mail import load_envelopes
+from ...monitoring.inspection.shown_calls import load_envelopes, load_small_calls
 from ...queue.support.states import stored_states
 from ...types import State
 from ...utils.formatting import attempts_of

@@ -6,7 +6,7 @@ from django.contrib.admin.views.main import SEARCH_VAR
 from django.http import HttpRequest
 from django.utils.translation import gettext
 
-from ...monitoring.inspection.runs import RUN_REASONS
+from ...monitoring.inspection.plain_states import RUN_REASONS
 from ..base import BaseAdmin
 from ..formatting import LazyText, printable
 from ..words import shown_name

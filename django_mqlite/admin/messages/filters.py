@@ -18,8 +18,8 @@ from ... import timing
 from ...extensions.workflows import workflow_hooks
 from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
+from ...monitoring.inspection.plain_states import ALL_RUNS, RUN_REASONS
 from ...monitoring.inspection.privacy import sensitive_tasks
-from ...monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.selection.arguments import with_argument_texts
 from ...queue.support.task_names import of_task

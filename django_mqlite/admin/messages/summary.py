@@ -7,8 +7,12 @@ from django.utils.translation import gettext, ngettext
 from ... import timing
 from ...message.mail import MAIL
 from ...models import Message
-from ...monitoring.inspection.shown_calls import format_call, has_small_body, is_call
-from ...monitoring.inspection.shown_mail import format_recipients
+from ...monitoring.inspection.shown_calls import (
+    format_call,
+    format_recipients,
+    has_small_body,
+    is_call,
+)
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import is_retrying

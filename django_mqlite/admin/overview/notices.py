@@ -12,9 +12,9 @@ from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter
 from ...monitoring.health.rules import TASK, Finding
+from ...monitoring.inspection.delays import by_cause
 from ...monitoring.inspection.explain.context import commands_for
 from ...monitoring.inspection.privacy import masks_any
-from ...monitoring.inspection.unserved import by_cause
 from ...types import State
 from ..formatting import grouped, joined, printable, with_code
 from ..marks import ALARM, FINE, WARNING, mark

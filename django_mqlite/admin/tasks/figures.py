@@ -12,8 +12,7 @@ from ... import timing
 from ...monitoring.statistics.counting import Window
 from ...monitoring.statistics.task_counts import HOUR, Period
 from ...monitoring.statistics.task_jumps import Jump
-from ...monitoring.statistics.task_stats import TaskStats
-from ...monitoring.statistics.unfinished_calls import CallCounts
+from ...monitoring.statistics.task_stats import CallCounts, TaskStats
 from ...timing import EPOCH, moment
 from ...types import DeliveryTimes, PeriodTally
 from ...utils.formatting import format_estimate, format_share

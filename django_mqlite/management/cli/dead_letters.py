@@ -9,8 +9,7 @@ from django.db.models import Count, QuerySet
 from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.monitoring.inspection.delays import delay_warnings
-from django_mqlite.monitoring.inspection.unserved import unserved_warnings
+from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
 from django_mqlite.operations.bulk import DEAD, DISCARDED, Selection, select
 from django_mqlite.operations.changes import PURGE
 from django_mqlite.operations.dead_letters import retrying

@@ -9,8 +9,7 @@ from django.core.management.base import CommandError
 from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.delays import delay_warnings
-from django_mqlite.monitoring.inspection.unserved import unserved_warnings
+from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
 from django_mqlite.operations.bulk import Operation, select
 from django_mqlite.operations.changes import ACTIVATE, DISCARD
 from django_mqlite.operations.reschedule import rescheduling

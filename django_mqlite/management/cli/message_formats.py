@@ -14,11 +14,11 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.privacy import is_masked
 from django_mqlite.monitoring.inspection.shown_calls import (
     format_call,
+    format_recipients,
     has_small_body,
     is_call,
     opaque_arguments,
 )
-from django_mqlite.monitoring.inspection.shown_mail import format_recipients
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures

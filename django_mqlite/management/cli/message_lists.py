@@ -7,12 +7,12 @@ from django.db.models import Q
 from django_mqlite.extensions.workflows import workflow_hooks
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.plain_states import (
+    ALL_RUNS,
+    RUN_REASONS,
     attach_waits,
     page_of,
 )
-from django_mqlite.monitoring.inspection.runs import ALL_RUNS, RUN_REASONS
-from django_mqlite.monitoring.inspection.shown_calls import load_small_calls
-from django_mqlite.monitoring.inspection.shown_mail import load_envelopes
+from django_mqlite.monitoring.inspection.shown_calls import load_envelopes, load_small_calls
 from django_mqlite.operations.causes import Cause, count_dead_letters
 from django_mqlite.queue.support.base import require_queue
 from django_mqlite.types import Page, State

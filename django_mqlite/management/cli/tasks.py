@@ -13,12 +13,13 @@ from django_mqlite.monitoring.statistics.task_counts import WINDOWS, EndedAttemp
 from django_mqlite.monitoring.statistics.task_jumps import Jump
 from django_mqlite.monitoring.statistics.task_stats import (
     SORT_KEYS,
+    CallCounts,
     TaskStats,
+    call_counts,
     defined_tasks,
     sorted_by,
     task_stats,
 )
-from django_mqlite.monitoring.statistics.unfinished_calls import CallCounts, call_counts
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
 from django_mqlite.utils.formatting import format_cause, format_estimate, format_share, short_error

@@ -1,13 +1,18 @@
-"""The checks of the whole project: its database, its disk, and its mail to the admins."""
+"""The checks of the whole project: its databases, its disk, and its mail to the admins."""
 
 import logging
 from collections.abc import Iterator
+from contextlib import suppress
 
 import django
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import Error, connections, router
 from django.utils.translation import gettext as _
 
+from ...conf import get_settings
 from ...logs import mail_handlers
+from ...queue.support.base import get_model
 from ...queue.upkeep.copies import refusal
 from ...queue.upkeep.storage import (
     DatabaseFile,
@@ -17,10 +22,16 @@ from ...queue.upkeep.storage import (
     oldest_transaction,
     wal_bytes,
 )
+from ...queue.workers import LIVE_WITHIN_MS, live_workers
+from ...routers import PIN_DATABASE, undecided_aliases
 from ...sqlite3.mounts import MOUNT_THE_DIRECTORY, describe_mount
 from ...sqlite3.options import asks_for_wal
-from ...transactions import ids
-from ...transactions.notifier import mounted_file
+from ...store import for_connection
+from ...transactions import beside_callers_transaction, ids
+from ...transactions.notifier import database_path, mounted_file
+from ...transactions.schema_check import has_current_tables
+from ...types import UNFINISHED
+from ...utils import database_advice
 from ...utils.formatting import format_duration
 from .survey import Survey, Symptom
 
@@ -38,6 +49,9 @@ MANY_DEAD_ROWS, DEAD_ROWS_RATIO = 100_000, 0.5
 """Below these sizes, unused space costs too little to be worth a warning."""
 
 CONNECTIONS_RATIO = 0.9
+
+PROBE_TIMEOUT = 0.5
+"""Seconds that the check waits for SQLite's write lock."""
 
 LITESTREAM_ADVICE = (
     "Litestream controls the checkpoints of this file, and by default lets the log grow to about "
@@ -151,3 +165,64 @@ def few_connections(survey: Survey) -> Iterator[Symptom]:
     elif limit is not None and used > limit * CONNECTIONS_RATIO:
         text = f"{used} of {limit} connections of the {facts.limited_by} are in use."
         yield Symptom(text, "Use fewer worker threads, a pooler, or a larger CONNECTION LIMIT.")
+
+
+def stranded_work(survey: Survey) -> Iterator[Symptom]:
+    for alias in _aliases(survey):
+        if alias != survey.using and _has_stranded_work(alias):
+            yield Symptom(
+                f"Database {alias!r} has unfinished work, but no live worker.",
+                f"Run that work with `manage.py runworker --database {alias}`. {PIN_DATABASE}",
+            )
+
+
+def _aliases(survey: Survey) -> list[str]:
+    """Only `doctor` searches after the routing is corrected: a probe must not wait for others."""
+    with suppress(ImproperlyConfigured):  # the system checks report invalid settings
+        if router.routers and not get_settings().workers_per_database:
+            return list(connections) if survey.database else undecided_aliases()
+    return []
+
+
+def _has_stranded_work(alias: str) -> bool:
+    with suppress(Error, ImproperlyConfigured):  # the queue may have nothing to do with it
+        if (path := database_path(alias)) and not path.exists():  # connecting would create it
+            return False
+        if has_current_tables(connections[alias]) and not live_workers(alias):
+            messages = get_model("Message").objects.using(alias)
+            return any(messages.filter(state=state).exists() for state in UNFINISHED)
+    return False
+
+
+def unwritable(survey: Survey) -> Iterator[Symptom]:
+    """Try a write without effect, but only if the heartbeats of all workers have stopped.
+
+    Workers stay registered during an outage, even after their exit, because they cannot write.
+    """
+    silent_ms = survey.now - max((worker.seen_at for worker in survey.workers), default=survey.now)
+    # The caller's own transaction may hold the lock.
+    if silent_ms <= min(LIVE_WITHIN_MS, survey.configured_age) or survey.connection.in_atomic_block:
+        return
+    try:
+        _write_nothing(survey.using)
+    except Error as error:
+        yield failure_symptom(survey.using, error)._replace(lasted_ms=silent_ms)
+
+
+def _write_nothing(using: str) -> None:
+    is_file = database_path(using) is not None
+    with beside_callers_transaction(using):
+        connection = connections[using]
+        if is_file:
+            options = {**connection.settings_dict["OPTIONS"], "timeout": PROBE_TIMEOUT}
+            connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
+        for_connection(connection).storage.acquire_write_lock()
+
+
+def failure_symptom(using: str, error: Exception | None) -> Symptom:
+    """Describe an outage. A process that has only seen its end has no `error`."""
+    text = _("Database %(alias)s keeps failing") % {"alias": repr(using)}
+    if error is None:
+        return Symptom(f"{text}.", "")
+    hint, cause = database_advice.advice(error), database_advice.summary(error).rstrip(".")
+    return Symptom(f"{text}: {cause}.", f"{hint[0].upper()}{hint[1:]}.")

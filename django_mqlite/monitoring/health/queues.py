@@ -7,8 +7,8 @@ from typing import NamedTuple
 from django.utils.translation import gettext as _
 
 from ...store.base.rows import CancellationLease
+from ..inspection.delays import unserved_advice, worker_advice
 from ..inspection.explain.message import has_handler
-from ..inspection.unserved import unserved_advice, worker_advice
 from ..statistics.backlog import majority_of, trend_of
 from ..statistics.deaths import recent_deaths
 from ..statistics.slots import leases_in_slots, slots_for

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext_lazy as _
 
-from . import calls, clock, database, failures, other_databases, project, queues, schedules
+from . import calls, failures, project, queues, schedules
 from .survey import Survey, Symptom
 
 FATAL = "fatal"
@@ -49,9 +49,9 @@ RULES = (
     Rule("low_disk_space", FATAL, PROJECT, project.full_disk, _("the disk is nearly full")),
     Rule("broken_code", FATAL, PROJECT, schedules.broken_code,
          _("tasks or schedules cannot be loaded")),
-    Rule("database_fails", STOPPED, PROJECT, database.unwritable,
+    Rule("database_fails", STOPPED, PROJECT, project.unwritable,
          _("the database accepts no writes")),
-    Rule("clock_set_back", STOPPED, PROJECT, clock.stopped_schedules,
+    Rule("clock_set_back", STOPPED, PROJECT, schedules.stopped_schedules,
          _("schedules have stopped because the clock was set back")),
     Rule("large_wal", STOPPED, PROJECT, project.large_wal, _("the write-ahead log is too large")),
     Rule("long_transaction", STOPPED, PROJECT, project.long_transaction,
@@ -100,7 +100,7 @@ RULES = (
     Rule("rejected", HINT, TASK, failures.rejected),
     Rule("unused_event", HINT, TASK, partial(calls.warnings, code="unused_event")),
 
-    Rule("other_database", DEPLOYMENT, PROJECT, other_databases.stranded_work),
+    Rule("other_database", DEPLOYMENT, PROJECT, project.stranded_work),
     Rule("mounted_file", DEPLOYMENT, PROJECT, project.file_is_mounted),
 
     Rule("no_alert_mail", SETUP, PROJECT, project.no_alert_mail),

@@ -12,11 +12,13 @@ from ...handlers.periodic import import_errors
 from ...queue.upkeep.dropped_ticks import key_of_queue
 from ...queue.workers import parse_object
 from ...recurrence import Schedule, schedule_of
+from ...schedules.records import waits_for_clock
 from ...schedules.runtime import read_entry
+from ...schedules.statuses import future_schedules
 from ...schedules.store import schedules_store
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
-from ...utils.formatting import format_ticks
+from ...utils.formatting import format_ticks, format_time
 from ..inspection.explain.context import commands_for
 from ..store.explain import explain_store
 from ..store.health import FailedMessage
@@ -229,3 +231,24 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
             symptom = survey.symptom(text, advice, since, queue=queue, schedule=schedule)
             # Once the slots are free again, the wait for the next tick must not count.
             yield symptom._replace(lasted_ms=drops.last[-1] - since) if is_slow else symptom
+
+
+def stopped_schedules(survey: Survey) -> Iterator[Symptom]:
+    """Yield one symptom for all schedules, so that one cause leads to one alert."""
+    known = survey.schedules
+    declared = [(schedule, known.stored.current(schedule)) for schedule in known.declared.values()]
+    created = future_schedules(survey.connection, after=survey.horizon, limit=MAX_EXAMINED)
+    positions = {
+        schedule.name: record.position
+        for schedule, record in (*declared, *created)
+        if record and waits_for_clock(schedule, record, now=survey.now)
+    }
+    if names := sorted(positions):
+        text = _("The clock was set back, so these schedules do not run until %(time)s: %(names)s.")
+        advice = _(
+            "If the clock is correct, run `manage.py mqlite schedules %(schedule)s resume`, and "
+            "the same for any others. Ticks that ran while the clock was ahead then run again."
+        )
+        listed = ", ".join(names[:MAX_LISTED]) + ", …" * (len(names) > MAX_LISTED)
+        time = format_time(min(positions.values()), now=survey.now)
+        yield survey.symptom(text, advice, schedule=names[0], names=listed, time=time)

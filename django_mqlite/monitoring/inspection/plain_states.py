@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.db.models import QuerySet
+from django.utils.translation import gettext_lazy as _
 
 from ...extensions.workflows import workflow_hooks
 from ...message import TASK
@@ -16,6 +17,17 @@ from ...utils.validation import MAX_INTEGER
 
 if TYPE_CHECKING:
     from ...models import Message
+
+ALL_RUNS = "all"
+
+RUN_REASONS = {
+    ALL_RUNS: _("All"),
+    "waiting": _("waiting"),
+    "event": _("waiting for an event"),
+    "children": _("waiting for children"),
+    "sleep": _("sleeping"),
+    "unused_event": _("with an unused event"),
+}
 
 MAX_WAITS = 5_000
 """The most runs that are read to count the waiting messages."""

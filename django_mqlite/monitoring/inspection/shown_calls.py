@@ -1,22 +1,25 @@
-"""Write the call of a task on one line, such as `approve(expense_id=7)`."""
+"""Show a call on one line, such as `approve(expense_id=7)`, and a mail as `ann@example.com +2`."""
 
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from django.db import connections
 from django.db.models.functions import Length
 from django.db.models.lookups import LessThanOrEqual
 
 from ...message import CELERY, TASK
+from ...message.mail import MAIL, address_of
 from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
 from ...queue.support.conditions import HasId
 from ...queue.support.task_names import parameters_of
+from ..store.find import find_store
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -107,3 +110,21 @@ def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
     """Return `name=` for each positional argument, if all of them have a name."""
     names = [f"{p.name}=" for p in parameters[:count] if p.kind <= p.POSITIONAL_OR_KEYWORD]
     return names if len(names) == count else [""] * count
+
+
+def load_envelopes(using: str, messages: "Iterable[Message]") -> None:
+    """Set the body of each mail among these messages to its envelope, with at most one query."""
+    if mails := {message.pk: message for message in messages if message.content_type == MAIL}:
+        envelopes = find_store(connections[using]).envelopes(list(mails))
+        for id, message in mails.items():
+            message.body = envelopes.get(id, b"")  # it may have been sent and deleted since
+
+
+def format_recipients(
+    recipients: Sequence[str], shortened: Callable[[str], str | None]
+) -> str | None:
+    """Return the first address and the number of further ones, or None without recipients."""
+    if not recipients:
+        return None
+    first, more = shortened(address_of(recipients[0])), len(recipients) - 1
+    return f"{first} +{more}" if more else first

@@ -15,8 +15,7 @@ from ...store.base.rows import MessageStatus
 from ...types import UNFINISHED, State, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration, format_estimate
 from ..statistics.counting import Totals, middle_of_class, percentiles
-from ..statistics.task_stats import counted_runs
-from ..statistics.unfinished_calls import call_groups
+from ..statistics.task_stats import call_groups, counted_runs
 from ..store.calls import RunningMessage, calls_store
 from ..store.statistics import statistics_store
 

@@ -1,10 +1,10 @@
 """The statistics of tasks, as the admin, the commands and the metrics show them. Reads only."""
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -13,10 +13,15 @@ from ... import timing
 from ...exceptions import MqliteError
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import KnownTask
+from ...types import UNFINISHED, State
+from ..store.calls import CallGroup, calls_store
 from ..store.statistics import statistics_store
 from .counting import Window
 from .task_counts import TaskCounts, from_json, merged
 from .task_jumps import Jump, jumps
+
+MAX_COUNTED = 2_000
+"""The most messages of each state that are read; the queues that have any share this number."""
 
 LISTED_FOR_MS = 30 * 86_400_000
 """The time after its last run for which a task is listed although the code does not define it."""
@@ -134,3 +139,43 @@ def defined_tasks() -> dict[str, KnownTask]:
         return get_known_tasks()
     except (ImproperlyConfigured, MqliteError):
         return {}  # the system checks report errors in the project's code
+
+
+class CallCounts(NamedTuple):
+    """The unfinished calls by task and queue. In `partial_queues`, the counts are lower bounds."""
+
+    running: Counter[tuple[str, str]]
+    waiting: Counter[tuple[str, str]]
+    partial_queues: set[str]
+
+    def of(self, task: str, queues: Collection[str]) -> tuple[int, int, bool]:
+        """Return the running and the waiting calls of a task, and whether it may have more."""
+        return (
+            sum(self.running[task, queue] for queue in queues),
+            sum(self.waiting[task, queue] for queue in queues),
+            not self.partial_queues.isdisjoint(queues),
+        )
+
+    @property
+    def tasks(self) -> set[tuple[str, str]]:
+        """Each task that has an unfinished call, with its queue."""
+        return {*self.running, *self.waiting}
+
+
+def call_groups(using: str, states: Collection[str], *, limit: int) -> list[CallGroup]:
+    """Group the first messages of these states by queue, state and task."""
+    return calls_store(connections[using]).groups(states, limit=limit)
+
+
+def call_counts(using: str) -> CallCounts:
+    """Count the unfinished calls of every task, with one statement."""
+    counts = CallCounts(Counter(), Counter(), set())
+    read: Counter[tuple[str, str]] = Counter()
+    for group in call_groups(using, UNFINISHED, limit=MAX_COUNTED):
+        read[group.queue, group.state] += group.messages
+        if read[group.queue, group.state] >= group.limit:
+            counts.partial_queues.add(group.queue)
+        if group.task:
+            counter = counts.running if group.state == State.LOCKED else counts.waiting
+            counter[group.task, group.queue] += group.messages
+    return counts

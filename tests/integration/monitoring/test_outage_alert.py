@@ -10,7 +10,7 @@ from django.db import OperationalError, connection
 from django.test import RequestFactory
 
 from django_mqlite.http import health as view
-from django_mqlite.monitoring.alerts import Alerts, announcer, time_stamps
+from django_mqlite.monitoring.alerts import Alerts, announcer, outage
 from django_mqlite.monitoring.alerts.outage import OutageAlert
 from django_mqlite.signals import problem_began
 from django_mqlite.worker.claiming import startup
@@ -33,7 +33,7 @@ def places(tmp_path, monkeypatch):
     places = [tmp_path / "memory", tmp_path / "disk"]
     for place in places:
         place.mkdir()
-    monkeypatch.setattr(time_stamps, "temporary_directories", lambda: places)
+    monkeypatch.setattr(outage, "temporary_directories", lambda: places)
     return places
 
 
@@ -217,7 +217,7 @@ def test_temporary_directory_in_memory_does_not_drop_the_mail(fail, places, mail
 @posix_only
 @pytest.mark.parametrize("kind", ["link", "other user"])
 def test_foreign_file_is_neither_read_nor_written(places, tmp_path, monkeypatch, kind):
-    stamp, target = time_stamps.TimeStamp("default", "due"), tmp_path / "target"
+    stamp, target = outage.TimeStamp("default", "due"), tmp_path / "target"
     path = places.pop() / stamp.name
     places[0] = path.parent
     target.touch()
@@ -225,7 +225,7 @@ def test_foreign_file_is_neither_read_nor_written(places, tmp_path, monkeypatch,
         path.symlink_to(target)
     else:
         path.hardlink_to(target)
-        monkeypatch.setattr(time_stamps.system, "user_id", lambda: 54_321)
+        monkeypatch.setattr(outage.system, "user_id", lambda: 54_321)
 
     assert (stamp.read(), stamp.write(7_000)) == (0, False)
     assert target.stat().st_mtime != 7

@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.explain import waiting
+from django_mqlite.monitoring.inspection.explain import states
 from django_mqlite.monitoring.inspection.explain.message import explain as why
 from django_mqlite.monitoring.statistics import backlog
 from django_mqlite.monitoring.statistics.backlog import majority_of, trend_of
@@ -255,7 +255,7 @@ def test_subject_of_plain_messages_is_not_named():
 
 
 def test_why_counts_a_limited_number_of_messages(monkeypatch):
-    for module in (calls, explain, waiting):
+    for module in (calls, explain, states):
         monkeypatch.setattr(module, "COUNT_AHEAD_TO", 12)
     register("default", record())
     at_limit = enqueue_calls("shop.resize", 13)

@@ -7,7 +7,7 @@ from django.db import connection
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.monitoring.statistics.unfinished_calls import MAX_COUNTED
+from django_mqlite.monitoring.statistics.task_stats import MAX_COUNTED
 from django_mqlite.monitoring.store.calls import ORDERS, PostgreSQLCalls
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations, renew_cancellations
 from django_mqlite.queue.delivery.claim import claimable_limits, settle_and_claim

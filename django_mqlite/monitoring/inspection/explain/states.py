@@ -1,16 +1,37 @@
 """Explain a stored message by its state."""
 
+from dataclasses import replace
 from typing import Any
 
+from django.utils.formats import number_format
 from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
-from ....store.base.rows import MessageStatus
+from ....message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT
+from ....message.task_properties import CELERY_OWN
+from ....store.base.rows import CancellationLease, MessageStatus
+from ....store.base.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation, State
-from ....utils.formatting import TASK_TYPES, format_duration, format_time
+from ....utils.formatting import (
+    TASK_TYPES,
+    format_duration,
+    format_in_flight,
+    format_rate,
+    format_time,
+    state_label,
+)
 from ....utils.task_terms import name_for_task, text_for_task
-from .context import ExplainContext, explanation_of, last_error, reaper_text, worker_hint
-from .waiting import explain_active, explain_expired, explain_scheduled, is_expired
+from ...statistics.slots import receivers_in_slots, slots_for
+from .context import (
+    ExplainContext,
+    commands_for,
+    explanation_of,
+    last_error,
+    reaper_text,
+    worker_hint,
+)
+from .limit_keys import Reason
 
 
 def explain_status(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -23,15 +44,15 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
         case State.DEAD_LETTERED:
             return _dead_lettered(message, context)
         case State.ACTIVE:
-            return explain_active(message, context)
-    if is_expired(message, context):
-        return explain_expired(message, context)
+            return _active(message, context)
+    if _is_expired(message, context):
+        return _expired(message, context)
     if message.state == State.DEFERRED:
         text = _("was deferred, and waits until it is activated or claimed with claim_deferred()")
         if message.content_type in TASK_TYPES:
             text = _("was deferred, and waits until it is activated")
         return explanation_of(message, "deferred", text)
-    return explain_scheduled(message, context)
+    return _scheduled(message, context)
 
 
 def _locked(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -95,3 +116,221 @@ def _completed(message: MessageStatus, now: int) -> Explanation:
     words = {"at": format_time(at, now=now), "until": format_time(until, now=now)}
     facts = {"finished_at": iso(at), "kept_until": iso(until)}
     return explanation_of(message, "completed", text, words, **facts)
+
+
+def _active(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if message.blocked:
+        return _behind_head(message, context)
+    if _is_expired(message, context):
+        return _expired(message, context)
+    if message.paused:
+        return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
+    if context.cancellation:
+        return _behind_code(message, context.cancellation, context)
+    if context.limits.room == 0:
+        return _with_majority(_at_limit(message, context, _queue_limit(context)), context)
+    if context.key and context.key.code != "key_turn":
+        return _at_limit(message, context, context.key)
+    if not context.serving(message.queue):
+        return _with_majority(_unserved(message, context), context)
+    return _with_majority(_claimable(message, context), context)
+
+
+def _with_majority(explanation: Explanation, context: ExplainContext) -> Explanation:
+    """Add what most of the earlier messages have in common.
+
+    Their key is not named: it may identify another customer to someone who sees only this message.
+    """
+    task, key = context.majority
+    facts = {"ahead_task": task, "ahead_same_key": key is not None}
+    text = explanation.text
+    if clause := context.majority.text():
+        text += _("; of the earlier ones, %(majority)s") % {"majority": clause}
+    return replace(explanation, text=text, facts={**explanation.facts, **facts})
+
+
+def _format_ahead(context: ExplainContext) -> str:
+    count = number_format(min(context.ahead or 0, COUNT_AHEAD_TO), force_grouping=True)
+    is_more = (context.ahead or 0) > COUNT_AHEAD_TO
+    return _("more than %(count)s") % {"count": count} if is_more else count
+
+
+def _ahead_text(context: ExplainContext) -> str:
+    if not (ahead := context.ahead):
+        return ""
+    text = ngettext("; %(before)s other comes first", "; %(before)s others come first", ahead)
+    return text % {"before": _format_ahead(context)}
+
+
+def _behind_code(
+    message: MessageStatus, call: CancellationLease, context: ExplainContext
+) -> Explanation:
+    text = _("waits until the code of the discarded #%(discarded)d has stopped on %(worker)s")
+    if any(call.id in worker.timed_out for worker in context.workers):
+        text = _("waits until the timed-out attempt of #%(discarded)d has stopped on %(worker)s")
+        if call.id == message.id:  # a warning follows with the details
+            text = _("is retried when its previous attempt has stopped")
+    return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
+
+
+def _queue_limit(context: ExplainContext) -> Reason:
+    limits = context.limits
+    code = "max_in_flight"
+    limit = format_in_flight(limits)
+    if limits.bucket is not None and limits.free_leases:
+        code = "rate"
+        limit = format_rate(limits.bucket, now=context.now)
+    text = _("waits for the limit of queue %(queue)s: %(limit)s") + _ahead_text(context)
+    return Reason(code, text, {"limit": limit}, {**limits.facts, "ahead": context.ahead})
+
+
+def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
+    workers = len(context.serving(message.queue))
+    text = reason.text + ("" if workers else _("; no live worker serves the queue"))
+    words = reason.words | reaper_text(context)
+    return explanation_of(message, reason.code, text, words, **reason.facts, workers=workers)
+
+
+def _scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if message.visible_at > context.now:
+        if context.cancellation:
+            return _behind_code(message, context.cancellation, context)
+        if context.key:
+            return _at_limit(message, context, context.key)
+        return _not_due(message, context.now)
+    if message.blocked:
+        return _behind_head(message, context)
+    text = _("has been due since %(due)s and waits for the reaper; %(reaper)s")
+    if message.content_type in TASK_TYPES:
+        text = _("has been due since %(due)s and waits for a worker")
+        text += worker_hint(context)
+    words = {"due": format_time(message.visible_at, now=context.now)}
+    facts = {"visible_at": iso(message.visible_at), "reaper_runs": context.reaper_runs}
+    return explanation_of(message, "due", text, words | reaper_text(context), **facts)
+
+
+def _is_expired(message: MessageStatus, context: ExplainContext) -> bool:
+    return 0 < message.expires_at <= context.now
+
+
+def _behind_head(message: MessageStatus, context: ExplainContext) -> Explanation:
+    head = context.head
+    if head is None:
+        return explanation_of(message, "no_head", _("waits until its group gets a new head"))
+    if not message.line:
+        group = _("in queue %(queue)s, which is strict_fifo") % {"queue": message.queue}
+    elif message.group_id is None:
+        group = _("debounced with the same key")
+    else:
+        group = _("in group %(group)s") % {"group": message.group_id}
+    text = _("waits behind #%(head)d, which is %(head_state)s, %(line)s; #%(head)d: %(head_text)s")
+    labels = {"backing_off": _("retrying"), "waiting_for_event": _("waiting")}
+    state = labels.get(head.code) or state_label(head.facts["state"])
+    words = {"head_text": head.text, "line": group, "head_state": state}
+    facts = {"head": head.facts["id"], "head_state": head.facts["state"], "head_code": head.code}
+    return explanation_of(message, "behind_head", text, words, **facts, group_id=message.group_id)
+
+
+def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
+    if context.has_handler:
+        code = "no_worker"
+        text = _("no live worker serves queue %(queue)s: start `%(command)s`")
+    else:
+        code = "no_handler"
+        text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
+        if message.content_type in TASK_TYPES:
+            text = _("no live worker serves queue %(queue)s, and the settings do not declare it")
+    words = commands_for(message.queue)
+    return explanation_of(message, code, text + _ahead_text(context), words, ahead=context.ahead)
+
+
+def _claimable(message: MessageStatus, context: ExplainContext) -> Explanation:
+    serving = context.serving(message.queue)
+    slots = slots_for(message.queue, serving)
+    facts = {"ahead": context.ahead, "workers": len(serving), "slots": slots}
+    if 0 < slots <= len(context.held):
+        longest = max(context.held, key=lambda held: held.ran_ms)
+        text = ngettext(
+            "waits for a free slot: its queue has %(slots)d slot, which has been busy with "
+            "#%(longest)d for %(duration)s",
+            "waits for a free slot: all %(slots)d slots for its queue are busy, the longest with "
+            "#%(longest)d for %(duration)s",
+            slots,
+        )
+        facts["longest"], words = longest.lease.id, {"duration": format_duration(longest.ran_ms)}
+        return explanation_of(message, "no_free_slot", text + _ahead_text(context), words, **facts)
+    if 0 < slots <= len(context.held) + (count := receivers_in_slots(message.queue, serving)):
+        text = _("signal receivers or log handlers block %(count)d of %(slots)d slots")
+        return explanation_of(
+            message,
+            "no_free_slot",
+            text + _ahead_text(context),
+            {"count": count},
+            longest=None,
+            **facts,
+        )
+    if context.key:
+        return _at_limit(message, context, context.key)
+    text = ngettext(
+        "can start after %(before)s others; workers have %(slots)d slot for its queue",
+        "can start after %(before)s others; workers have %(slots)d slots for its queue",
+        slots,
+    )
+    if context.ahead is None:
+        text = _("can start in its turn; the keys of queue %(queue)s take turns")
+    return explanation_of(message, "claimable", text, {"before": _format_ahead(context)}, **facts)
+
+
+def _not_due(message: MessageStatus, now: int) -> Explanation:
+    words = {"due": format_time(message.visible_at, now=now)}
+    is_celery = message.content_type == CELERY
+    if message.delivery_count > 0:
+        code = "backing_off"
+        text = _(
+            "is retried at %(due)s: attempt %(delivery_count)d of %(max_delivery_count)d failed "
+            "with %(error)s"
+        )
+        if is_celery and message.reply_to not in CELERY_OWN:
+            text += _("; a task that has started runs again only with acks_late")
+        words["error"] = last_error(message)
+    elif message.uncounted_retries > 0:
+        code = "snoozed"
+        text = _(
+            "was postponed without counting the attempt, and is due at %(due)s; the worker's log "
+            "has the cause"
+        )
+        if is_celery:
+            text = _(
+                "is due at %(due)s: it was postponed by its rate_limit, by Reject(requeue=True), "
+                "or by a worker that does not have the task"
+            )
+    elif message.has_failed:
+        code, text = "redrive_paced", _("was requeued at a limited rate and is due at %(due)s")
+    elif message.debounce_until:
+        return _debounced(message, now)
+    elif is_celery and message.reply_to == CELERY_RETRY:
+        code, text = "backing_off", _("is retried at %(due)s: the task has called retry()")
+    else:
+        code, text = "not_due", _("is not due before %(due)s")
+    return explanation_of(message, code, text, words, visible_at=iso(message.visible_at))
+
+
+def _debounced(message: MessageStatus, now: int) -> Explanation:
+    text = _("is debounced until %(due)s; a repeat replaces it and postpones it")
+    if last := message.debounce_until if message.debounce_until < LAST_VISIBLE_AT else 0:
+        text = _(
+            "is debounced until %(due)s; a repeat replaces it and can postpone it until %(latest)s"
+        )
+    words = {"due": format_time(message.visible_at, now=now), "latest": format_time(last, now=now)}
+    facts = {"visible_at": iso(message.visible_at), "debounce_until": iso(last)}
+    return explanation_of(message, "debounced", text, words, **facts)
+
+
+def _expired(message: MessageStatus, context: ExplainContext) -> Explanation:
+    text = _("its time to live ended at %(at)s, so it is deleted; %(reaper)s")
+    if message.dead_letter_on_expire:
+        text = _("its time to live ended at %(at)s, so it fails; %(reaper)s")
+    words = {"at": format_time(message.expires_at, now=context.now)}
+    words |= reaper_text(context)
+    facts = {"expires_at": iso(message.expires_at), "reaper_runs": context.reaper_runs}
+    return explanation_of(message, "expired", text, words, **facts)

@@ -8,7 +8,7 @@ from django.urls import reverse
 
 from django_mqlite import task
 from django_mqlite.models import Message
-from django_mqlite.monitoring.statistics import unfinished_calls
+from django_mqlite.monitoring.statistics import task_stats
 from django_mqlite.queue.upkeep.sweeps import release_expired_leases
 from django_mqlite.testing import drain
 from tests.integration.admin.pages import DEAD_LETTERS, MESSAGES, calls_in, text_of
@@ -153,7 +153,7 @@ def test_tasks_page_counts_running_and_queued_calls(make_staff):
 
 
 def test_count_of_a_long_backlog_is_a_lower_bound(make_staff, monkeypatch):
-    monkeypatch.setattr(unfinished_calls, "MAX_COUNTED", 2)
+    monkeypatch.setattr(task_stats, "MAX_COUNTED", 2)
     for number in range(5):
         approve.enqueue(number)
 

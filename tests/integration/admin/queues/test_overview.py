@@ -14,7 +14,7 @@ from django_mqlite import timing
 from django_mqlite.models import Message, Queue, Schedule, Subscription
 from django_mqlite.monitoring.health import project as project_rules
 from django_mqlite.monitoring.health.project import LARGE_WAL, LOW_DISK
-from django_mqlite.monitoring.inspection import unserved
+from django_mqlite.monitoring.inspection import delays
 from django_mqlite.monitoring.statistics.deaths import record_deaths
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
 from django_mqlite.queue.queues import set_paused
@@ -475,7 +475,7 @@ def test_disk_that_is_nearly_full_is_an_alarm(viewer, queue, monkeypatch):
 def test_queues_without_a_worker_have_one_row_for_each_cause(
     viewer, make_queue, project_handlers, clock, monkeypatch, command, shown
 ):
-    monkeypatch.setattr(unserved, "commands_for", lambda name: {"command": command.format(name)})
+    monkeypatch.setattr(delays, "commands_for", lambda name: {"command": command.format(name)})
     project_handlers.update(a=project_handlers["other"], b=project_handlers["other"])
     for name in ("a", "b", "renamed"):
         Message.objects.enqueue(make_queue(name).name, 1)
