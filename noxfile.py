@@ -272,7 +272,7 @@ def free_threaded(session: nox.Session) -> None:
     session.conda_install("python-freethreading=3.14", channel="conda-forge")
     session.run("python", "-c", "import sys; assert not sys._is_gil_enabled()")
     # Not the extras `demo` and `dev`, because psycopg-binary has no wheels for this Python.
-    session.install("--editable", ".[sqlite,postgres]", "rich", "waitress")
+    session.install("--editable", ".[sqlite,postgres]", "waitress")
     strict = {"PYTHONWARNINGS": "error:The global interpreter lock:RuntimeWarning"}
     for database in ("sqlite", "postgresql"):
         session.run("python", "-m", "example_project.demo", f"--database={database}", env=strict)

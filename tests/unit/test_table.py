@@ -3,28 +3,18 @@
 import pytest
 from rich.cells import cell_len
 
-from django_mqlite.management.terminal.table import (
-    Cell,
-    Column,
-    TableStyle,
-    display_width,
-    format_table,
-    text_column,
-    truncated,
-    wrapped,
-)
+from django_mqlite.management.terminal.table import Cell, Column, format_table, text_column
 
 
 def cell(value):
-    if isinstance(value, int):
-        return Cell(text=f"{value:,}", is_number=True, is_empty=not value)
-    return Cell(text=value or "-", is_empty=not value)
+    text = f"{value:,}" if isinstance(value, int) else value or "-"
+    return Cell(text, text, is_empty=not value, is_number=isinstance(value, int))
 
 
 def table(columns, *rows, width=None, parts=1):
     columns = [Column(column) if isinstance(column, str) else column for column in columns]
     cells = [[cell(value) for value in row] for row in rows]
-    return format_table(columns, cells, TableStyle(width=width), parts=parts).splitlines()
+    return format_table(columns, cells, width=width, parts=parts).splitlines()
 
 
 def test_numbers_are_aligned_to_the_right_and_texts_to_the_left():
@@ -120,21 +110,31 @@ TEXTS = {
 
 @pytest.mark.parametrize("text", TEXTS)
 def test_width_is_that_of_a_terminal(text):
-    assert display_width(text) == TEXTS[text] == cell_len(text)
+    (_, line) = table(["0123456789", "n"], [text or "-", 1])
+
+    assert line == (text or "-") + " " * (12 - (TEXTS[text] or 1)) + "1"
 
 
-@pytest.mark.parametrize("text", [*TEXTS, "注文の確認 🐘 e\u0301\u0301 confirmed" * 3])
-@pytest.mark.parametrize("width", [1, 2, 3, 7, 20])
+@pytest.mark.parametrize("text", [*filter(None, TEXTS), "注文の確認 🐘 e\u0301\u0301 confirmed"])
+@pytest.mark.parametrize("width", [20, 21, 22, 27, 100])
 def test_truncated_text_fits_and_is_the_beginning(text, width):
-    short = truncated(text, width)
+    text *= 11
 
+    (_, line) = table(["id", text_column("subject")], ["17", text], width=4 + width)
+
+    short = line.removeprefix("17  ")
     assert cell_len(short) <= width
-    assert text.startswith(short.removesuffix("…"))
+    assert text.startswith(short.removesuffix("…").rstrip())
     assert (short == text) == (cell_len(text) <= width)
 
 
-def test_wrapped_text_is_complete_and_broken_at_spaces():
-    assert wrapped("the quick brown fox", 10) == ["the quick", "brown fox"]
-    assert wrapped("a" * 25, 10) == ["a" * 10, "a" * 10, "a" * 5]
-    assert wrapped("注文の確認", 5) == ["注文", "の確", "認"]
-    assert wrapped("", 5) == [""]
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ("the quick brown fox jumps over", ["  a: the quick brown", "  fox jumps over"]),
+        ("a" * 40, ["  a:", "  " + "a" * 18, "  " + "a" * 18, "  aaaa"]),
+        ("注文の確認" * 2, ["  a:", "  注文の確認注文の確", "  認"]),
+    ],
+)
+def test_wrapped_text_is_complete_and_broken_at_spaces(text, lines):
+    assert table(["id", "a"], ["17", text], width=20) == ["17", *lines]

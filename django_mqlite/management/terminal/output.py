@@ -6,28 +6,31 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from time import sleep
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError, OutputWrapper
 from django.core.management.color import Style
 from django.db import Error
+from django.template.defaultfilters import pluralize
+from django.utils.text import Truncator
 from django.utils.timezone import localtime
 
 from django_mqlite import timing
 from django_mqlite.exceptions import MqliteError
 from django_mqlite.handlers.vocabulary import worded
-from django_mqlite.management.terminal.progress_bar import progress_bar
 from django_mqlite.operations.bulk import Selection
 from django_mqlite.operations.causes import count_messages
 from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.database_advice import advice
 from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
 
-from .table import Cell, Column, TableStyle, format_table, truncated
+from .table import Cell, Column, format_table
 
 PREVIEW = 50
 MAX_CAUSE = 100
@@ -102,7 +105,8 @@ class Output:
             return
         cells = [[self._cell(value) for value in row] for row in rows]
         described = [Column(column) if isinstance(column, str) else column for column in columns]
-        table = format_table(described, cells, self._page(), parts=parts) if cells else empty
+        width = max(shutil.get_terminal_size().columns, 20) if self.stdout.isatty() else None
+        table = format_table(described, cells, width=width, parts=parts) if cells else empty
         self.answer(document, table)
 
     def colored(self, text: str, level: str) -> str:
@@ -117,21 +121,31 @@ class Output:
     @contextmanager
     def progress(self, unit: str, total: int) -> Iterator[Callable[[int], None]]:
         """Show a progress bar on stderr if it is a terminal; after Ctrl-C, what has been done."""
-        done = 0
+        # Not at the top, because workers import this module and show no progress.
+        from rich.console import Console  # noqa: PLC0415
+        from rich.progress import BarColumn, Progress  # noqa: PLC0415
 
-        def update(number: int) -> None:
-            nonlocal done
-            done = number
-            show(number)
-
-        shown = self.stderr.isatty()
+        file: Any = SimpleNamespace(
+            write=partial(self.note, ending=""),  # Django's write() adds a color and a line feed
+            flush=self.stderr.flush,
+            encoding=getattr(self.stderr, "encoding", None),
+        )
+        bar = Progress(
+            unit,
+            BarColumn(),
+            "{task.completed:,}/{task.total:,}",
+            console=Console(file=file, force_terminal=True, force_interactive=True, no_color=True),
+            disable=not self.stderr.isatty(),
+            transient=True,
+            redirect_stdout=False,
+            redirect_stderr=False,
+        )
+        task = bar.add_task(unit, total=total)
         try:
-            with progress_bar(
-                lambda text: self.note(text, ending=""), unit, total, shown=shown
-            ) as show:
-                yield update
+            with bar:
+                yield lambda done: bar.update(task, completed=done)
         except KeyboardInterrupt:
-            self.note(f"Interrupted after {done:,} of {total:,} {unit}.")
+            self.note(f"Interrupted after {bar.tasks[0].completed:,} of {total:,} {unit}.")
             raise
 
     def confirm(self, question: str, options: Mapping[str, Any]) -> None:
@@ -166,34 +180,18 @@ class Output:
 
     def _write(self, text: str) -> None:
         try:
-            self.stdout.write(self._encodable(text))
+            self.stdout.write(text)
         except BrokenPipeError:
             raise
         except OSError as error:
             raise OutputFailed(error.strerror) from error
 
-    def _encodable(self, text: str) -> str:
-        """Escape characters that the encoding of stdout does not have."""
-        encoding = getattr(self.stdout, "encoding", None) or "utf-8"
-        return text.encode(encoding, "backslashreplace").decode(encoding)
-
-    def _cell(self, value: object) -> Cell:
-        if isinstance(value, Marked):
-            level = "" if value.value is None else value.level
-            return replace(self._cell(value.value), level=level)
+    def _cell(self, given: object) -> Cell:
+        value, level = given if isinstance(given, Marked) else (given, "")
         is_number = isinstance(value, int) and not isinstance(value, bool)
         text = f"{value:,}" if is_number else cell(value)
-        is_empty = value in (None, "", 0)
-        return Cell(text=self._encodable(text), is_empty=is_empty, is_number=is_number)
-
-    def _page(self) -> TableStyle:
-        """Return the page of a terminal; a pipe or a file is of unlimited width."""
-        has_ellipsis = self._encodable("…") == "…"
-        return TableStyle(
-            width=max(shutil.get_terminal_size().columns, 20) if self.stdout.isatty() else None,
-            ellipsis="…" if has_ellipsis else "...",
-            paint=self.colored,
-        )
+        colored = text if value is None else self.colored(text, level)
+        return Cell(text, colored, is_empty=value in (None, "", 0), is_number=is_number)
 
 
 def task_lines(using: str, ids: Sequence[int]) -> list[str]:
@@ -245,12 +243,12 @@ def repeat(show: Callable[[], None], *, every: float) -> None:
 
 def plural(count: int, noun: str) -> str:
     """Return a count with its noun: 1 message, 2 messages."""
-    return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
+    return f"{count:,} {noun}{pluralize(count)}"
 
 
 def shortened(text: str | None, width: int = PREVIEW) -> str | None:
     """Return the beginning of a text on one line, for a table."""
-    return truncated(" ".join(text.split()), width) if text else text
+    return Truncator(" ".join(text.split())).chars(width) if text else text
 
 
 def beginning(body: bytes | memoryview) -> str | None:

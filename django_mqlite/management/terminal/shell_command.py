@@ -53,6 +53,8 @@ class ShellCommand(BaseCommand):
 
     def output(self, options: Mapping[str, Any]) -> Output:
         """Return the output of this call: colored on a terminal, or with --force-color."""
+        if hasattr(self.stdout, "reconfigure"):  # call_command() may pass a StringIO
+            self.stdout.reconfigure(errors="backslashreplace")
         is_colored = options["force_color"] or self.stdout.isatty()
         style = self.style if is_colored else no_style()
         return Output(

@@ -1,31 +1,70 @@
-"""Tables for terminals of any width: aligned columns, or a record per row if they do not fit."""
+"""Tables: aligned lines of any length for a pipe, which rich fits to the width of a terminal."""
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+# ruff: noqa: PLC0415 - workers and most commands print no table, so they do not import rich
+
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import zip_longest
-from unicodedata import category, east_asian_width
+from functools import cached_property
+from io import StringIO
+from typing import TYPE_CHECKING, NamedTuple
 
-GAP = "  "
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+GAP = 2
 MIN_TEXT = 20
-"""The narrowest column of truncated text, in characters."""
+"""The narrowest column of truncated text."""
 MIN_FIRST = 12
 """The narrowest first column with longer values on lines of their own."""
-VARIATION_SELECTOR_16 = "\ufe0f"
-"""Asks for the emoji form of the previous character, which is two columns wide."""
 
 
-@dataclass(frozen=True, slots=True)
+class Cell(NamedTuple):
+    """A printable value, and the same with the escape codes of its color."""
+
+    text: str
+    colored: str
+    is_empty: bool = False
+    is_number: bool = False
+
+
+@dataclass(frozen=True)
 class Column:
-    """A column of a table. The first one, and numbers, are never truncated.
+    """A column of a table; format_table() adds its cells.
 
-    `is_text`: free text, which may be truncated to make room. `is_kept`: shown even if every row
-    is empty.
+    `is_text`: free text, the only kind of value that may be truncated. `is_kept`: shown even if
+    every row is empty.
     """
 
     heading: str
     is_text: bool = False
     is_kept: bool = False
+    cells: Sequence[Cell] = ()
+
+    @cached_property
+    def is_numeric(self) -> bool:
+        return any(cell.is_number for cell in self.cells)
+
+    @cached_property
+    def widths(self) -> list[int]:
+        from rich.cells import cell_len
+
+        return [cell_len(cell.text) for cell in self.cells]
+
+    @cached_property
+    def width(self) -> int:
+        return max(len(self.heading), *self.widths)
+
+    @property
+    def narrow_heading(self) -> str:
+        """The heading with a break after its hyphen, because rich breaks only at spaces."""
+        return self.heading.replace("-", "-\n")
+
+    @cached_property
+    def min_width(self) -> int:
+        """The width with a heading of several lines, and with free text truncated."""
+        if self.is_text:
+            return min(self.width, MIN_TEXT)
+        return max(*map(len, self.narrow_heading.split()), *self.widths)
 
 
 def text_column(heading: str) -> Column:
@@ -33,213 +72,104 @@ def text_column(heading: str) -> Column:
     return Column(heading, is_text=True)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cell:
-    """A formatted value; `level` is "" or the name of one of Django's styles, such as "ERROR"."""
-
-    text: str
-    is_empty: bool = False
-    is_number: bool = False
-    level: str = ""
-
-
-Row = Sequence[Cell]
-Paint = Callable[[str, str], str]
-"""Return a text in the color of a level."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableStyle:
-    """The width of the output in columns, None if it is not limited, and how to write on it."""
-
-    width: int | None
-    ellipsis: str = "…"
-    paint: Paint = lambda text, level: text
-
-
 def format_table(
-    columns: Sequence[Column], rows: Sequence[Row], page: TableStyle, *, parts: int = 1
+    columns: Sequence[Column], rows: Sequence[Sequence[Cell]], *, width: int | None, parts: int = 1
 ) -> str:
-    """Return the rows as a table, or as records if it would be wider than the page.
+    """Return the rows as up to `parts` tables, or as records if those would exceed the width.
 
-    Columns in which every row is empty are left out. Free text is truncated first. With `parts`, a
-    wide table becomes up to that many tables below each other.
+    Columns in which every row is empty are left out.
     """
-    shown = [
-        index
-        for index, column in enumerate(columns)
-        if index == 0 or column.is_kept or not all(row[index].is_empty for row in rows)
-    ]
-    columns = [columns[index] for index in shown]
-    rows = [[row[index] for index in shown] for row in rows]
-    tables = _tables(columns, rows, page, parts)
-    return "\n\n".join(tables) if tables else "\n".join(_records(columns, rows, page))
+    first, *others = (
+        replace(column, cells=cells) for column, *cells in zip(columns, *rows, strict=True)
+    )
+    others = [c for c in others if c.is_kept or not all(cell.is_empty for cell in c.cells)]
+    if width is None:
+        return "\n".join(_aligned([first, *others]))
+    # Rich would cut numbers to fit a table into too little room, so it only gets those that fit.
+    room = width - min(first.min_width, MIN_FIRST)
+    groups: list[list[Column]] = [[]]
+    for column in others:
+        if _min_width([*groups[-1], column]) > room:
+            groups.append([])
+        groups[-1].append(column)
+    if len(groups) > parts or max(map(_min_width, groups)) > room:
+        return "\n".join(_records(first, others, width))
+    return "\n\n".join("\n".join(_fitted(first, group, width)) for group in groups)
 
 
-def _tables(
-    columns: Sequence[Column], rows: Sequence[Row], page: TableStyle, parts: int
-) -> list[str] | None:
-    """Return up to `parts` tables, each with the first column; None if they do not fit."""
-    table = _table(columns, rows, page)
-    if table is not None:
-        return [table]
-    for end in range(len(columns) - 1, 1, -1) if parts > 1 else ():
-        table = _table(columns[:end], [row[:end] for row in rows], page)
-        if table is not None:
-            other_columns = [columns[0], *columns[end:]]
-            others = [[row[0], *row[end:]] for row in rows]
-            more = _tables(other_columns, others, page, parts - 1)
-            return None if more is None else [table, *more]
-    return None
+def _min_width(columns: Sequence[Column]) -> int:
+    return sum(GAP + column.min_width for column in columns)
 
 
-def _table(columns: Sequence[Column], rows: Sequence[Row], page: TableStyle) -> str | None:
-    """Return the table, with headings of several lines if necessary; None if it does not fit."""
-    for headings in ([[column.heading] for column in columns], _wrapped_headings(columns, rows)):
-        widths = _widths(columns, headings, rows, page)
-        if widths is not None:
-            return "\n".join(_lines(headings, rows, widths, page))
-    return None
+def _aligned(columns: Sequence[Column]) -> Iterator[str]:
+    """Yield whole lines. Rich's table would need a millisecond for each row."""
+    for row in zip(*map(_padded, columns), strict=True):
+        yield (" " * GAP).join(row).rstrip()
 
 
-def _wrapped_headings(columns: Sequence[Column], rows: Sequence[Row]) -> list[list[str]]:
-    """Return the lines of each heading, broken after spaces and hyphens."""
-    headings = []
-    for index, column in enumerate(columns):
-        widest = max(display_width(row[index].text) for row in rows)
-        parts = re.findall(r"[^ -]+-?", column.heading)
-        headings.append(parts if len(column.heading) > widest else [column.heading])
-    return headings
+def _padded(column: Column) -> Iterator[str]:
+    texts = (column.heading, *(cell.colored for cell in column.cells))
+    for text, width in zip(texts, (len(column.heading), *column.widths), strict=True):
+        padding = " " * (column.width - width)
+        yield padding + text if column.is_numeric else text + padding
 
 
-def _widths(
-    columns: Sequence[Column],
-    headings: Sequence[Sequence[str]],
-    rows: Sequence[Row],
-    page: TableStyle,
-) -> list[int] | None:
-    """Return the width of each column; None if the table does not fit on the page.
+def _fitted(first: Column, others: Sequence[Column], width: int) -> Iterator[str]:
+    """Yield a table of this width. A first value that does not fit gets a line of its own."""
+    if first.width + sum(GAP + column.width for column in others) <= width:
+        yield from _aligned([first, *others])
+        return
+    from rich.table import Table
+    from rich.text import Text
 
-    Free text is truncated to make room. After that, the first column may be narrower than its
-    values: those that do not fit are on a line of their own.
-    """
-    minimums = [max(map(len, heading)) for heading in headings]
-    widths = [
-        max(minimum, *(display_width(row[index].text) for row in rows))
-        for index, minimum in enumerate(minimums)
-    ]
-    if page.width is None:
-        return widths
-    excess = sum(widths) + len(GAP) * (len(widths) - 1) - page.width
-    for shrinkable, minimum in (
-        ([index for index, column in enumerate(columns) if column.is_text], MIN_TEXT),
-        ([0], MIN_FIRST),
-    ):
-        excess = _shrink(widths, shrinkable, minimum, excess)
-    return widths if excess <= 0 else None
-
-
-def _shrink(widths: list[int], columns: Sequence[int], minimum: int, excess: int) -> int:
-    """Make the widest of these columns narrower while it has to be; return what is left to do."""
-    while excess > 0 and any(widths[index] > minimum for index in columns):
-        widths[max(columns, key=widths.__getitem__)] -= 1
-        excess -= 1
-    return excess
+    room = min(first.min_width, width - _min_width(others))
+    table = Table(box=None, pad_edge=False, header_style=None)
+    for column in (first, *others):
+        fixed = room if column is first else None if column.is_text else column.min_width
+        table.add_column(
+            column.narrow_heading, justify="right" if column.is_numeric else "left", width=fixed
+        )
+    rows = zip(first.cells, *(column.cells for column in others), strict=True)
+    for cells, used in zip(rows, first.widths, strict=True):
+        texts = [Text.from_ansi(cell.colored, no_wrap=True) for cell in cells]
+        table.add_row(texts[0] if used <= room else None, *texts[1:])
+    lines = _render(table, width)
+    yield from lines[: -table.row_count]
+    for cell, used, line in zip(first.cells, first.widths, lines[-table.row_count :], strict=True):
+        if used > room:
+            yield from _render(Text.from_ansi(cell.colored), width)
+        yield line
 
 
-def _lines(
-    headings: Sequence[Sequence[str]], rows: Sequence[Row], widths: Sequence[int], page: TableStyle
-) -> Iterator[str]:
-    numeric = [any(row[index].is_number for row in rows) for index in range(len(widths))]
-    # The last line of each heading is next to the values.
-    lines = reversed(list(zip_longest(*map(reversed, headings), fillvalue="")))
-    heads = [[Cell(text=text) for text in line] for line in lines]
-    for row in (*heads, *rows):
-        first, *others = row
-        if display_width(first.text) > widths[0]:
-            yield from (
-                page.paint(line, first.level) for line in wrapped(first.text, page.width or 0)
-            )
-            first = Cell(text="")
-        yield GAP.join(
-            _padded(cell, width, page, right=right)
-            for cell, width, right in zip((first, *others), widths, numeric, strict=True)
-        ).rstrip()
+def _records(first: Column, others: Sequence[Column], width: int) -> list[str]:
+    """Return each row as its first value, followed by its other values with their headings."""
+    from rich.console import Group
+    from rich.padding import Padding
+    from rich.text import Text
+
+    lines: list[RenderableType] = []
+    for index, name in enumerate(first.cells):
+        line, used = Text.from_ansi(name.colored), first.widths[index]
+        lines.append(line)
+        for column in others:
+            if column.is_kept or not column.cells[index].is_empty:
+                fact = Text.from_ansi(f"{column.heading}: {column.cells[index].colored}")
+                used += GAP + fact.cell_len
+                if used <= width:
+                    line.append(" " * GAP).append(fact)
+                else:
+                    line, used = fact, GAP + fact.cell_len
+                    lines.append(Padding.indent(line, GAP))
+    return _render(Group(*lines), width)
 
 
-def _padded(cell: Cell, width: int, page: TableStyle, *, right: bool) -> str:
-    text = truncated(cell.text, width, page.ellipsis)
-    padding = " " * (width - display_width(text))
-    painted = page.paint(text, cell.level)
-    return padding + painted if right else painted + padding
+def _render(content: "RenderableType", width: int) -> list[str]:
+    """Return the lines. Django's style has decided on colors, so the environment has no effect."""
+    from rich.console import Console
 
-
-def _records(columns: Sequence[Column], rows: Sequence[Row], page: TableStyle) -> Iterator[str]:
-    """Yield each row as its first value, followed by its other values with their headings."""
-    width = page.width or 0
-    for first, *others in rows:
-        lines = [[replace(first, text=part)] for part in wrapped(first.text, width)]
-        for column, cell in zip(columns[1:], others, strict=True):
-            if cell.is_empty and not column.is_kept:
-                continue
-            value = replace(cell, text=f"{column.heading}: {cell.text}")
-            used = sum(display_width(part.text) + len(GAP) for part in lines[-1])
-            if used + display_width(value.text) <= width:
-                lines[-1].append(value)
-            else:
-                parts = wrapped(value.text, max(width - len(GAP), 1))
-                lines += [[replace(value, text=GAP + part)] for part in parts]
-        for line in lines:
-            yield GAP.join(page.paint(cell.text, cell.level) for cell in line)
-
-
-def display_width(text: str) -> int:
-    """Return the number of columns that a terminal uses for the text."""
-    if text.isascii():
-        return len(text)
-    width = previous = 0
-    for character in text:
-        current = _character_width(character)
-        if character == VARIATION_SELECTOR_16 and previous == 1:
-            current = 1
-        width += current
-        previous = current or previous
-    return width
-
-
-def _character_width(character: str) -> int:
-    if category(character) in ("Mn", "Me"):
-        return 0
-    return 2 if east_asian_width(character) in "WF" else 1
-
-
-def truncated(text: str, width: int, ellipsis: str = "…") -> str:
-    """Return the text, or its beginning with an ellipsis if it is wider."""
-    if display_width(text) <= width:
-        return text
-    return _beginning(text, width - len(ellipsis)) + ellipsis
-
-
-def _beginning(text: str, width: int) -> str:
-    """Return as many characters as fit, with the marks that belong to the last one."""
-    end, used = 0, 0
-    while end < len(text):
-        used = display_width(text[: end + 1])
-        if used > width:
-            break
-        end += 1
-    return text[:end]
-
-
-def wrapped(text: str, width: int) -> list[str]:
-    """Return the text in lines of at most this width, broken at spaces where possible."""
-    lines = []
-    while display_width(text) > width:
-        fitting = _beginning(text, width) or text[:1]
-        rest = text[len(fitting) :]
-        space = fitting.rfind(" ")
-        if space > 0 and rest and not rest.startswith(" "):
-            fitting, rest = text[:space], text[space:]
-        lines.append(fitting)
-        text = rest.lstrip(" ")
-    return [*lines, text] if text or not lines else lines
+    file = StringIO()
+    console = Console(
+        file=file, width=width, force_terminal=False, color_system="standard", no_color=False
+    )
+    console.print(content)
+    return [line.rstrip() for line in file.getvalue().splitlines()]

@@ -1,4 +1,4 @@
-"""The commands in a shell: Ctrl-C, a closed or full output, and colors on a real terminal."""
+"""The commands in a shell: Ctrl-C, a closed or full output, and tables on a real terminal."""
 
 import os
 import pty
@@ -11,11 +11,14 @@ import termios
 import psutil
 import pytest
 from django.core.management import get_commands, load_command_class
+from django.db import connections
+from rich.cells import cell_len
 
 from django_mqlite.management.terminal.shell_command import ShellCommand
+from tests.support.engines import execute
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
-from tests.support.workers import IS_POSTGRESQL
+from tests.support.workers import ALIAS, IS_POSTGRESQL
 
 pytestmark = pytest.mark.new_interpreter
 
@@ -164,16 +167,16 @@ def test_other_command_ends_with_130_after_ctrl_c(database):
     assert (code, "Traceback" in process.output) == (130, False)
 
 
-# Colors on a terminal
+# Colors and tables on a terminal
 
 
 @pytest.fixture
 def on_terminal(database):
-    """Run mqlite on a real terminal of 40 columns and return its output."""
+    """Run mqlite on a real terminal and return its output."""
 
-    def run(*arguments, **variables):
+    def run(*arguments, columns=40, **variables):
         ours, theirs = pty.openpty()
-        termios.tcsetwinsize(theirs, (24, 40))
+        termios.tcsetwinsize(theirs, (24, columns))
         environment = {**os.environ, **database.environment(), **variables}
         environment.pop("COLUMNS", None)
         process = subprocess.Popen(
@@ -211,3 +214,49 @@ def test_terminal_gets_colors_and_its_width_is_used(database, on_terminal):
     assert max(map(len, COLOR.sub("", text).splitlines())) <= 40
     assert not COLOR.search(on_terminal("stats", "--no-color"))
     assert not COLOR.search(on_terminal("show", "9", NO_COLOR="1"))
+
+
+MARKUP = "[red]:smile:[/] 1\x1b[2J"
+WIDE = "注文の確認 🐘 " * 3 + "end"
+ID = 9_007_199_254_740_993
+RENUMBER = "UPDATE mqlite_messages SET id = %s WHERE id = %s"
+LAYOUTS = {20: "records", 70: "truncated", 200: "whole"}
+
+
+@pytest.fixture
+def listed(database):
+    """Store two messages with long ids, and return the arguments that list them."""
+    for id, subject in enumerate((MARKUP, WIDE), ID):
+        message = database.enqueue("jobs", 1, subject=subject, priority=1_234_567)
+        execute(connections[ALIAS], RENUMBER, [id, message.pk])
+    return "peek", "jobs", "--limit", "2"
+
+
+@pytest.mark.parametrize("columns", LAYOUTS)
+def test_text_on_a_terminal_is_not_markup(listed, on_terminal, columns):
+    text = on_terminal(*listed, columns=columns)
+
+    assert "[red]:smile:[/]" in text
+    assert "\x1b" not in text
+
+
+@pytest.mark.parametrize("columns", LAYOUTS)
+def test_ids_and_numbers_on_a_terminal_are_whole(listed, on_terminal, columns):
+    text = on_terminal(*listed, columns=columns)
+
+    assert max(map(cell_len, text.splitlines())) <= columns
+    assert {str(ID), str(ID + 1)} <= set(text.split())
+    assert text.split().count("1,234,567") == 2
+    assert ("priority:" in text) == (LAYOUTS[columns] == "records")
+    assert ("…" in text) == (LAYOUTS[columns] == "truncated")
+
+
+def test_pipe_gets_plain_lines_whatever_the_environment_says(listed, shell):
+    variables = {"COLUMNS": "20", "FORCE_COLOR": "1", "TTY_COMPATIBLE": "1"}
+
+    process = shell(f"{MQLITE} {' '.join(listed)} | cat", **variables)
+
+    _, first, second = process.stdout.splitlines()
+    assert r"[red]:smile:[/] 1\x1b[2J" in first
+    assert WIDE in second
+    assert "\x1b" not in process.stdout

@@ -142,10 +142,12 @@ def test_progress_is_shown_on_terminals_only(
     database, tmp_path, monkeypatch, command, unit, stream
 ):
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TERM", "xterm")
     database.enqueue("jobs")
     database.claim("jobs")[0].reject("Broken")
     stderr = stream()
 
     assert json.loads(mqlite(*command, "--database", ALIAS, "--json", stderr=stderr))
 
-    assert (f"{unit} ####" in stderr.getvalue()) == stderr.isatty()
+    assert (f"{unit} ━━━━" in stderr.getvalue()) == stderr.isatty()
+    assert ("\x1b" in stderr.getvalue()) == stderr.isatty()
