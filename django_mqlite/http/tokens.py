@@ -1,5 +1,6 @@
 """Read the root tokens from the environment, the settings and a file."""
 
+import json
 import os
 import re
 from collections.abc import Iterable, Iterator
@@ -9,7 +10,6 @@ from unicodedata import category
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import get_settings
-from ..utils.byte_order_marks import marked_encoding
 from ..utils.foreign_code import get_logger
 
 logger = get_logger("django_mqlite.http")
@@ -76,7 +76,7 @@ def _lines_without_comments(path: Path) -> Iterator[str]:
         content = path.read_bytes()
     except OSError as error:
         raise ImproperlyConfigured(f"Could not read the tokens file {path}: {error}.") from error
-    text = content.decode(marked_encoding(content) or "utf-8", "replace")
+    text = content.decode(json.detect_encoding(content), "replace")  # PowerShell writes UTF-16
     for number, line in enumerate(LINE_END.split(text.replace(BYTE_ORDER_MARK, "")), 1):
         token = COMMENT.sub("", line).strip()
         if "\0" in token or "\N{REPLACEMENT CHARACTER}" in token:

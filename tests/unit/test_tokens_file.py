@@ -12,8 +12,12 @@ UNICODE = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
 
 @pytest.mark.parametrize(
     "content",
-    [*(f"\ufeff{TEXT}".encode(name) for name in UNICODE), TEXT.encode("cp1252")],
-    ids=[*UNICODE, "comment in cp1252"],
+    [
+        *(f"\ufeff{TEXT}".encode(name) for name in UNICODE),
+        TEXT.encode("cp1252"),
+        TOKEN.encode("utf-16-le"),
+    ],
+    ids=[*UNICODE, "comment in cp1252", "no mark"],
 )
 def test_tokens_file_is_decoded(tmp_path, content):
     (tmp_path / "tokens").write_bytes(content)
@@ -24,12 +28,11 @@ def test_tokens_file_is_decoded(tmp_path, content):
 @pytest.mark.parametrize(
     "content",
     [
-        TOKEN.encode("utf-16-le"),
         TEXT.encode() + TOKEN.encode("utf-16-le"),
         TEXT.encode("utf-16")[:-1],
         f"{TOKEN}ä".encode("cp1252"),
     ],
-    ids=["no mark", "mixed", "truncated", "token in cp1252"],
+    ids=["mixed", "truncated", "token in cp1252"],
 )
 def test_undecodable_token_is_refused_with_advice(tmp_path, content):
     (tmp_path / "tokens").write_bytes(content)

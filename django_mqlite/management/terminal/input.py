@@ -15,11 +15,12 @@ from typing import Any, BinaryIO, TextIO
 from django.core.management.base import CommandError
 
 from django_mqlite.exceptions import MqliteError
-from django_mqlite.utils.byte_order_marks import marked_encoding
 from django_mqlite.utils.foreign_code import safe_repr
 from django_mqlite.utils.validation import codec_name
 
 STDIN = "-"
+WITH_MARK = ("utf-8-sig", "utf-16", "utf-32")
+"""The results of json.detect_encoding() for a byte order mark, which Windows programs write."""
 
 
 def add_encoding(parser: ArgumentParser) -> None:
@@ -48,24 +49,14 @@ def open_text(path: str, encoding: str | None) -> Iterator[TextIO]:
     with ExitStack() as stack:
         try:
             file = _seekable(path, stack)
-            start = file.read(4)
+            detected = json.detect_encoding(file.read(4))
         except OSError as error:
             name = "stdin" if path == STDIN else repr(path)
             raise CommandError(f"Cannot read {name}: {error.strerror}.") from error
-        encoding = _encoding_of(start, encoding)
+        if encoding is None or detected in WITH_MARK:
+            encoding = detected
         # Invalid bytes become lone surrogates, so that read_lines() can name their line.
         yield stack.enter_context(io.TextIOWrapper(file, encoding, "surrogateescape", newline=""))
-
-
-def _encoding_of(start: bytes, given: str | None) -> str:
-    if marked := marked_encoding(start):
-        return marked
-    if given is None and 0 in start:
-        raise CommandError(
-            "The input begins with NUL bytes, like UTF-16 without a byte order mark: pass "
-            "--encoding utf-16-le, or the encoding that it has."
-        )
-    return given or "utf-8"
 
 
 def _seekable(path: str, stack: ExitStack) -> BinaryIO:

@@ -34,6 +34,22 @@ def test_byte_order_mark_decides_the_encoding(queue, pipe, encoding, option, dat
     assert enqueued() == [data]
 
 
+@pytest.mark.parametrize(
+    ("text", "options", "data"),
+    [
+        ("[1]", "", [1]),
+        ("text", "--text --lines", "text"),
+        ("一二", "--text --encoding utf-16-le", "一二"),  # begins like big-endian text
+    ],
+)
+def test_utf_16_without_a_mark_is_read(queue, pipe, text, options, data):
+    pipe(text.encode("utf-16-le"))
+
+    mqlite("enqueue", "jobs", "-", *options.split())
+
+    assert enqueued() == [data]
+
+
 def test_other_encoding_must_be_named(queue, pipe):
     content = '[\n"Grüße"]'.encode("cp1252")
     pipe(content)
@@ -51,8 +67,6 @@ def test_other_encoding_must_be_named(queue, pipe):
     [
         (b'{"a": 1}\n{"a": 2}\n', "", "To enqueue a message for each line, pass --lines."),
         (b'{"a": 1, "a": 2}', "", "an object has the key 'a' twice"),
-        ("[1]".encode("utf-16-le"), "", "pass --encoding utf-16-le"),
-        ("text".encode("utf-16-le"), "--text --lines", "pass --encoding utf-16-le"),
         ("[1]".encode("utf-16")[:-1], "", "The input is not valid utf-16"),
         (b"1", "--encoding base64", "Invalid encoding 'base64'"),
         (b"1", "--encoding ütf-8", "Invalid encoding 'ütf-8'"),
