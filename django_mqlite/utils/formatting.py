@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING
 
+from django.utils.text import Truncator
 from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -32,6 +33,9 @@ TASK_TYPES = (TASK, CELERY, MAIL)
 """The content types that are described in the words of tasks, in any project."""
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000
+
+PREVIEW = 50
+"""The characters of a text that a list shows."""
 
 SECONDS = re.compile(r"(?<= )([0-9]{2,12}(?:\.[0-9]+)?) s\b")
 BIDI_CONTROLS = re.compile("[\u202a-\u202e\u2066-\u2069]")
@@ -229,6 +233,14 @@ def printable(text: str) -> str:
     return "".join(
         character if character.isprintable() else ascii(character)[1:-1] for character in text
     )
+
+
+def shortened(text: str | None, length: int = PREVIEW) -> str | None:
+    """Return the beginning of a text on one line, for a list."""
+    line = " ".join((text or "").split())
+    if len(line) <= length:  # Truncator examines every character
+        return line or None
+    return Truncator(line).chars(length)
 
 
 def queue_labels(queues: Iterable[str], threads: Mapping[str, int]) -> list[str]:

@@ -29,9 +29,10 @@ from django_mqlite.utils.formatting import (
     is_debounced,
     is_retrying,
     listed_state_label,
+    shortened,
 )
 
-from ..terminal.output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning, shortened
+from ..terminal.output import ERROR, MAX_CAUSE, WARNING, Marked, age, beginning
 from ..terminal.table import Column
 
 FIRST_KEYS = (

@@ -9,10 +9,10 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.queue import lookup
 from django_mqlite.types import State
-from django_mqlite.utils.formatting import TASK_TYPES, format_cause
+from django_mqlite.utils.formatting import TASK_TYPES, format_cause, shortened
 
 from ..terminal.arguments import Options, Subcommand
-from ..terminal.output import Output, cell, repeat, shortened
+from ..terminal.output import Output, cell, repeat
 from .message_formats import body_preview, document, recipients_or_subject
 
 POLL_INTERVAL = 0.2

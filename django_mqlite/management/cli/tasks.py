@@ -22,10 +22,16 @@ from django_mqlite.monitoring.statistics.task_stats import (
 )
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes
-from django_mqlite.utils.formatting import format_cause, format_estimate, format_share, short_error
+from django_mqlite.utils.formatting import (
+    format_cause,
+    format_estimate,
+    format_share,
+    short_error,
+    shortened,
+)
 
 from ..terminal.arguments import Options, Subcommand
-from ..terminal.output import ERROR, Marked, Output, ago, shortened
+from ..terminal.output import ERROR, Marked, Output, ago
 from ..terminal.table import Column, text_column
 
 COLUMNS: tuple[Column | str, ...] = (

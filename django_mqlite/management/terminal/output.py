@@ -18,7 +18,6 @@ from django.core.management.base import CommandError, OutputWrapper
 from django.core.management.color import Style
 from django.db import Error
 from django.template.defaultfilters import pluralize
-from django.utils.text import Truncator
 from django.utils.timezone import localtime
 
 from django_mqlite import timing
@@ -28,11 +27,17 @@ from django_mqlite.operations.bulk import Selection
 from django_mqlite.operations.causes import count_messages
 from django_mqlite.types import BulkCount, State
 from django_mqlite.utils.database_advice import advice
-from django_mqlite.utils.formatting import SECOND, format_duration, printable, state_label
+from django_mqlite.utils.formatting import (
+    PREVIEW,
+    SECOND,
+    format_duration,
+    printable,
+    shortened,
+    state_label,
+)
 
 from .table import Cell, Column, format_table
 
-PREVIEW = 50
 MAX_CAUSE = 100
 MAX_TASK_LINES = 20
 ERROR, WARNING, SUCCESS = "ERROR", "WARNING", "SUCCESS"
@@ -244,11 +249,6 @@ def repeat(show: Callable[[], None], *, every: float) -> None:
 def plural(count: int, noun: str) -> str:
     """Return a count with its noun: 1 message, 2 messages."""
     return f"{count:,} {noun}{pluralize(count)}"
-
-
-def shortened(text: str | None, width: int = PREVIEW) -> str | None:
-    """Return the beginning of a text on one line, for a table."""
-    return Truncator(" ".join(text.split())).chars(width) if text else text
 
 
 def beginning(body: bytes | memoryview) -> str | None:

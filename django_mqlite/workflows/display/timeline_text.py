@@ -6,11 +6,11 @@ from typing import Any
 
 from django.core.paginator import Paginator
 
-from ...management.terminal.output import cell, shortened
+from ...management.terminal.output import cell
 from ...message.typed_json import plain_value
 from ...models import Message
 from ...types import State
-from ...utils.formatting import format_cause
+from ...utils.formatting import format_cause, shortened
 from ..models import Step
 from ..recovery.doubts import doubts_of
 from ..runs import is_run
