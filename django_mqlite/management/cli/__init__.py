@@ -3,11 +3,9 @@
 from .. import worker_command
 from . import (
     access_keys,
-    copies,
     dead_letters,
     empty_and_prune,
     enqueue,
-    export_import,
     health,
     maintenance,
     message_actions,
@@ -24,9 +22,9 @@ from . import (
 )
 
 MODULES = (
-    stats, tasks, message_lists, tail, show, enqueue, dead_letters, export_import, message_actions,
+    stats, tasks, message_lists, tail, show, enqueue, dead_letters, message_actions,
     empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
-    maintenance, copies, runs, worker_command,
+    maintenance, runs, worker_command,
 )  # fmt: skip
 SUBCOMMANDS = {command.name: command for module in MODULES for command in module.SUBCOMMANDS}
 GROUPS = {

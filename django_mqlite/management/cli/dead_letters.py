@@ -1,6 +1,8 @@
-"""Commands for dead letters: retry, which is also named redrive, and purge."""
+"""Commands for dead letters: retry, which is also named redrive, purge, export and import."""
 
 from argparse import ArgumentParser
+from dataclasses import replace
+from typing import TextIO
 
 from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -13,12 +15,21 @@ from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_
 from django_mqlite.operations.bulk import DEAD, DISCARDED, Selection, select
 from django_mqlite.operations.changes import PURGE
 from django_mqlite.operations.dead_letters import retrying
+from django_mqlite.operations.export_import import Import, export_dead_letters
 from django_mqlite.queue.support.conditions import HasId, among
 from django_mqlite.queue.support.task_names import searched_tasks
 from django_mqlite.types import UNFINISHED, BulkCount, State
 
 from ..terminal.arguments import IDS, Options, Subcommand, add_yes, count, rate, sequence_numbers
-from ..terminal.output import Output, plural, require_terminal
+from ..terminal.input import (
+    add_encoding,
+    filled_lines,
+    naming_line,
+    open_text,
+    parse_json_line,
+    read_lines,
+)
+from ..terminal.output import Output, as_command_error, plural, require_terminal
 from .selection import (
     COLUMNS,
     FILTERS,
@@ -34,21 +45,21 @@ from .selection import (
 SELECTIONS = ("ids", "limit", *(name for name in FILTERS if name != "state"))
 
 
-def add_selection(parser: ArgumentParser) -> None:
+def _add_selection(parser: ArgumentParser) -> None:
     """Add QUEUE, and the options that select dead letters."""
     add_filters(parser)
     parser.add_argument("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
     parser.add_argument("--limit", type=count, metavar="N", help="at most N, oldest first")
 
 
-def check_selection(options: Options) -> None:
+def _check_selection(options: Options) -> None:
     """Raise CommandError if --id is combined with another selection."""
     for flag in given(options, *SELECTIONS[1:], "all") if options["ids"] else ():
         raise CommandError(f"--id and {flag} cannot be combined: pass only one of them.")
 
 
 def _add_redrive_arguments(parser: ArgumentParser) -> None:
-    add_selection(parser)
+    _add_selection(parser)
     parser.add_argument("--into", metavar="QUEUE", help="move them to another queue, with new ids")
     parser.add_argument("--rate", type=rate, metavar="N", help="spread the attempts: N per second")
     parser.add_argument(
@@ -58,7 +69,7 @@ def _add_redrive_arguments(parser: ArgumentParser) -> None:
 
 
 def _redrive(options: Options, output: Output) -> None:
-    check_selection(options)
+    _check_selection(options)
     queue, into = options["queue"], options["into"]
     if not given(options, "queue", "ids", "since", *OF_CALLS):
         text = "Nothing is selected: pass a QUEUE, --id, or a filter such as --task or --since."
@@ -67,7 +78,7 @@ def _redrive(options: Options, output: Output) -> None:
     letters = DeadLetter.objects.db_manager(options["database"])
     if queue and not Queue.objects.using(letters.database).filter(name=queue):
         _refuse_id_or_task(queue, letters.connection)
-    matching = selected_letters(options, output)
+    matching = _selected_letters(options, output)
     is_forced = options["force"] or (bool(options["ids"]) and matching.count() == 1)
     if is_forced and not options["force"]:
         _check_resumable(matching)
@@ -139,7 +150,7 @@ def _refuse_id_or_task(queue: str, connection: BaseDatabaseWrapper) -> None:
 
 
 def _add_purge_arguments(parser: ArgumentParser) -> None:
-    add_selection(parser)
+    _add_selection(parser)
     parser.add_argument(
         "--all", action="store_true", default=None, help="all failed tasks of the queue"
     )
@@ -150,7 +161,7 @@ def _purge(options: Options, output: Output) -> None:
     _check_purge_selection(options, output.dead_letter)
     require_terminal(options)
     options = with_task_path(options)
-    selection = select(selected_letters(options, output), PURGE, options["limit"])
+    selection = select(_selected_letters(options, output), PURGE, options["limit"])
     which = plural(len(selection.confirmed), output.dead_letter) + scope(options)
     question = f"Delete {which}? This is permanent."
     purged = output.apply_confirmed(selection, question, f"{output.dead_letter}s", options)
@@ -158,7 +169,7 @@ def _purge(options: Options, output: Output) -> None:
 
 
 def _check_purge_selection(options: Options, noun: str) -> None:
-    check_selection(options)
+    _check_selection(options)
     if not given(options, "queue", *COLUMNS, "argument"):  # a script's variable may be unset
         text = "Pass a QUEUE, or else --group, --limit-key, --correlation-id or --argument."
         raise CommandError(text, returncode=2)
@@ -170,7 +181,7 @@ def _check_purge_selection(options: Options, noun: str) -> None:
         raise CommandError(f"--all selects every {noun}: do not combine it with another selection.")
 
 
-def selected_letters(options: Options, output: Output) -> QuerySet[Message]:
+def _selected_letters(options: Options, output: Output) -> QuerySet[Message]:
     """Return the selected dead letters; raise CommandError unless each --id is one of them."""
     letters = selected(options, DEAD).filter(state=State.DEAD_LETTERED)
     if not options["ids"]:
@@ -203,6 +214,62 @@ def _answer_bulk(options: Options, key: str, count: BulkCount, output: Output) -
         output.note("`manage.py mqlite errors` lists the classes of errors.")
 
 
+def _export(options: Options, output: Output) -> None:
+    _check_selection(options)
+    matching = _selected_letters(with_task_path(options), output)
+    json_lines, count = replace(output, as_json=True), 0
+    for document in export_dead_letters(matching, limit=options["limit"]):
+        json_lines.line(document, "")
+        count += 1
+    # Choosing the project's words imports its modules, which may print into the export.
+    output.note(f"{plural(count, 'failure')}{scope(options, 'queue')} exported.")
+
+
+def _add_import_arguments(parser: ArgumentParser) -> None:
+    add = parser.add_argument
+    add("file", metavar="FILE", help="output of `mqlite export`; - reads stdin")
+    add("--into", metavar="QUEUE", help="import into this queue (default: the queue of each line)")
+    add("--reset-age", action="store_true", help="restart their age, for FAILED_MAX_AGE")
+    text = "accept Celery tasks in formats such as pickle, which can run code when retried"
+    add("--allow-opaque", action="store_true", help=text)
+    add_encoding(parser)
+
+
+def _import(options: Options, output: Output) -> None:
+    using = DeadLetter.objects.db_manager(options["database"]).database
+    importing = Import(
+        using,
+        into=options["into"],
+        reset_age=options["reset_age"],
+        allow_opaque=options["allow_opaque"],
+    )
+    with open_text(options["file"], options["encoding"]) as text:
+        for number, line in filled_lines(read_lines(text)):
+            with naming_line(number, "Nothing was imported."):
+                importing.check(parse_json_line(line))
+        _store(importing, text, output)
+    summary = f"{plural(importing.stored, output.dead_letter)} imported."
+    if importing.skipped:
+        summary += f"\nSkipped because their queue already has them: {importing.skipped:,}"
+    output.answer({"imported": importing.stored, "skipped": importing.skipped}, summary)
+
+
+def _store(importing: Import, text: TextIO, output: Output) -> None:
+    total = importing.pending
+    documents = (parse_json_line(line) for _, line in filled_lines(read_lines(text)))
+    try:
+        with (
+            as_command_error(TypeError, ValueError),
+            output.progress(f"{output.dead_letter}s", total) as show,
+        ):
+            importing.store(documents, show)
+    except CommandError as error:
+        raise CommandError(
+            f"{error} {importing.stored:,} of {total:,} {output.dead_letter}s were imported. "
+            "Run the command again to import the others."
+        ) from error
+
+
 # fmt: off
 SUBCOMMANDS = (
     Subcommand("retry", "Run failed tasks again: by queue, task, error or id.",
@@ -212,5 +279,9 @@ SUBCOMMANDS = (
         "mqlite redrive orders --older-than 1h --rate 10"),
     Subcommand("purge", "Delete the failed tasks of a queue.",
         _purge, _add_purge_arguments, "mqlite purge orders --older-than 30d"),
+    Subcommand("export", "Print the failed tasks of a queue as JSON Lines.",
+        _export, _add_selection, "mqlite export orders --error-class KeyError"),
+    Subcommand("import", "Import failed tasks from an export.",
+        _import, _add_import_arguments, "mqlite import failed.jsonl --into orders"),
 )
 # fmt: on
