@@ -18,7 +18,7 @@ from django_mqlite.handlers import Handler, get_handlers
 from django_mqlite.handlers.discovery import log_broken_modules
 from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.logs import configure_default_logging
-from django_mqlite.management.development.processes import MARK
+from django_mqlite.management.development import MARK
 from django_mqlite.routers import queue_alias
 from django_mqlite.transactions.django_internals import check_before_next_query
 from django_mqlite.utils.foreign_code import get_logger

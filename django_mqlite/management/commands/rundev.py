@@ -8,7 +8,7 @@ from django.core.management import get_commands, load_command_class
 from django.core.management.base import CommandError, CommandParser
 from django.utils import autoreload
 
-from django_mqlite.management.development.processes import run_together
+from django_mqlite.management.development import run_together
 from django_mqlite.management.terminal.arguments import Options
 from django_mqlite.management.terminal.shell_command import ShellCommand, refuse_abbreviations
 from django_mqlite.management.worker_command import check_worker_options

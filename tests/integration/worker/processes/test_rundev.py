@@ -18,8 +18,8 @@ import psutil
 import pytest
 from django.core.management import CommandError, call_command
 
+from django_mqlite.management import development
 from django_mqlite.management.commands.rundev import Command
-from django_mqlite.management.development import processes
 from django_mqlite.worker.processes.project_files import project_files, project_roots
 from tests.support.shop import free_port
 from tests.support.source import ROOT
@@ -251,10 +251,10 @@ def test_worker_that_would_exit_again_waits_for_a_change(project, arguments):
 
 
 def test_restarts_slow_down_while_a_worker_keeps_failing(tmp_path, monkeypatch):
-    monkeypatch.setattr(processes, "time", time := Mock())
+    monkeypatch.setattr(development, "time", time := Mock())
     time.monotonic.return_value = 0
     ready, start = tmp_path / "ready", Mock()  # its processes have always exited
-    worker = processes.RestartingProcess(start, dict, ready)
+    worker = development.RestartingProcess(start, dict, ready)
 
     def pause_after(code, *, lifetime=0):
         ready.touch()
@@ -419,16 +419,16 @@ def test_site_on_a_copy_runs_without_a_worker_until_clear_copy(project):
 
 def test_worker_is_not_restarted_on_a_copy_until_it_may_start(db, settings, monkeypatch):
     settings.SETTINGS_MODULE = __name__
-    monkeypatch.setattr(processes, "refusal", Mock(return_value=None))
-    monkeypatch.setattr(processes.connections, "close_all", Mock())
+    monkeypatch.setattr(development, "refusal", Mock(return_value=None))
+    monkeypatch.setattr(development.connections, "close_all", Mock())
     own_settings, start = os.path.realpath(__file__), Mock()  # its processes have always exited
     files = {own_settings: 1, "tasks.py": 1}
-    state = partial(processes._worker_state, "default", files.copy, files.copy())
-    worker = processes.RestartingProcess(start, state)
+    state = partial(development._worker_state, "default", files.copy, files.copy())
+    worker = development.RestartingProcess(start, state)
 
     def starts_after(changes, *, is_copy):
         files.update(changes)
-        processes.refusal.return_value = is_copy
+        development.refusal.return_value = is_copy
         start.reset_mock()
         worker.poll()
         return start.called

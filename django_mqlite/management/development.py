@@ -25,7 +25,7 @@ from django_mqlite.worker.processes.project_files import project_files, project_
 from django_mqlite.worker.processes.readiness import READY_FILE
 from django_mqlite.worker.shutdown import Shutdown, shutdown_on_signals
 
-from . import guard
+from . import process_guard
 
 MARK = "MQLITE_RUNDEV"
 """The environment variable by which the guard finds the processes."""
@@ -173,7 +173,8 @@ def _why_no_worker(using: str) -> str:
 def _guarded() -> Iterator[dict[str, str]]:
     """Return an environment whose processes end with the block, or with this process."""
     value = secrets.token_hex(8)
-    command = [sys.executable, "-P", "-m", guard.__name__, MARK, value, guard.session(os.getpid())]
+    session = process_guard.session(os.getpid())
+    command = [sys.executable, "-P", "-m", process_guard.__name__, MARK, value, session]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))}
     with Popen(command, stdin=PIPE, env=environment, **system.DETACHED):  # noqa: S603 - the guard
         yield {**os.environ, MARK: value}
