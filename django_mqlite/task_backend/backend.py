@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from functools import cached_property, partial
 from inspect import iscoroutinefunction, ismethod
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakSet
 
 from django.apps import apps
@@ -68,6 +68,8 @@ from .values import Conversion
 if TYPE_CHECKING:
     from ..managers import MessageManager
     from ..models import Message
+
+T = TypeVar("T")
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
@@ -521,8 +523,8 @@ def _checked_drafts(drafts: Iterable[Draft]) -> list[Draft]:
     return drafts
 
 
-def without_conflicts(stored: "Iterable[Message | DuplicateConflict]") -> "Iterable[Message]":
-    """Yield the stored messages; raise the first DuplicateConflict."""
+def without_conflicts(stored: Iterable[T | DuplicateConflict]) -> Iterable[T]:
+    """Yield the stored messages or rows; raise the first DuplicateConflict."""
     for message in stored:
         if isinstance(message, DuplicateConflict):
             raise message

@@ -8,7 +8,6 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ..conf import get_settings
-from ..exceptions import DuplicateConflict
 from ..handlers.middleware import with_middleware_properties
 from ..queue.sending.enqueue import instance_of, prepare_destination
 from ..queue.sending.enqueue_rows import Enqueued, store_many
@@ -19,7 +18,7 @@ from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.loop_marks import without_mark
 from ..utils.tracing import current_trace, traced, with_trace
-from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
+from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager, without_conflicts
 from .calls import Call
 from .compat import Task, is_observed, send_signal
 from .eager import run_when_committed
@@ -111,11 +110,8 @@ def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage], now: int)
     """Run the operation of this name without instances. Raises the first DuplicateConflict."""
     if trace := current_trace():
         drafts = [with_trace(draft, trace) for draft in drafts]
-    connection, rows = connections[using], []
-    for row in store_many(connection, queue, drafts, now=now):
-        if isinstance(row, DuplicateConflict):
-            raise row
-        rows.append(row)
+    connection = connections[using]
+    rows: list[Enqueued] = list(without_conflicts(store_many(connection, queue, drafts, now=now)))
     notify_after_commit(connection)
     return rows
 

@@ -8,7 +8,6 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, TypedDict, cast
 
 from asgiref.sync import sync_to_async
-from django.apps import apps
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
 
@@ -92,6 +91,9 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     else:  # type checkers keep reporting these mistakes
         __getattr__ = advising_getattr("A task's result", RESULT_ATTRIBUTES)
 
+    def __post_init__(self) -> None:
+        """Skip the framework's conversion of the arguments, which have been read from JSON."""
+
     @property
     def return_value(self) -> R_co:
         """The value that the task returned. Raises ValueError unless the task has succeeded."""
@@ -100,8 +102,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 
     def refresh(self) -> None:
         """Read the result again."""
-        message = message_of_task(_model().objects.database, self.id, self.task.queue_name)
-        if message is None:
+        if (message := self._lookup()) is None:
             raise TaskResultDoesNotExist(self.id)
         self._copy(_result_of(message))
 
@@ -147,7 +148,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         message = self._message()
         if message is not None and (message.properties or {}).get(WORKFLOW_ROLE) == "batch":
             raise TypeError("To cancel a batch, use django_mqlite.workflows.cancel(result.id).")
-        return message is not None and _model().objects.cancel(message.pk, if_ready=True)
+        return message is not None and type(message).objects.cancel(message.pk, if_ready=True)
 
     async def acancel(self) -> bool:
         """Call cancel() from async code."""
@@ -162,8 +163,8 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         """
         if (message := self._message()) is None:
             return False
-        is_discarded = _model().objects.discard(message.pk)
-        if message := message_of_task(_model().objects.database, self.id, self.task.queue_name):
+        is_discarded = type(message).objects.discard(message.pk)
+        if message := self._lookup():
             self._copy(_result_of(message))
         return is_discarded
 
@@ -186,8 +187,11 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
             wrappers.enter()
             yield
 
+    def _lookup(self) -> "Message | None":
+        return message_of_task(get_model("Message").objects.database, self.id, self.task.queue_name)
+
     def _message(self) -> "Message | None":
-        message = message_of_task(_model().objects.database, self.id, self.task.queue_name)
+        message = self._lookup()
         return message if message and self._is_same_call(_result_of(message)) else None
 
     def _is_same_call(self, current: "MqliteTaskResult") -> bool:
@@ -285,14 +289,10 @@ def _of_own_queue(task: AnyTask, result: Any) -> MqliteTaskResult:
         isinstance(result, MqliteTaskResult) and result.task.queue_name != task.queue_name
     )
     if is_elsewhere and (
-        message := own_task(_model().objects.database, result.id, task.queue_name)
+        message := own_task(get_model("Message").objects.database, result.id, task.queue_name)
     ):
         return _result_of(message)
     return cast(MqliteTaskResult, result)
-
-
-def _model() -> "type[Message]":
-    return apps.get_model("django_mqlite", "Message")
 
 
 def _result_of(message: "Message") -> MqliteTaskResult:

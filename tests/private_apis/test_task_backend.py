@@ -1,7 +1,7 @@
 """The undocumented parts of django.tasks and django-tasks that the task backend uses."""
 
 import logging
-from dataclasses import fields
+from dataclasses import fields, replace
 
 import django_tasks.signals
 import pytest
@@ -41,6 +41,17 @@ def test_return_value_reads_the_field_return_value(make_queue):
     object.__setattr__(result, "_return_value", 42)
 
     assert result.return_value == 42
+
+
+def test_post_init_of_a_result_changes_nothing_that_was_read_from_json(make_queue):
+    """MqliteTaskResult skips it."""
+    make_queue("default")
+    result = answer.enqueue()
+    converted = replace(result)
+
+    TaskResult.__post_init__(converted)
+
+    assert converted == result
 
 
 def test_normalize_json_converts_sequences_and_bytes_and_refuses_objects():
