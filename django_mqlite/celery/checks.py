@@ -25,7 +25,7 @@ from .project import (
     named_queues,
     sends_on_rollback,
 )
-from .running.worker_signals import uncalled_hooks
+from .running.hooks import uncalled_hooks
 from .serializers.checks import check_decoded_formats, check_serializers
 from .settings import Cause, ineffective_settings, is_set_by_code, is_set_by_environment, name_of
 

@@ -1,4 +1,4 @@
-"""Celery's worker signals and bootsteps, which each worker process calls, and Celery's loggers."""
+"""Celery's worker signals, which each worker process sends, and the output of Celery's loggers."""
 
 import logging
 import multiprocessing
@@ -10,9 +10,8 @@ from threading import Lock
 from typing import Any
 
 import billiard
-from celery import bootsteps, signals
+from celery import signals
 from celery.fixups.django import DjangoFixup
-from celery.utils.imports import symbol_by_name
 from celery.utils.nodenames import default_nodename
 
 from ...extensions.base import ShutdownEvents
@@ -21,21 +20,9 @@ from ...utils.foreign_code import get_logger
 from ..beat import runs_own_beat
 from ..monitoring.nodes import Node, celery_worker, this_node
 from ..project import celery_app, import_tasks, is_broker_of
+from .hooks import hooks_for_celery_worker, plain_steps
 
 logger = get_logger("django_mqlite.worker")
-
-NEVER_SENT = (
-    "beat_embedded_init", "eventlet_pool_apply", "eventlet_pool_postshutdown",
-    "eventlet_pool_preshutdown", "eventlet_pool_started", "task_rejected", "task_unknown",
-)  # fmt: skip
-
-ONLY_IN_CELERY_WORKER = (
-    "after_setup_logger", "after_setup_task_logger", "heartbeat_sent", "setup_logging",
-    "worker_before_create_process",
-)  # fmt: skip
-
-HARMLESS_PACKAGES = ("celery.", "django_mqlite.", "django_structlog.")
-"""django-structlog's receivers only log rejected and unknown tasks, as workers do themselves."""
 
 
 @dataclass(eq=False)
@@ -147,35 +134,3 @@ def _log_by_default() -> None:
     handlers = celery.handlers + logging.getLogger().handlers
     if all(isinstance(handler, logging.NullHandler) for handler in handlers):
         celery.addHandler(stderr_handler())
-
-
-def uncalled_hooks(app: Any) -> list[str]:
-    """Describe the code that no worker calls."""
-    consumers = [step for step in _steps(app) if issubclass(step, bootsteps.ConsumerStep)]
-    return _describe(consumers, NEVER_SENT)
-
-
-def hooks_for_celery_worker(app: Any) -> list[str]:
-    """Describe the code that `celery worker` calls, but `runworker` does not."""
-    others = [step for step in _steps(app) if step not in plain_steps(app)]
-    steps = [step for step in others if not issubclass(step, bootsteps.ConsumerStep)]
-    return _describe(steps, ONLY_IN_CELERY_WORKER)
-
-
-def plain_steps(app: Any) -> list[Any]:
-    """Return the bootsteps that only have to be created, such as that of django-structlog."""
-    return [step for step in _steps(app) if not (step.requires or hasattr(step, "start"))]
-
-
-def _steps(app: Any) -> list[Any]:
-    steps = {symbol_by_name(step) for group in app.steps.values() for step in group}
-    return sorted(steps, key=lambda step: step.__name__)
-
-
-def _describe(steps: list[Any], signal_names: tuple[str, ...]) -> list[str]:
-    return [f"the bootstep {step.__name__}" for step in steps] + [
-        f"the receiver {getattr(receiver, '__name__', type(receiver).__name__)} of {name}"
-        for name in signal_names
-        for receiver in getattr(signals, name)._live_receivers(None)  # noqa: SLF001
-        if not str(getattr(receiver, "__module__", "")).startswith(HARMLESS_PACKAGES)
-    ]
