@@ -26,7 +26,6 @@ from ..utils.validation import optional_text
 from .bulk import DEAD, DISCARDED, Operation, apply_to_ids, select
 from .reschedule import WAITING
 from .store.changes import changes_store
-from .store.discard import discard_store
 
 SLOW_BATCH = 100
 """Maximum messages in one transaction of an operation that takes one message at a time."""
@@ -39,7 +38,7 @@ def discard(
     states: Collection[str] = UNFINISHED,
 ) -> int:
     """Discard those of the messages that are in one of `states`; return their number."""
-    discarded = discard_store(connection).discard(ids, states, now=now)
+    discarded = changes_store(connection).discard(ids, states, now=now)
     for message, text in discarded:
         send_dead_letter_after_commit(
             connection.alias, message, get_model("Message"), reason=DISCARDED, description=text
@@ -63,7 +62,7 @@ def _run_now(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> i
 
 def _cancel(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
     kept = _referenced(connection.alias, ids)
-    cancel = partial(discard_store(connection).cancel, queue=None)
+    cancel = partial(changes_store(connection).cancel, queue=None)
     return kept.plus(sum(cancel(id) for id in ids if id not in kept.referenced))
 
 
@@ -144,4 +143,4 @@ def cancel(using: str, id: int | str, *, queue: str | None, if_ready: bool) -> b
     if (number := sequence_number(connections[using], id, UNFINISHED, queue)) is None:
         return False
     with write_transaction(using) as (connection, _):
-        return discard_store(connection).cancel(number, queue=queue, if_ready=bool(if_ready))
+        return changes_store(connection).cancel(number, queue=queue, if_ready=bool(if_ready))

@@ -105,7 +105,7 @@ EXPECTED = {
     "lookup.PEEK": {"INDEX mqlite_messages_active (queue=?)"},
     "lookup.TOTAL_BYTES": {BY_ID},
     "dead_letters.PEEK_DEAD_LETTERS": {DEAD},
-    "discard.CANCEL": {BY_ID},
+    "changes.CANCEL": {BY_ID},
     "retention.KEEP_LONGER": {BY_ID},
     "claim.CLAIM": {BY_ID, HEADS},
     "claim.CLAIMABLE": {HEADS},
@@ -246,7 +246,7 @@ EXPECTED = {
     "leases.INTERRUPT": {BY_ID},
     "leases.RELEASE_LEASE": {BY_ID},
     "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix
-    "discard.DISCARD": {BY_ID},
+    "changes.DISCARD": {BY_ID},
     "sweeps.RUN_NOW": {BY_ID},
     "cancellations.OF_LEASES": {BY_ID},
     "cancellations.RECALL": {BY_ID},

@@ -17,7 +17,6 @@ from django_mqlite.operations.edits import redrive_with
 from django_mqlite.operations.store.changes import changes_store
 from django_mqlite.operations.store.dead_letters import dead_letters_store
 from django_mqlite.operations.store.dead_letters.common import Redelivery
-from django_mqlite.operations.store.discard import discard_store
 from django_mqlite.queue.upkeep.sweeps import repair_groups
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.postgresql_locks import UNIQUE_KEYS, lock_names
@@ -337,8 +336,8 @@ ENDS = {
     "abandon at the limit": End(claimed, FENCED["abandon"]),
     "reject": End(claimed, FENCED["reject"]),
     "release at the limit": End(claimed, FENCED["release_lease"]),
-    "cancel": End(scheduled, lambda c, m: discard_store(c).cancel(m.id, queue=None)),
-    "discard": End(active, lambda c, m: discard_store(c).discard([m.id], ["active"], now=now_ms())),
+    "cancel": End(scheduled, lambda c, m: changes_store(c).cancel(m.id, queue=None)),
+    "discard": End(active, lambda c, m: changes_store(c).discard([m.id], ["active"], now=now_ms())),
     "delete": End(active, lambda c, m: delete(c, [m.id])),
     "expire": End(
         expired, lambda c, m: for_connection(c).sweeps.dead_letter_ttl_expired([m.id], now=now_ms())
@@ -594,7 +593,7 @@ BATCHES = {
     "interrupt": lambda c, batch: for_connection(c).leases.interrupt(
         [m.lease for m in batch], reason="", now=now_ms()
     ),
-    "discard": lambda c, batch: discard_store(c).discard(
+    "discard": lambda c, batch: changes_store(c).discard(
         [m.pk for m in batch], ["locked"], now=now_ms()
     ),
     "purge": lambda c, batch: for_connection(c).retention.purge([m.pk for m in batch]),
