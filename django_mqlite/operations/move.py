@@ -65,7 +65,7 @@ class Move:
         NotPossible if the target has data of its own, or cannot store a value.
         """
         with write_transaction(self._source.alias):
-            newest = store.unfinished_move(self._target)
+            newest = store.UNFINISHED_MOVE.integer(self._target)
             if newest is None and self._first_difference() is None and self._has_same_ids:
                 return self.counts()
             self._check_target_is_unused(newest)
@@ -76,7 +76,7 @@ class Move:
                     f"The copy of {table} differs from the original. Stop everything that uses "
                     f"database {self._target.alias!r}, and run the command again."
                 )
-            store.end_move(self._target)
+            store.END_MOVE.run(self._target)
             return self.counts()
 
     @property
@@ -118,7 +118,7 @@ class Move:
         """Write the batch in one transaction; if it is refused, halve it to find the row."""
         try:
             with transaction.atomic(self._target.alias):
-                store.lock_all_messages(self._target)
+                store.LOCK_MESSAGES.run(self._target)
                 self._check_target_is_unused(_newest_id(self._source))
                 table.replace_after(self._target, after, batch)
         except DatabaseError as error:

@@ -20,10 +20,10 @@ from .. import timing
 from ..migrations._lock_waits import sqlstate_of
 from ..store.base.connection_state import state_of
 from ..store.database.transactions import (
+    READ_COMMITTED,
     extend_idle,
     limit_idle,
     limit_waits,
-    read_committed,
     sample_time,
     set_time,
 )
@@ -63,7 +63,7 @@ def write_transaction(connection: DatabaseWrapper) -> Iterator[tuple[DatabaseWra
     with _translated_errors(), transaction.atomic(connection.alias):
         if is_outermost and level > IsolationLevel.READ_COMMITTED:
             # It must be the first statement, and an execute wrapper may put another before it.
-            past_wrappers(connection, partial(read_committed, connection))
+            past_wrappers(connection, partial(READ_COMMITTED.run, connection))
         yield connection, _now(connection, is_outermost=is_outermost)
 
 

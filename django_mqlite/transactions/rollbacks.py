@@ -21,7 +21,7 @@ from django.db import Error, connections, transaction
 from .. import timing
 from ..store import for_connection
 from ..store.base.connection_state import state_of
-from ..store.database.transactions import limit_wait_for_commit, sample_time
+from ..store.database.transactions import LIMIT_WAIT_FOR_COMMIT, sample_time
 from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from . import in_callers_transaction, is_lost, write_transaction
@@ -151,7 +151,7 @@ class PendingWrites:
             self._unwritten.update(self._writes)
         elif self._writes and not connection.in_atomic_block:
             if connection.vendor == "postgresql":
-                past_wrappers(connection, partial(limit_wait_for_commit, connection))
+                past_wrappers(connection, partial(LIMIT_WAIT_FOR_COMMIT.run, connection))
             self._is_commit_unanswered = True
         try:
             type(connection).commit(connection)

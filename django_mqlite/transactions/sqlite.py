@@ -14,7 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
 from ..store import for_connection
-from ..store.database.transactions import begin
+from ..store.database.transactions import BEGIN
 from .django_internals import end_interrupted_block
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, 
             yield connection, timing.now_ms()
         return
     try:
-        begin(connection)
+        BEGIN.run(connection)
         yield connection, timing.now_ms()
         connection.commit()
     except BaseException:

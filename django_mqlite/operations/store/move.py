@@ -37,6 +37,7 @@ BEGIN_MOVE = Statement("""
 """)
 END_MOVE = Statement("DELETE FROM mqlite_meta WHERE key = 'move'")
 
+# Keeps other transactions from writing messages until this one ends.
 LOCK_MESSAGES = Statement("LOCK TABLE mqlite_messages IN EXCLUSIVE MODE")
 
 CONTINUE_IDS = Statement(
@@ -55,25 +56,10 @@ COLUMNS = Statement("""
 """)
 
 
-def unfinished_move(target: Connection) -> int | None:
-    """Return the newest id of the source of an unfinished move, or None if there is none."""
-    return UNFINISHED_MOVE.integer(target)
-
-
 def begin_move(target: Connection, *, newest: int) -> None:
     """Mark the target as unfinished, and let its ids continue after those of the source."""
     BEGIN_MOVE.run(target, newest=newest)  # first, because a sequence is not rolled back
     CONTINUE_IDS.run(target, newest=newest)
-
-
-def end_move(target: Connection) -> None:
-    """Mark the target as usable."""
-    END_MOVE.run(target)
-
-
-def lock_all_messages(target: Connection) -> None:
-    """Keep other transactions from writing messages until this one ends."""
-    LOCK_MESSAGES.run(target)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,20 +4,10 @@ from ..base.postgresql_locks import LISTENERS
 from ..base.statement import Connection, Statement
 
 BEGIN = Statement("BEGIN IMMEDIATE")
-
-
-def begin(connection: Connection) -> None:
-    """Wait for the write lock and begin a transaction, without Django's atomic()."""
-    BEGIN.run(connection)
-
+"""Wait for the write lock and begin a transaction, without Django's atomic()."""
 
 READ_COMMITTED = Statement("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-
-
-def read_committed(connection: Connection) -> None:
-    """Set the isolation level of the transaction that has just begun."""
-    READ_COMMITTED.run(connection)
-
+"""Set the isolation level of the transaction that has just begun."""
 
 # The settings end with the transaction, so they pass through a pooler. The last two release the
 # locks of a client that disappears between two statements or while it receives large rows.
@@ -47,12 +37,7 @@ def limit_idle(connection: Connection, *, idle: float) -> int:
 
 # It works with any role and search path, and in a read-only transaction.
 LIMIT_WAIT_FOR_COMMIT = Statement("SET LOCAL idle_in_transaction_session_timeout = '10s'")
-
-
-def limit_wait_for_commit(connection: Connection) -> None:
-    """Make the server roll this transaction back if the COMMIT that follows does not arrive."""
-    LIMIT_WAIT_FOR_COMMIT.run(connection)
-
+"""Make the server roll this transaction back if the COMMIT that follows does not arrive."""
 
 # A setting of 0 means no limit.
 EXTEND_IDLE = Statement("""
@@ -103,28 +88,14 @@ REQUEST_NOTIFICATIONS = f"SELECT pg_advisory_lock_shared({LISTENERS})"
 DECLINE_NOTIFICATIONS = f"SELECT pg_advisory_unlock_shared({LISTENERS})"
 
 NOTIFY = Statement(f"NOTIFY {CHANNEL}")
-
-
-def notify_workers(connection: Connection) -> None:
-    """Wake the connections that listen on CHANNEL."""
-    NOTIFY.run(connection)
-
+"""Wake the connections that listen on CHANNEL."""
 
 WAITING = "waiting"
 
 ANNOUNCE_WAITING = Statement(f"NOTIFY {CHANNEL}, '{WAITING}'")
-
-
-def request_results(connection: Connection) -> None:
-    """Report to the connections that listen on CHANNEL that a process waits for results."""
-    ANNOUNCE_WAITING.run(connection)
-
+"""Report to the connections that listen on CHANNEL that a process waits for results."""
 
 RESULTS_CHANNEL = "mqlite_results"
 
 NOTIFY_RESULTS = Statement(f"NOTIFY {RESULTS_CHANNEL}")
-
-
-def notify_waiters(connection: Connection) -> None:
-    """Wake the connections that listen on RESULTS_CHANNEL."""
-    NOTIFY_RESULTS.run(connection)
+"""Wake the connections that listen on RESULTS_CHANNEL."""

@@ -22,14 +22,14 @@ from django.db import Error
 
 from ...conf import get_settings
 from ...store.database.transactions import (
+    ANNOUNCE_WAITING,
     CHANNEL,
     DECLINE_NOTIFICATIONS,
+    NOTIFY,
+    NOTIFY_RESULTS,
     REQUEST_NOTIFICATIONS,
     RESULTS_CHANNEL,
     WAITING,
-    notify_waiters,
-    notify_workers,
-    request_results,
 )
 from .. import vendor_module
 from ..own_connections import past_wrappers
@@ -59,7 +59,7 @@ def notify(connection: "DatabaseWrapper") -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            past_wrappers(connection, partial(notify_workers, connection))
+            past_wrappers(connection, partial(NOTIFY.run, connection))
 
 
 AWAITED_FOR = 10.0
@@ -72,7 +72,7 @@ def announce_waiting(connection: "DatabaseWrapper") -> None:
     """Notify the workers that this process waits for results."""
     if get_settings().listen:
         with contextlib.suppress(Error):
-            past_wrappers(connection, partial(request_results, connection))
+            past_wrappers(connection, partial(ANNOUNCE_WAITING.run, connection))
 
 
 def is_awaited(connection: "DatabaseWrapper") -> bool:
@@ -83,7 +83,7 @@ def is_awaited(connection: "DatabaseWrapper") -> bool:
 def notify_results(connection: "DatabaseWrapper") -> None:
     """Notify the processes that wait for results."""
     with contextlib.suppress(Error):
-        past_wrappers(connection, partial(notify_waiters, connection))
+        past_wrappers(connection, partial(NOTIFY_RESULTS.run, connection))
 
 
 MUTE_AFTER = 0.1
