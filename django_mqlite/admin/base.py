@@ -26,7 +26,7 @@ from ..monitoring.inspection.privacy import is_masked, reader_sees
 from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
-from .formatting import shortened, with_code
+from .formatting import preview, with_code
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
 from .routes import standard_urls
@@ -88,7 +88,7 @@ class UncountedChangeList(ChangeList):
     def used_other_filters(self) -> list[tuple[str, str | None]]:
         """The title and the value of each. Open, their fields would hide the rows."""
         return [
-            (spec.title, shortened(shown_name(self.params.get(name))))
+            (spec.title, preview(shown_name(self.params.get(name))))
             for spec in self.other_filters
             for name in spec.used_parameters
         ]

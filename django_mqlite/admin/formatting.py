@@ -2,6 +2,7 @@
 
 import json
 import re
+import textwrap
 from collections.abc import Callable, Collection, Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING, TypeAlias
@@ -9,7 +10,6 @@ from typing import TYPE_CHECKING, TypeAlias
 from django.utils.formats import number_format
 from django.utils.html import conditional_escape, format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
-from django.utils.text import Truncator
 from django.utils.timezone import localtime
 from django.utils.translation import gettext, override
 
@@ -24,6 +24,7 @@ from ..utils.formatting import (
     format_duration,
     format_exact_duration,
     format_time,
+    shortened,
 )
 
 if TYPE_CHECKING:
@@ -34,21 +35,17 @@ LazyText: TypeAlias = "StrOrPromise"
 
 MAX_CHARACTERS = 20_000
 MAX_HEX_BYTES = 4_096
-BYTES_PER_LINE = 16
 PREVIEW_CHARACTERS = 80
 
 
-def printable(text: str) -> str:
-    """Escape lone surrogates, which cannot be encoded, NUL and bidirectional controls."""
+def displayable(text: str) -> str:
+    """Escape what a page cannot show: lone surrogates, NUL and bidirectional controls."""
     return escape_bidi(text).replace("\0", "\\0").encode(errors="backslashreplace").decode()
 
 
-def shortened(text: str | None) -> str | None:
+def preview(text: str | None) -> str | None:
     """Return the beginning of a text, for a list."""
-    text = printable(text or "")
-    if len(text) <= PREVIEW_CHARACTERS:  # Truncator examines every character
-        return text or None
-    return Truncator(text).chars(PREVIEW_CHARACTERS)
+    return shortened(displayable(text or ""), PREVIEW_CHARACTERS)
 
 
 def grouped(number: int) -> str:
@@ -68,7 +65,9 @@ def joined(*parts: object) -> SafeString:
 
 def preformatted(text: str) -> SafeString:
     """Return the text as HTML, truncated if it is long; long lines scroll in their box."""
-    return format_html('<pre class="mqlite-pre" tabindex="0">{}</pre>', truncated(printable(text)))
+    return format_html(
+        '<pre class="mqlite-pre" tabindex="0">{}</pre>', truncated(displayable(text))
+    )
 
 
 def time_with_age(at: datetime | None) -> str:
@@ -118,9 +117,9 @@ def with_code(text: str, values: Iterable[object] = ()) -> SafeString:
 
     Backticks stay in the user's text: in quotation marks, and in the `values` that were filled in.
     """
-    own = [printable(value) for value in values if isinstance(value, str) and "`" in value]
+    own = [displayable(value) for value in values if isinstance(value, str) and "`" in value]
     pattern = "|".join([*map(re.escape, sorted(own, key=len, reverse=True)), QUOTED, "`([^`]+)`"])
-    text, parts, end = printable(text), [], 0
+    text, parts, end = displayable(text), [], 0
     for match in re.finditer(pattern, text):
         if match[1]:
             parts.append((text[end : match.start()], match[1]))
@@ -185,14 +184,7 @@ def truncated(text: str) -> str:
 
 
 def _hex_dump(body: bytes) -> str:
-    shown = body[:MAX_HEX_BYTES]
-    starts = range(0, len(shown), BYTES_PER_LINE)
-    lines = [_hex_line(start, shown[start : start + BYTES_PER_LINE]) for start in starts]
-    if len(body) > len(shown):
-        lines.append(f"… {len(shown):,} of {len(body):,} bytes")
-    return "\n".join(lines)
-
-
-def _hex_line(start: int, part: bytes) -> str:
-    letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
-    return f"{start:08x}  {part.hex(' '):<{BYTES_PER_LINE * 3}} {letters}"
+    text = textwrap.fill(body[:MAX_HEX_BYTES].hex(" "), width=48)
+    if len(body) <= MAX_HEX_BYTES:
+        return text
+    return f"{text}\n… {MAX_HEX_BYTES:,} of {len(body):,} bytes"

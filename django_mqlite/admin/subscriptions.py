@@ -21,7 +21,7 @@ from ..topics.filters import FilterVariables, check_filter, evaluate
 from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
 from .base import TRY_BUTTON, BaseAdmin, EditForm, validated
-from .formatting import grouped, printable, shortened
+from .formatting import displayable, grouped, preview
 from .marks import WARNING, mark
 from .messages.forms import PropertiesField
 from .navigation import has_rows
@@ -101,7 +101,7 @@ class SubscriptionForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
         except Exception as error:  # noqa: BLE001 - every error of a filter is shown
             self.matches_sample = False
             text = gettext("The filter fails on this sample, so it does not match: %(error)s")
-            self.trial_result = text % {"error": printable(str(error))}
+            self.trial_result = text % {"error": displayable(str(error))}
         else:
             self.trial_result = (
                 gettext("The filter matches this sample.")
@@ -185,7 +185,7 @@ class SubscriptionAdmin(BaseAdmin):
 
     @admin.display(description=_("filter"))
     def short_filter(self, subscription: Subscription) -> str:
-        return shortened(subscription.filter) or gettext("all messages")
+        return preview(subscription.filter) or gettext("all messages")
 
     @admin.display(description=_("matched publishes"), empty_value="–")
     def matched(self, subscription: Any) -> str | None:

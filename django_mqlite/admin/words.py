@@ -11,7 +11,7 @@ from ..handlers.vocabulary import has_plain_messages, worded, worded_lazy
 from ..models import AccessKey, DeadLetter, Message, Queue, Schedule, Subscription, Task
 from ..utils.formatting import TASK_TYPES
 from ..utils.task_terms import NAMES, name_for_task, text_for_task
-from .formatting import grouped, printable
+from .formatting import displayable, grouped
 
 TITLES: Mapping[type[Model], object] = {
     Queue: _("Overview"),
@@ -41,7 +41,7 @@ def has_task_words(message: Message | None = None) -> bool:
 
 def shown_name(name: str | None, message: Message | None = None) -> str:
     """Return a stored reason or error class in the words of the project, or of the message."""
-    return printable(name_for_task(name or "") if has_task_words(message) else name or "")
+    return displayable(name_for_task(name or "") if has_task_words(message) else name or "")
 
 
 def stored_names(text: str) -> list[str]:

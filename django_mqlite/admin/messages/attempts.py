@@ -13,7 +13,7 @@ from ...timing import epoch_ms, moment
 from ...types import State
 from ...utils.error_text import is_interruption, stored_failures
 from ...utils.formatting import format_precise_duration, short_error, state_label
-from ..formatting import clock_time, printable, truncated
+from ..formatting import clock_time, displayable, truncated
 from ..marks import ALARM, FINE, WARNING
 from ..words import shown_name
 from .content import content_of
@@ -56,7 +56,7 @@ class Attempt(NamedTuple):
     @property
     def place(self) -> str:
         """The worker, after the run time if that is known."""
-        worker = printable(self.worker or gettext("an unnamed worker"))
+        worker = displayable(self.worker or gettext("an unnamed worker"))
         text = gettext("on %(worker)s") % {"worker": worker}
         if not (self.started_at and self.ended_at):
             return text
@@ -86,14 +86,14 @@ def _failed(error: Mapping[str, Any], message: Message) -> Attempt:
         ended_at=moment(error.get("failed_at", 0)),
         level=WARNING if is_interruption(error) or name == "Retry" else ALARM,
         name=name,
-        text=printable(text),
+        text=displayable(text),
         traceback=emphasized(traceback),
     )
 
 
 def emphasized(traceback: str) -> str:
     """Return a traceback or a stack as HTML, in which the frames outside libraries stand out."""
-    text, parts, end = truncated(printable(traceback)), [], 0
+    text, parts, end = truncated(displayable(traceback)), [], 0
     for frame in FRAME.finditer(text):
         if not LIBRARY.search(frame[1]):
             parts.append((text[end : frame.start()], frame[1], frame[3]))

@@ -21,7 +21,7 @@ from ...operations.dead_letters import MAX_COUNTED
 from ...queue.support.conditions import NO_INDEX
 from ...utils.formatting import TASK_TYPES
 from ...utils.task_terms import name_for_task
-from ..formatting import printable
+from ..formatting import displayable
 from ..words import REASONS, has_task_words
 from .content import content_of
 from .filters import TextFilter
@@ -42,7 +42,7 @@ def task_name(cause: Cause) -> str:
     if cause.kind is None:
         text = worded(gettext("Queue %(name)s"), gettext("Messages of queue %(name)s"))
         return text % {"name": cause.name}
-    return gettext("Mail") if cause.kind == MAIL else printable(cause.name or "?")
+    return gettext("Mail") if cause.kind == MAIL else displayable(cause.name or "?")
 
 
 def has_private_names(cause: Cause) -> bool:
@@ -69,7 +69,7 @@ def failure_names(cause: Cause, example: Message | None) -> list[str]:
         names = [name and name_for_task(name) for name in names]
     if cause.description and example:
         names.append(content_of(example).error(cause.description) or gettext("hidden"))
-    shown = [printable(name) for name in dict.fromkeys(names) if name]
+    shown = [displayable(name) for name in dict.fromkeys(names) if name]
     return shown or [cause.error_class or gettext("no recorded error")]
 
 

@@ -22,7 +22,7 @@ from ...monitoring.inspection.shown_calls import load_envelopes, load_small_call
 from ...queue.support.states import stored_states
 from ...types import State
 from ...utils.formatting import attempts_of
-from ..formatting import age, joined, linked, shortened
+from ..formatting import age, joined, linked, preview
 from ..marks import state_mark
 from ..words import shown_name
 from .causes import BY_ERROR
@@ -105,7 +105,7 @@ class MessageColumns(MessagePage):
         name, text = error_of(letter)
         text = gettext("its code is still running") if letter.stopping_call else text
         if _has_own_error(letter) and letter.dead_letter_reason not in (*BY_ERROR, name):
-            name = joined(shortened(content_of(letter).reason), name)
+            name = joined(preview(content_of(letter).reason), name)
         html = '{}: <span class="mqlite-quiet">{}</span>'
         return format_html(html, name, text) if text else name
 
@@ -126,7 +126,7 @@ def error_of(letter: "ListedMessage") -> tuple[str, str | None]:
     """Return the class and the text of the last error, or else the reason and its description."""
     text = (not _has_own_error(letter) and letter.dead_letter_description) or letter.last_error_text
     shown = content_of(letter).error(text) if text and text != letter.dead_letter_reason else None
-    return _failure_name(letter) or gettext("no recorded error"), shortened(shown)
+    return _failure_name(letter) or gettext("no recorded error"), preview(shown)
 
 
 def _has_own_error(letter: Message) -> bool:
@@ -136,4 +136,4 @@ def _has_own_error(letter: Message) -> bool:
 
 def _failure_name(letter: Message) -> str | None:
     name = letter.error_class if _has_own_error(letter) else content_of(letter).reason
-    return shortened(shown_name(name, letter))
+    return preview(shown_name(name, letter))

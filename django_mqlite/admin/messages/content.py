@@ -38,7 +38,7 @@ from ...monitoring.inspection.shown_calls import format_call
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import TASK_TYPES, format_progress
-from ..formatting import printable, readable_body, readable_json
+from ..formatting import displayable, readable_body, readable_json
 from ..words import shown_text
 from .masking import CELERY_REPRS, MASK, KeyMask
 
@@ -80,7 +80,7 @@ class ContentView:
 
     def key(self, text: str | None) -> str:
         """Return a key or an id for a page, or "hidden"."""
-        return printable(text or "") if self.may_show(text or "") else gettext("hidden")
+        return displayable(text or "") if self.may_show(text or "") else gettext("hidden")
 
     def may_name(self, text: str) -> bool:
         """Return whether the user may see a reason, or the name of a step or an event."""

@@ -8,7 +8,7 @@ from django.utils.translation import gettext
 
 from ...monitoring.inspection.plain_states import RUN_REASONS
 from ..base import BaseAdmin
-from ..formatting import LazyText, printable
+from ..formatting import LazyText, displayable
 from ..words import shown_name
 from .causes import CAUSE, chosen_cause, failure_names, has_private_names, task_name, with_cause
 from .tabs import STATE_LABELS
@@ -37,7 +37,7 @@ def _value(parameter: str, value: str) -> str:
     if parameter in ("error_class", "reason"):
         return shown_name(value)
     labels: dict[str, Any] = {"runs": RUN_REASONS, "state": STATE_LABELS}
-    return printable(str(labels.get(parameter, {}).get(value, value)))
+    return displayable(str(labels.get(parameter, {}).get(value, value)))
 
 
 def _cause(model_admin: BaseAdmin, request: HttpRequest, *, for_log: bool) -> str:

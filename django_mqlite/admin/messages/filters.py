@@ -26,7 +26,7 @@ from ...queue.support.task_names import of_task
 from ...timing import moment
 from ...types import State
 from ..base import FIELD, BaseAdmin, selects_all
-from ..formatting import LazyText, printable
+from ..formatting import LazyText, displayable
 from ..words import stored_names
 
 CONTAINS = "contains"
@@ -62,7 +62,7 @@ class TextFilter(admin.SimpleListFilter):
         """Yield the options, including a value that only the URL has."""
         options, value = dict(self.lookup_choices), self.value()
         if options and value:
-            options.setdefault(value, printable(value))
+            options.setdefault(value, displayable(value))
         yield from options.items()
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
@@ -150,7 +150,7 @@ class TaskFilter(TextFilter):
             return []
         if any(isinstance(other, BaseAdmin) and other.hides_rows(request) for other in admins):
             return []
-        return [(path, printable(path)) for path in sorted(defined_tasks())]
+        return [(path, displayable(path)) for path in sorted(defined_tasks())]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         path = self.value()

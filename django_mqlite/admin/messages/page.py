@@ -29,7 +29,7 @@ from ...types import UNFINISHED, Explanation, State
 from ...utils.formatting import TASK_TYPES, is_retrying
 from ...utils.json_walk import walk
 from ...utils.task_terms import name_for_task
-from ..formatting import clock_time, preformatted, printable, time_with_age, with_code, with_links
+from ..formatting import clock_time, displayable, preformatted, time_with_age, with_code, with_links
 from ..marks import state_mark
 from ..words import has_task_words
 from .actions import ACTIONS
@@ -288,7 +288,7 @@ def _summary(message: Message) -> dict[str, Any]:
     if message.state == State.DEAD_LETTERED:
         context["phrase"] = format_html("{}, {}", phrase, reason_of(message))
         if description := message.dead_letter_description:
-            text = printable(content.error(description) or "")
+            text = displayable(content.error(description) or "")
             is_clause = text and message.dead_letter_reason == DISCARDED  # "while it was ready"
             context["description"] = f"{DISCARDED} {text}" if is_clause else text
     if message.result is not None:

@@ -35,9 +35,9 @@ from ...utils.formatting import (
 )
 from ..base import BaseAdmin
 from ..formatting import (
+    displayable,
     linked,
     preformatted,
-    printable,
     time_with_age,
 )
 from ..words import shown_name
@@ -76,7 +76,7 @@ class MessageRows(BaseAdmin):
 
     def linked(self, text: str | None, **filters: str) -> str:
         """Return the text as a link to the list of messages with these filters."""
-        return linked(printable(text or ""), f"{self.url('changelist')}?{urlencode(filters)}")
+        return linked(displayable(text or ""), f"{self.url('changelist')}?{urlencode(filters)}")
 
     def _linked_key(self, message: Message, key: str | None, **filters: str) -> str:
         is_shown = content_of(message).may_show(key or "")
@@ -92,7 +92,7 @@ class MessageRows(BaseAdmin):
         """Return the id. That of a task is random, unless the caller has chosen it."""
         id, properties = message.message_id or "", message.properties
         is_random = is_task(message) and "first_queue" not in str(properties)
-        return printable(id) if is_random else content_of(message).key(id)
+        return displayable(id) if is_random else content_of(message).key(id)
 
     @admin.display(description=_("unique key"))
     def shown_unique_key(self, message: Message) -> str:
@@ -106,7 +106,7 @@ class MessageRows(BaseAdmin):
     def shown_reply_to(self, message: Message) -> str:
         """Return the address. That of a task is the package's own."""
         text = message.reply_to or ""
-        return printable(text) if is_call(message) else content_of(message).key(text)
+        return displayable(text) if is_call(message) else content_of(message).key(text)
 
     @admin.display(description=_("debounced at most until"))
     def latest_due(self, message: Message) -> str:
@@ -144,7 +144,7 @@ class MessageRows(BaseAdmin):
     @admin.display(description=_("description"))
     def shown_description(self, message: Message) -> str:
         text = content_of(message).error(message.dead_letter_description or "")
-        return gettext("hidden") if text is None else printable(text)
+        return gettext("hidden") if text is None else displayable(text)
 
     @admin.display(description=_("attempts used"))
     def deliveries(self, message: Message) -> str:
@@ -177,7 +177,7 @@ class MessageRows(BaseAdmin):
     @admin.display(description=_("progress"), empty_value="–")
     def shown_progress(self, message: Message) -> str | None:
         text = content_of(message).progress()
-        return printable(text) if text else None
+        return displayable(text) if text else None
 
 
 def _unless_masked(message: Message, key: str | None) -> str:
@@ -209,7 +209,7 @@ def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:
 def _text_row(field: "TextField[Any, Any]") -> Callable[..., str]:
     @admin.display(description=field.verbose_name)
     def shown_text(model_admin: MessageRows, message: Message) -> str:
-        return printable(getattr(message, field.name) or "")
+        return displayable(getattr(message, field.name) or "")
 
     return shown_text
 

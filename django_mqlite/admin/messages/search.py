@@ -14,7 +14,7 @@ from ...queue.support.task_names import (
     searched_tasks,
     tasks_named,
 )
-from ..formatting import printable
+from ..formatting import displayable
 from .content import content_of
 from .page import MessagePage
 
@@ -61,7 +61,7 @@ def task_choices(
     else:
         return []
     return [
-        TaskChoice(printable(path), changelist.get_query_string({"task": path, **removed}))
+        TaskChoice(displayable(path), changelist.get_query_string({"task": path, **removed}))
         for path in paths
         if path != given and _is_visible(model_admin, request, path)
     ]

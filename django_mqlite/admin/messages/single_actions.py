@@ -11,7 +11,7 @@ from ...models import Message
 from ...operations.bulk import select
 from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
-from ..formatting import printable, with_code
+from ..formatting import displayable, with_code
 from ..marks import state_word
 from .action_feedback import (
     REFUSALS,
@@ -74,7 +74,7 @@ def act_on_message(
             action,
             question=action.question % {"count": 1},
             button=action.confirm,
-            subject=printable(message.subject or ""),
+            subject=displayable(message.subject or ""),
             place=str(message),
             notes=notes_of_stopping(action, [id]),
             hidden=[("lease", request.POST.get("lease", ""))],

@@ -16,7 +16,7 @@ from ...monitoring.inspection.shown_calls import (
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import is_retrying
-from ..formatting import age, joined, printable, rough, shortened
+from ..formatting import age, displayable, joined, preview, rough
 from ..words import shown_name
 from .content import content_of
 
@@ -27,16 +27,16 @@ MAX_ARGUMENTS = 120
 def call_of(message: Message) -> str:
     """Return the call of a task, the recipient of a mail, or else the subject or the number."""
     content, arguments = content_of(message), ""
-    name = shortened(message.subject) or f"#{message.pk}"
+    name = preview(message.subject) or f"#{message.pk}"
     if message.content_type == MAIL:
-        name = format_recipients(content.recipients(), shortened) or name
+        name = format_recipients(content.recipients(), preview) or name
     elif is_call(message):
         is_short = has_small_body(message) or ("body" in vars(message) and content.opaque_call)
-        call = printable(format_call(message, content.body() if is_short else None))
+        call = displayable(format_call(message, content.body() if is_short else None))
         name, _bracket, arguments = call.removesuffix(")").partition("(")
         arguments = f"({Truncator(arguments).chars(MAX_ARGUMENTS)})"
     html = '<span class="mqlite-call" title="{}"><b>{}</b><span>{}</span></span>'
-    return format_html(html, printable(message.subject or ""), name, arguments)
+    return format_html(html, displayable(message.subject or ""), name, arguments)
 
 
 def phrase_of(message: Message, max_attempts: int) -> str:
@@ -51,16 +51,16 @@ def phrase_of(message: Message, max_attempts: int) -> str:
     if is_retrying(message):
         text = gettext("%(error)s in attempt %(count)s of %(limit)s")
         words = {"count": message.delivery_count, "limit": max_attempts}
-        error = shortened(shown_name(message.error_class, message))
+        error = preview(shown_name(message.error_class, message))
         # A plain message can be abandoned without an error, so its last one may be older.
         is_last = error and is_call(message)
         return joined(_due(message), text % {"error": error, **words} if is_last else error)
     if (wait := message.run_wait) and not wait.is_sleep:
         deadline = format_html("{} {}", gettext("deadline"), _due(message))
-        text = gettext("for %(event)s") % {"event": shortened(wait.text)}
+        text = gettext("for %(event)s") % {"event": preview(wait.text)}
         return joined(text, deadline if message.state == State.SCHEDULED else "")
     if message.state == State.SCHEDULED:
-        return joined(_due(message), wait and shortened(wait.text))
+        return joined(_due(message), wait and preview(wait.text))
     return gettext("to be activated") if message.state == State.DEFERRED else _duration(message)
 
 
@@ -77,7 +77,7 @@ def _duration(message: Message) -> str:
     text = gettext("for %(time)s") % {"time": rough(now - since)}
     if is_running and message.locked_until and epoch_ms(message.locked_until) <= now:
         text = joined(text, gettext("its worker is not responding"))
-    return joined(text, shortened(content_of(message).progress())) if is_running else text
+    return joined(text, preview(content_of(message).progress())) if is_running else text
 
 
 def reason_of(letter: Message) -> str:
@@ -92,4 +92,4 @@ def reason_of(letter: Message) -> str:
         "ContentDisallowed": gettext("because its format is not accepted"),
         "TTLExpired": gettext("because it expired"),
         "Discarded": gettext("because it was discarded"),
-    }.get(reason) or gettext("with the reason %(reason)s") % {"reason": printable(reason or "?")}
+    }.get(reason) or gettext("with the reason %(reason)s") % {"reason": displayable(reason or "?")}

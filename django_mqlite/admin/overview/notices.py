@@ -16,7 +16,7 @@ from ...monitoring.inspection.delays import by_cause
 from ...monitoring.inspection.explain.context import commands_for
 from ...monitoring.inspection.privacy import masks_any
 from ...types import State
-from ..formatting import grouped, joined, printable, with_code
+from ..formatting import displayable, grouped, joined, with_code
 from ..marks import ALARM, FINE, WARNING, mark
 from ..messages.page import MessagePage
 from ..words import TITLES, ngettext_lazy
@@ -113,7 +113,7 @@ def _undispatched(findings: Sequence[Finding], urls: Urls, *, shows_causes: bool
     notice = _titled(findings[0], urls)._replace(details=details, advice=with_code(last.advice))
     if len(findings) == 1:
         return notice
-    names = ", ".join(printable(finding.details.schedule) for finding in findings)
+    names = ", ".join(displayable(finding.details.schedule) for finding in findings)
     title = capfirst(gettext("no worker runs the schedules %(names)s")) % {"names": names}
     return notice._replace(title=title)
 
@@ -122,7 +122,7 @@ def _titled(finding: Finding, urls: Urls) -> Notice:
     rule, problem, is_problem = finding
     title = capfirst(str(rule.title)) % {"queue": problem.queue, "schedule": problem.schedule}
     links = ((OPEN, urls.schedules),) if problem.schedule else ()
-    return Notice(printable(title), links=links, level=ALARM if is_problem else WARNING)
+    return Notice(displayable(title), links=links, level=ALARM if is_problem else WARNING)
 
 
 def _with_cause(finding: Finding, situation: Situation, urls: Urls) -> Notice:
@@ -136,7 +136,7 @@ def _with_cause(finding: Finding, situation: Situation, urls: Urls) -> Notice:
     if rule.scope == TASK:
         title, _colon, cause = problem.text.removesuffix(".").partition(": ")
         details = [_queue(problem.queue), with_code(cause, names)]
-        notice = notice._replace(title=printable(title), details=details)
+        notice = notice._replace(title=displayable(title), details=details)
         if situation.count(problem.queue, State.DEAD_LETTERED):
             links.append((TITLES[DeadLetter], urls.of_dead_letters(problem.queue)))
     advice = "" if problem.message and rule.code in CAUSES else with_code(problem.advice, names)

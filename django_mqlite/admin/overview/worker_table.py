@@ -10,7 +10,7 @@ from ...models import Queue
 from ...monitoring.statistics.deaths import format_memory, recent_deaths, signal_name
 from ...types import Death, State, WorkerRecord
 from ...utils.formatting import format_duration, queue_labels
-from ..formatting import grouped, printable, rough
+from ..formatting import displayable, grouped, rough
 from ..messages.page import MessagePage
 from .situation import Situation, Urls
 
@@ -60,7 +60,7 @@ def _death_line(death: Death, now: int, urls: Urls) -> dict[str, Any]:
     """Return how a child ended, and the runs that ended with a process."""
     return {
         "text": _child_text(death, now) if death.child_pid else "",
-        "runs": [(printable(str(run)), urls.of_message(run.id)) for run in death.runs],
+        "runs": [(displayable(str(run)), urls.of_message(run.id)) for run in death.runs],
     }
 
 
@@ -77,17 +77,17 @@ def _child_text(death: Death, now: int) -> str:
 def worker_row(worker: WorkerRecord, situation: Situation, urls: Urls) -> dict[str, Any]:
     """Return the row of a worker."""
     labels = queue_labels(worker.queues[:SHOWN_QUEUES], worker.queue_slots)
-    names = [printable(label) for label in labels]
+    names = [displayable(label) for label in labels]
     more = len(worker.queues) - len(names)
     if more:
         names.append(gettext("%(count)s more") % {"count": grouped(more)})
     is_lost = worker.worker in situation.health.lost_workers
     return {
-        "worker": printable(worker.worker),
+        "worker": displayable(worker.worker),
         "url": urls.of_messages(state=State.LOCKED, worker=worker.worker),
         "is_lost": is_lost,
         "is_stopping": worker.is_stopping,
-        "host": printable(worker.host),
+        "host": displayable(worker.host),
         "queues": ", ".join(names) or gettext("none, runs only the reaper"),
         "slots": grouped(worker.slots) if worker.queues else "–",
         "busy": "–" if is_lost or worker in situation.dead else grouped(worker.in_flight),

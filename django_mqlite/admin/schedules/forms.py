@@ -35,7 +35,7 @@ from ...utils.formatting import format_ticks
 from ...utils.validation import checked_name
 from ..base import BaseAdmin, EditForm, log, nothing_changed, validated
 from ..call_checks import Misfit, check_hints, lacking_groups
-from ..formatting import duration_input, printable, with_code
+from ..formatting import displayable, duration_input, with_code
 from ..messages.content import ContentView
 from ..messages.forms import REFUSALS, StrictDecoder
 
@@ -190,7 +190,7 @@ def shown_arguments(status: ScheduleStatus, *, permitted: bool) -> str:
     else:
         return ""
     text = ContentView(message, permitted=permitted).body()
-    return gettext("hidden") if text is None else printable(" ".join(text.split()))
+    return gettext("hidden") if text is None else displayable(" ".join(text.split()))
 
 
 def in_words(definition: str) -> str:

@@ -17,7 +17,7 @@ from ...timing import EPOCH, moment
 from ...types import DeliveryTimes, PeriodTally
 from ...utils.formatting import format_estimate, format_share
 from ..charts import Bar, Chart, attempts_chart, duration_chart, sparkline
-from ..formatting import age, grouped, printable
+from ..formatting import age, displayable, grouped
 from ..marks import ALARM, WARNING, mark
 from ..overview.notices import OPEN, Notice
 
@@ -29,7 +29,7 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     """Return the figures of a task's runs in a window."""
     total, failure = task.counts.total(window, now=now), task.counts.last_failure
     trend = task.counts.trend(window, now=now) if total.runs else []
-    module, dot, function = printable(task.name).rpartition(".")
+    module, dot, function = displayable(task.name).rpartition(".")
     rate, run = total.failure_rate, total.run
     # The figure of a whole day may not show a recent jump.
     halfway = {jump.kind: (jump.before + jump.after) / 2 for jump in task.jumps}
@@ -37,10 +37,10 @@ def figures_of(task: TaskStats, window: Window, *, now: int) -> dict[str, Any]:
     failure_level = ALARM if is_failing or (rate or 0) >= 0.5 else WARNING * ((rate or 0) >= 0.05)
     is_slow = run and run.median_ms > halfway.get("run_time", inf)
     return {
-        "name": printable(task.name),
+        "name": displayable(task.name),
         "module": module + dot,
         "function": function,
-        "queues": printable(", ".join(task.queues)),
+        "queues": displayable(", ".join(task.queues)),
         "jumps": list(map(_jump_text, task.jumps)),
         "dated_jumps": [Notice(capfirst(_jump_with_time(jump))) for jump in task.jumps],
         "runs": total.runs and grouped(total.runs),
@@ -141,7 +141,7 @@ def jump_notices(
     hour = HOUR.since(timing.now_ms())
     rows = [
         Notice(
-            f"{printable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",
+            f"{displayable(task.name)}: {', '.join(map(_jump_text, task.jumps))}",
             links=[(OPEN, url_of(task.name) + "?period=hour" * (task.jumps[0].since_ms > hour))],
         )
         for task in tasks[:MAX_NAMED]

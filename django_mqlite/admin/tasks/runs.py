@@ -22,7 +22,7 @@ from ...timing import moment
 from ...types import State
 from ...utils.formatting import format_precise_duration
 from ...utils.task_terms import name_for_task
-from ..formatting import age, linked, printable
+from ..formatting import age, displayable, linked
 from ..marks import mark
 from ..messages.attempts import failed_attempts
 from ..messages.content import content_of
@@ -47,7 +47,7 @@ def error_classes(
     rows = message_admin.get_queryset(request).only("queue", "subject", "error_class")
     messages = _visible(request, message_admin, rows, names)
     return {
-        names[id]: printable(name_for_task(message.error_class or ""))
+        names[id]: displayable(name_for_task(message.error_class or ""))
         for id, message in messages.items()
     }
 
@@ -86,7 +86,7 @@ def runs_of(
         context["failure"] = row(failure)
         if message := messages.get(failure.id):
             context["error"] = next(reversed(failed_attempts(message)), None)
-            context["reason"] = printable(name_for_task(content_of(message).reason))
+            context["reason"] = displayable(name_for_task(content_of(message).reason))
     return context
 
 

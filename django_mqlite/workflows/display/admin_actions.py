@@ -16,7 +16,7 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ...admin.base import log
-from ...admin.formatting import printable, with_code
+from ...admin.formatting import displayable, with_code
 from ...admin.messages.action_forms import ActionForm
 from ...admin.messages.actions import ACTIVATE, DISCARD, RETRY, is_permitted
 from ...admin.messages.content import ContentView, content_of
@@ -324,4 +324,4 @@ def _send(
     if is_sent and run.state == State.DEAD_LETTERED:
         text += " " + gettext("The run reads it when it is resumed.")
     level = messages.SUCCESS if is_sent else messages.ERROR
-    model_admin.message_user(request, text % {"name": printable(name)}, level)
+    model_admin.message_user(request, text % {"name": displayable(name)}, level)

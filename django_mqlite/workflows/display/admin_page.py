@@ -11,7 +11,7 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...admin.formatting import clock_time, preformatted, printable, time_with_age, with_code
+from ...admin.formatting import clock_time, displayable, preformatted, time_with_age, with_code
 from ...admin.marks import ALARM, FINE, IDLE, WARNING, mark
 from ...admin.messages.actions import REDRIVE, is_permitted
 from ...admin.messages.attempts import emphasized
@@ -150,7 +150,7 @@ class Panel:
             "actions": actions,
             "links": links,
             "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
-            "doubt": printable(content_of(run).name(doubts[0].step)) if doubts else None,
+            "doubt": displayable(content_of(run).name(doubts[0].step)) if doubts else None,
             "is_waiting": bool(waits or doubts),
             "is_awaiting_event": any(step["events"] for step in waits),
         }
@@ -207,7 +207,7 @@ class Panel:
             if message := messages.get(child.child or 0):
                 row = self._row(child, self._admin.content_view(self._request, message))
                 url = self._admin.url("change", message.pk)
-                task = printable(message.subject or "")
+                task = displayable(message.subject or "")
                 rows.append(row | {"id": child.child, "url": url, "task": task})
             elif sees_all:
                 permitted = content_of(self._message).is_unmasked
@@ -238,7 +238,7 @@ class Panel:
                 error[key] and content.error(error[key]) for key in ("message", "traceback")
             )
             name = name_for_task(error["class"] or "")
-            row["error"] = printable(": ".join(filter(None, (name, text))))
+            row["error"] = displayable(": ".join(filter(None, (name, text))))
             row["traceback"] = traceback and emphasized(traceback)
         elif value is not None:
             text = content.value(name_of(step), value)
@@ -247,7 +247,7 @@ class Panel:
 
 
 def _label(step: Step, run: ContentView) -> str:
-    return printable(str(NAMES.get(step.name) or run.name(name_of(step))))
+    return displayable(str(NAMES.get(step.name) or run.name(name_of(step))))
 
 
 class RunAdminHooks(AdminHooks):

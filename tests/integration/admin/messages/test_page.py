@@ -22,7 +22,7 @@ EVIL = "<script>alert(1)</script>"
             "{\n  &quot;order&quot;: {\n    &quot;id&quot;: 17\n  }\n}",
         ),
         ("Grüße\nund Küsse", None, "Grüße\nund Küsse"),
-        (b"\x00\xffABC", None, "00000000  00 ff 41 42 43"),
+        (b"\x00\xffABC", None, ">00 ff 41 42 43<"),
         ("x" * 100_000, None, "20,000 of 100,000 characters"),
         (b"\0" * 100_000, None, "4,096 of 100,000 bytes"),
         (b"{not json", "application/json", "{not json"),
