@@ -3,6 +3,8 @@
 An expected failure is at most a warning, because any visitor of a site can cause one.
 """
 
+from collections.abc import Mapping
+
 from ..exceptions import Reject
 from .foreign_code import call_guarded
 
@@ -30,7 +32,7 @@ class JudgedError(Exception):
     """An error of the package that is expected or not, depending on its cause."""
 
     is_expected = False
-    facts: dict[str, int] | None = None
+    facts: Mapping[str, int | str] | None = None
     """Further keys of the stored error."""
 
 

@@ -35,6 +35,7 @@ class StepFailed(_RunError, JudgedError):
     def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:
         self.step = step
         self.outcomes = list(outcomes)
+        self.facts = {"step": step}
         failures = [outcome for outcome in outcomes if not outcome.succeeded]
         share = f" in {len(failures)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
         first, error = failures[0].id, str(failures[0].error)

@@ -16,7 +16,6 @@ from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..queue.delivery.progress import keep_newest_progress
 from ..queue.delivery.under_lease import holds_lease, retrying
-from ..store import for_connection
 from ..store.base.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
@@ -314,7 +313,7 @@ class Journal:
     def _restart(self, body: bytes) -> bool:
         with write_transaction(self.using) as (connection, now):
             # Unlike the usual lock, this one waits for the transactions that are sending events.
-            for_connection(connection).settle.lock_messages([self.run], to_delete=True)
+            self.steps.lock_messages([self.run], to_delete=True)
             request = self.steps.find(self.run, CANCEL)
             requested_at = request.started_at if request and request.state == "open" else 0
             if requested_at and requested_at == self.state.carried_cancel_at:

@@ -5,7 +5,19 @@ from typing import Any
 from django.db import models
 
 from ..fields import EpochMillisecondsField
+from ..queue.selection.documents import Condition
 from .loaddata import RunLoad
+from .store import postgresql, sqlite
+
+
+class HasField(Condition):
+    """HasField(key, text): the step's `value` has this string, `true` or `false` under the key."""
+
+    sqlite = sqlite.has_field("$0", "$1", "$2")
+    postgresql = postgresql.has_field("$0", "$1", "$2")
+
+    def __init__(self, key: str, text: str) -> None:
+        super().__init__("value", models.Value(key), models.Value(text))
 
 
 class Step(models.Model):

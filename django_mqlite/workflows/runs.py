@@ -215,7 +215,7 @@ def blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
     steps, stored = steps_of(connections[using]), Message.objects.using(using)
     places = {message.pk: (message.queue, message.line) for message in messages}
     for message in messages:
-        if message.line is None or WORKFLOW_ROLE not in str(message.properties):
+        if message.line is None or not has_workflow_role(message):
             continue
         relatives, id = steps.open_children(message.pk), message.pk
         while parent := steps.parent(id):

@@ -51,7 +51,7 @@ class DeliveryResult:
     def _leave_timeout_to_handler(self, details: ErrorDetails) -> None:
         """Store the decision with the error, and deliver again even if it is not retried."""
         gives_up = isinstance(self.outcome, Rejection) and self.outcome.reason == NOT_RETRIED
-        self.details = details._replace(facts={IS_RETRIED: not gives_up})
+        self.details = details._replace(facts={**(details.facts or {}), IS_RETRIED: not gives_up})
         if gives_up:
             self.outcome = Abandonment(delay_ms=0)
 

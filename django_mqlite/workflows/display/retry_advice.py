@@ -15,7 +15,7 @@ from ...monitoring.inspection.privacy import quoted
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.conditions import among
 from ...types import UNFINISHED, State
-from ..models import Step
+from ..models import HasField, Step
 from ..recovery.claimed_children import RUN_ID
 from ..recovery.doubts import doubts_of
 from ..recovery.redrives import (
@@ -200,7 +200,7 @@ def discard_warnings(using: str, ids: Sequence[int]) -> list[str]:
         states = Step.objects.using(using).filter(
             run__in=ids[start : start + QUERY_SIZE], name=STATE, position=0
         )
-        runs = states.exclude(value__contains='"compensates": false').values_list("run", flat=True)
+        runs = states.exclude(HasField("compensates", "false")).values_list("run", flat=True)
         if among(Message.objects.using(using).filter(finished_at=None), list(runs)).exists():
             warning = _(
                 "A run that is stopped in this way skips its compensation, such as a refund. To "

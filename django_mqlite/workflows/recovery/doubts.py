@@ -10,18 +10,17 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from django.db.models import Q, QuerySet
+from django.db.models import Exists, OuterRef, Q, QuerySet
 
 from ... import timing
 from ...message.task_properties import WORKFLOW_ROLE
 from ...models import Message
-from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...transactions import write_transaction
 from ...types import State
-from ...utils.error_text import stored_failures
+from ...utils.error_text import is_timeout, stored_failures
 from ..journal import Journal
-from ..models import Step
+from ..models import HasField, Step
 from ..replaying.run_state import RunState
 from ..store import BATCH, IN_DOUBT, INTERRUPTION, STATE, Row
 from .redrives import IS_DECIDED, has_begun_work, interrupted_runs
@@ -37,7 +36,7 @@ AFTER_RETURN = ("JournalError", "TransactionLeftOpen", "WorkflowError", "ReturnV
 HALFWAY = "is_halfway"
 """A key beside IN_DOUBT. It is true for a child workflow that can be resumed."""
 
-IS_IN_DOUBT = Q(state="failed", value__contains=f'"{IN_DOUBT}": true')
+IS_IN_DOUBT = Q(HasField(IN_DOUBT, "true"), state="failed")
 """The condition that a run has stopped because of this child."""
 
 
@@ -66,7 +65,8 @@ def doubts_of(run: Message) -> list[Doubt]:
     failed = rows.filter(name__in=gathers, state="failed").order_by("child")
     children = failed.filter(IS_IN_DOUBT)
     if run.dead_letter_reason == "Discarded":  # no delivery has marked them
-        stopped = failed.exclude(IS_DECIDED).exclude(value__contains="while it was active")
+        unstarted = Message.objects.filter(pk=OuterRef("child"), errors__isnull=True)
+        stopped = failed.exclude(IS_DECIDED).exclude(Exists(unstarted))
         errors = dict(stopped.values_list("child", "value")[:QUERY_SIZE])
         children |= failed.filter(child__in=list(_interrupted(using, run.pk, errors)))
     return list(map(Doubt._make, children.values_list("name", "child")))
@@ -86,9 +86,7 @@ def has_parent_moved_on(using: str, run: int) -> bool:
 
 def halfway_runs(using: str, children: Sequence[int]) -> QuerySet[Message]:
     """Return those of a batch of children in doubt that are workflows, and can be resumed."""
-    rows = Step.objects.using(using).filter(
-        child__in=children, value__contains=f'"{HALFWAY}": true'
-    )
+    rows = Step.objects.using(using).filter(HasField(HALFWAY, "true"), child__in=children)
     return Message.objects.using(using).filter(pk__in=rows.values("child"))
 
 
@@ -175,6 +173,7 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
         run=run, name=INTERRUPTION, position__in=list(errors)
     )
     pending = set(earlier.filter(state="pending").values_list("position", flat=True))
+    timeouts = _last_timeouts(using, errors)
     for id, value in errors.items():
         error = _error_of(value)
         if id in runs:
@@ -183,8 +182,15 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
                 yield id
         elif error.get(HALFWAY):  # an operator has purged it, to give up on it
             continue
-        elif id in pending or error.get(IN_DOUBT) or _is_interruption(error):
+        elif id in pending or error.get(IN_DOUBT) or _is_interruption(timeouts.get(id, error)):
             yield id
+
+
+def _last_timeouts(using: str, errors: Mapping[Any, str | None]) -> dict[int, Mapping[str, Any]]:
+    """Query the last error of each child with a TimeoutError. The trigger copies only its text."""
+    ids = [id for id, value in errors.items() if _error_of(value).get("class") == "TimeoutError"]
+    rows = Message.objects.using(using).filter(pk__in=ids).values_list("pk", "errors")
+    return {id: last for id, stored in rows for last in stored_failures(stored)[-1:]}
 
 
 def _is_workflow(properties: object) -> bool:
@@ -194,7 +200,5 @@ def _is_workflow(properties: object) -> bool:
 def _is_interruption(error: Mapping[str, Any]) -> bool:
     """Return whether an entry of `errors`, or the value of a child, records an interruption."""
     module, _, name = (error.get("class") or "").rpartition(".")
-    if name == "TimeoutError":
-        return TIMED_OUT in (error.get("message") or "")
     is_own = module.partition(".")[0] in ("", "django_mqlite")
-    return is_own and name in (*INTERRUPTIONS, *AFTER_RETURN)
+    return is_timeout(error) or (is_own and name in (*INTERRUPTIONS, *AFTER_RETURN))

@@ -12,7 +12,7 @@ from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.conditions import HasId
 from ...types import UNFINISHED, State
-from ..models import Step
+from ..models import HasField, Step
 from ..replaying.run_state import RunState
 from ..store import BATCH, CANCEL, IN_DOUBT, STATE, steps_of
 
@@ -36,7 +36,7 @@ ACCIDENTS = (
 )  # fmt: skip
 """The classes of the errors that end a run by accident, and not by its own decision."""
 
-IS_DECIDED = Q(state="done") | Q(value__contains=f'"{IN_DOUBT}": false')
+IS_DECIDED = Q(state="done") | Q(HasField(IN_DOUBT, "false"))
 """The condition that an operator has given the outcome of a child that is a dead letter."""
 
 
@@ -67,7 +67,7 @@ def deleted_child(using: str, run: int, names: Sequence[str] | None = None) -> i
     children = steps.filter(name__in=ended, position__gt=0).values_list("child", flat=True)
     if id := children.exclude(Exists(Message.objects.filter(pk=OuterRef("child")))).first():
         return id
-    runs = children.filter(value__contains='"StepFailed"')[:MAX_FOLLOWED]
+    runs = children.filter(HasField("reason", "StepFailed"))[:MAX_FOLLOWED]
     return next(filter(None, (deleted_child(using, id) for id in runs if id)), None)
 
 

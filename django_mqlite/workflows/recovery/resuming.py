@@ -1,7 +1,7 @@
 """Resume a run that cannot know whether a step or a child has had its effect."""
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, get_args
 
 from asgiref.sync import sync_to_async
@@ -16,6 +16,7 @@ from ...task_backend.eager import resume_when_committed
 from ...task_backend.from_messages import shared_backend
 from ...transactions import write_transaction
 from ...types import State
+from ...utils.error_text import stored_failures
 from ...utils.foreign_code import safe_repr
 from ..models import Step
 from ..replaying.run_state import RunState
@@ -248,9 +249,13 @@ def can_cancel(run: Message) -> bool:
 
 def fatal_step(run: Message) -> Row | None:
     """Return the step whose StepFailed has made the run a dead letter, or None."""
+    if run.dead_letter_reason != "StepFailed":
+        return None
     using, cause = str(run._state.db), run.dead_letter_description or ""
+    last: Mapping[str, Any] = next(reversed(stored_failures(run.errors)), {})
     failed = Step.objects.using(using).filter(run=run.pk, position=0, state="failed")
     for name in failed.values_list("name", flat=True):
-        if cause.startswith(f"step {name!r} failed"):
+        # Up to 0.8.0, only the text named the step.
+        if name == last["step"] if "step" in last else cause.startswith(f"step {name!r} failed"):
             return steps_of(connections[using]).find(run.pk, name)
     return None

@@ -12,12 +12,11 @@ from ...handlers import check_has_run
 from ...handlers.retries import IS_RETRIED
 from ...logs import queue_and_task
 from ...queue.delivery.late_returns import accept_late_return
-from ...queue.delivery.state.timer import TIMED_OUT
 from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
-from ...utils.error_text import is_interruption, stored_failures
+from ...utils.error_text import is_interruption, is_timeout, stored_failures
 from ...utils.loop_marks import call_with_mark
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
@@ -71,8 +70,7 @@ class Attempts:
             # The raised limit has kept a shutdown from counting the only attempt.
             was_only = is_interruption(last) and self._message.delivery_count == 1
             is_extra = (left < 0 or was_only) and journal.state.own_limit is not None
-            is_timeout = name == "TimeoutError" and TIMED_OUT in text
-            if is_extra or (is_timeout and not self._is_retried(last)):
+            if is_extra or (is_timeout(last) and not self._is_retried(last)):
                 return self._record_failure(step, json.dumps({"class": name, "message": text}))
         if left <= 0:
             journal.allow_extra_delivery()

@@ -4,43 +4,32 @@ from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
-from ...store import for_connection
 from ...store.base.fence import FENCE, HAS_LEASE
-from ...store.base.statement import Connection, Statement
+from ...store.base.statement import Statement, Template
+from ...store.base.subject import Subject
 from ...types import Lease, RunProgress
+from . import sql
 from .rows import BATCH, CANCEL, EVENT, Counts, Row, RunStatus
 from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
 
 
-class Steps(Protocol):
+class Steps(Subject, Protocol):
     """The operations on the steps of runs. A `row id` is valid only while its row is locked."""
-
-    connection: Connection
 
     PROGRESS: Statement
     OPEN_CHILDREN: Statement
     ADD_CHILDREN: Statement
-    SYNC_REDRIVEN: Statement
     DELETE_HISTORY: Statement
-    SEND: Statement
-    ADD_EVENT: Statement
-    UNSTARTED: Statement
     RUN_STATUS: Statement
     STOPPED: Statement
     SPARE: Statement
-    LAST_ATTEMPT: Statement
-    STARTED_RUNS: Statement
     REQUESTS: Statement
-    REQUEST_CANCEL: Statement
     LOCK_UNSEEN: Statement
     LOCK_UNSEEN_OF: Statement
     STOPPING: Statement
     LOCK_OPEN_CHILDREN: Statement
     WAKE: Statement
     CLEAR: Statement
-
-    def _array(self, values: Iterable[Any]) -> object:
-        return for_connection(self.connection).settle.array(values)
 
     def _rows(self, statement: Statement, **values: object) -> list[Row]:
         return list(map(Row._make, statement.all(self.connection, **values)))
@@ -104,7 +93,7 @@ class Steps(Protocol):
 
     def with_spare_outcomes(self, children: Sequence[int]) -> list[int]:
         """Return those of the children that have left an outcome in a run that has completed."""
-        return self._column(self.SPARE, ids=self._array(children))
+        return self._column(self.SPARE, ids=self.array(children))
 
     PARENT: Statement = Statement("SELECT run, name, state FROM mqlite_steps WHERE child = %(id)s")
 
@@ -170,16 +159,14 @@ class Steps(Protocol):
     def add_children(self, run: int, name: str, ids: Sequence[int], *, now: int, new: bool) -> None:
         """Add children to a step: the first ones if it is `new`, otherwise siblings."""
         self.ADD_CHILDREN.run(
-            self.connection, run=run, name=name, ids=self._array(ids), now=now, new=new
+            self.connection, run=run, name=name, ids=self.array(ids), now=now, new=new
         )
 
-    def lock_messages(self, ids: Sequence[int]) -> None:
-        """Lock a run and its children in the order in which a discard of all of them does."""
-        for_connection(self.connection).settle.lock_messages(ids)
+    SYNC_REDRIVEN: Statement = Template(sql.SYNC_REDRIVEN)
 
     def sync_redriven(self, ids: Sequence[int]) -> None:
         """Update the rows of locked children that were redriven after their step had failed."""
-        self.SYNC_REDRIVEN.run(self.connection, ids=self._array(ids))
+        self.SYNC_REDRIVEN.run(self.connection, ids=self.array(ids))
 
     @abstractmethod
     def suspend(self, lease: Lease, step: Row, *, now: int, knows_cancel: bool) -> str | None:
@@ -209,6 +196,8 @@ class Steps(Protocol):
 
     # Events
 
+    SEND: Statement = Template(sql.SEND)
+
     def send(self, run: int, name: str, value: str, *, now: int) -> int | None:
         """Store the first event of a name; return the ordinal of its wait, or None if too late."""
         return self.SEND.integer(self.connection, run=run, name=name, value=value, now=now)
@@ -222,6 +211,8 @@ class Steps(Protocol):
     def events(self, run: int) -> tuple[int, int]:
         """Return the number of unread events that were appended, and the last event's position."""
         return self.EVENTS.all(self.connection, run=run)[0]
+
+    ADD_EVENT: Statement = Template(sql.ADD_EVENT)
 
     def add_event(self, run: int, name: str, value: str | None, *, position: int, now: int) -> bool:
         """Store an unread event; False if the run has ended. send() has stored a first value."""
@@ -256,6 +247,8 @@ class Steps(Protocol):
 
     # Cancellation
 
+    REQUEST_CANCEL: Statement = Template(sql.REQUEST_CANCEL)
+
     def request_cancel(self, run: int, *, now: int) -> bool:
         """Store a request to cancel; return False if one is open, or the run has ended."""
         return self.REQUEST_CANCEL.run(self.connection, run=run, now=now) > 0
@@ -269,6 +262,8 @@ class Steps(Protocol):
         """Let a new run have the unique key of this one."""
         self.FREE_KEY.run(self.connection, run=run)
 
+    UNSTARTED: Statement = Template(sql.UNSTARTED)
+
     def unstarted(self, run: int, *, limit: int) -> list[int]:
         """Return the children that a request to cancel the run discards."""
         return self._column(self.UNSTARTED, run=run, limit=limit)
@@ -279,17 +274,21 @@ class Steps(Protocol):
 
     def statuses(self, runs: Iterable[int]) -> dict[int, RunStatus]:
         """Return the status of each of these runs that exists."""
-        rows = self.RUN_STATUS.all(self.connection, runs=self._array(runs))
+        rows = self.RUN_STATUS.all(self.connection, runs=self.array(runs))
         return {run: RunStatus(parent, *map(bool, flags)) for run, parent, *flags in rows}
 
     def stopped(self, claimed: Iterable[int], *, discarding: Iterable[int]) -> set[int]:
         """Return the claimed children that are cancelled, or belong to one of those runs."""
-        ids, runs = self._array(claimed), self._array(discarding)
+        ids, runs = self.array(claimed), self.array(discarding)
         return set(self._column(self.STOPPED, ids=ids, runs=runs))
+
+    LAST_ATTEMPT: Statement = Template(sql.LAST_ATTEMPT)
 
     def has_last_attempt(self, run: int) -> bool:
         """Return whether a request to cancel the run discards a running task if that fails."""
         return self.LAST_ATTEMPT.one(self.connection, run=run) is not None
+
+    STARTED_RUNS: Statement = Template(sql.STARTED_RUNS)
 
     def started_runs(self, run: int, *, again: bool) -> list[int]:
         """Return the child workflows to pass the request on to; with `again`, also a second one."""
@@ -318,24 +317,24 @@ class Steps(Protocol):
 
     def lock_unseen_of(self, runs: Sequence[int], *, limit: int) -> dict[Any, int]:
         """Do the same for these runs."""
-        return dict(self.LOCK_UNSEEN_OF.all(self.connection, runs=self._array(runs), limit=limit))
+        return dict(self.LOCK_UNSEEN_OF.all(self.connection, runs=self.array(runs), limit=limit))
 
     def stopping(self, row_ids: Iterable[Any]) -> set[int]:
         """Return the runs of these rows that were discarded and have open children."""
-        return set(self._column(self.STOPPING, rows=self._array(row_ids)))
+        return set(self._column(self.STOPPING, rows=self.array(row_ids)))
 
     def requests(self, row_ids: Iterable[Any]) -> list[Any]:
         """Return the ids of those rows that are requests to cancel."""
-        return self._column(self.REQUESTS, rows=self._array(row_ids))
+        return self._column(self.REQUESTS, rows=self.array(row_ids))
 
     def lock_open_children(self, runs: Iterable[int], *, limit: int) -> list[int]:
         """Lock open children of the runs, except those in use; return their ids."""
-        return self._column(self.LOCK_OPEN_CHILDREN, runs=self._array(runs), limit=limit)
+        return self._column(self.LOCK_OPEN_CHILDREN, runs=self.array(runs), limit=limit)
 
     def wake(self, row_ids: Iterable[Any], *, now: int) -> int:
         """Activate the waiting runs that can go on because of these rows; return their number."""
-        return self.WAKE.run(self.connection, rows=self._array(row_ids), now=now)
+        return self.WAKE.run(self.connection, rows=self.array(row_ids), now=now)
 
     def clear(self, row_ids: Iterable[Any]) -> int:
         """Mark the rows as seen; return their number."""
-        return self.CLEAR.run(self.connection, rows=self._array(row_ids))
+        return self.CLEAR.run(self.connection, rows=self.array(row_ids))

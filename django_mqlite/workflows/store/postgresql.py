@@ -4,11 +4,13 @@ A run is locked after the row of a wait, which a long transaction with send() ma
 the row of a gather, which a discard of the run writes. The sweep waits for no lock.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
 from ...store.base.fence import FENCE, HAS_LEASE
+from ...store.base.postgresql import PostgreSQL
 from ...store.base.postgresql_locks import GROUP_IS_FREE
-from ...store.base.statement import Connection, Statement
+from ...store.base.statement import Statement, Template
 from ...types import Lease
 from . import common, sql
 from .rows import Row
@@ -39,13 +41,26 @@ STEPS_OF_ROWS = f"""(SELECT DISTINCT run, name
                 OFFSET 0) AS s"""
 
 
-class PostgreSQLSteps(common.Steps):
-    def __init__(self, connection: Connection) -> None:
-        self.connection = connection
+def has_field(document: str, key: str, text: str) -> str:
+    """Return the condition that a field of a JSON object is this string, `true` or `false`."""
+    # `->>` raises an error for \u0000 and for lone surrogates, so these escapes are spoiled first.
+    decodable = rf"replace({document}::text, '\u', '\t')::json"
+    return f"""coalesce(CASE WHEN starts_with({document}::text, '{{')
+                             THEN {decodable} ->> {key}::text END = {text}, false)"""
+
+
+class PostgreSQLSteps(PostgreSQL, common.Steps):
+    WORDS: ClassVar[Mapping[str, str]] = {
+        **PostgreSQL.WORDS,
+        **sql.json_words(has_field),
+        "open_index": "",
+        "child_index": "",
+        "for_key_share": "FOR KEY SHARE",  # it delays only the completion and deletion of the run
+    }
 
     PROGRESS = Statement(sql.PROGRESS)
 
-    OPEN_CHILDREN = Statement(f"""
+    OPEN_CHILDREN = Template(f"""
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
     """)
 
@@ -101,18 +116,7 @@ class PostgreSQLSteps(common.Steps):
 
     DELETE_HISTORY = Statement(f"DELETE FROM mqlite_steps WHERE run = %(run)s AND {sql.IS_HISTORY}")
 
-    SYNC_REDRIVEN = Statement(f"{sql.SYNC_REDRIVEN} AND s.child = {IDS}")
-
-    # FOR KEY SHARE delays only the completion and the deletion of the run.
-    SEND = Statement(f"{sql.SEND} FOR KEY SHARE {sql.UNLESS_SENT}")
-
-    REQUEST_CANCEL = Statement(f"{sql.REQUEST_CANCEL} FOR KEY SHARE {sql.UNLESS_REQUESTED}")
-
-    ADD_EVENT = Statement(f"{sql.ADD_EVENT} FOR KEY SHARE")
-
-    UNSTARTED = Statement(sql.UNSTARTED)
-
-    LOCK_UNSTARTED = Statement(f"""
+    LOCK_UNSTARTED = Template(f"""
         SELECT c.child {FROM_OPEN} AND {sql.TO_STOP}
            AND ({LOCK_IF_FREE} c.child AND {sql.IS_UNSTARTED} {SKIP})
          {sql.LAST_FIRST} LIMIT %(limit)s
@@ -124,7 +128,7 @@ class PostgreSQLSteps(common.Steps):
     RUN_STATUS = Statement(f"{sql.RUN_STATUS} FROM mqlite_messages AS m WHERE id = {RUNS}")
 
     # Without OFFSET 0, the cost of the condition can make a scan of the table look cheaper.
-    STOPPED = Statement(f"""
+    STOPPED = Template(f"""
         SELECT c.child FROM (SELECT * FROM mqlite_steps WHERE child = {IDS} OFFSET 0) AS c
          WHERE {sql.must_not_start(f"c.run = {RUNS}")}
     """)
@@ -134,10 +138,6 @@ class PostgreSQLSteps(common.Steps):
          CROSS JOIN LATERAL (SELECT * FROM mqlite_steps WHERE child = given LIMIT 1) AS c
          WHERE {sql.IS_SPARE}
     """)
-
-    LAST_ATTEMPT = Statement(sql.LAST_ATTEMPT)
-
-    STARTED_RUNS = Statement(sql.STARTED_RUNS)
 
     REQUESTS = Statement(
         f"SELECT ctid::text FROM mqlite_steps WHERE ctid = {ROWS} AND kind = 'cancel'"
@@ -163,15 +163,15 @@ class PostgreSQLSteps(common.Steps):
         WITH runs (id) AS (SELECT unnest(%(runs)s::bigint[])) {UNSEEN_OF_RUNS}
     """)
 
-    STOPPING = Statement(f"SELECT run FROM {STEPS_OF_ROWS} WHERE {IS_STOPPING}")
+    STOPPING = Template(f"SELECT run FROM {STEPS_OF_ROWS} WHERE {IS_STOPPING}")
 
-    LOCK_OPEN_CHILDREN = Statement(f"""
+    LOCK_OPEN_CHILDREN = Template(f"""
         SELECT child {FROM_OPEN} AND run + 0 = {RUNS} AND ({LOCK_IF_FREE} c.child {SKIP})
          ORDER BY run + 0, name || '', position LIMIT %(limit)s
     """)
 
     # A run that awaits a retry keeps its backoff.
-    WAKE = Statement(f"""
+    WAKE = Template(f"""
         UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s
          WHERE id = ANY (ARRAY(SELECT run FROM {STEPS_OF_ROWS} WHERE {sql.WAKES}))
            AND state || '' IN ('deferred', 'scheduled') AND delivery_count = 0

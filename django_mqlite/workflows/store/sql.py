@@ -1,8 +1,20 @@
-"""The parts of statements that both databases share."""
+"""The parts of statements that both databases share. Each defines the `$words` in its class."""
+
+from collections.abc import Callable
 
 from ...message.task_properties import WORKFLOW_ROLE
 from ...store.leases.common import NO_LEASE
 from .rows import BATCH, CANCEL, STATE, Row
+
+
+def json_words(has_field: Callable[[str, str, str], str]) -> dict[str, str]:
+    """Return the conditions on the message `e`, and on the STATE row `b`, in a database's SQL."""
+    return {
+        "is_run": has_field("e.properties", f"'{WORKFLOW_ROLE}'", "'run'"),
+        "has_nothing_to_undo": has_field("b.value", "'compensates'", "'false'"),
+        "is_receiving": has_field("b.value", "'is_receiving'", "'true'"),
+    }
+
 
 COLUMNS = ", ".join(Row._fields)
 
@@ -22,7 +34,7 @@ RELEASE = f"""UPDATE mqlite_messages
                errors = coalesce(errors, '[]'), {NO_LEASE}"""
 """The beginning of a statement that ends the lease of a run without counting the delivery."""
 
-FROM_OPEN = "FROM mqlite_steps AS c WHERE c.state = 'open' AND c.kind = 'child'"
+FROM_OPEN = "FROM mqlite_steps AS c $open_index WHERE c.state = 'open' AND c.kind = 'child'"
 """The rows of the index mqlite_steps_open, whose keys are `run + 0` and `name || ''`. SQLite uses
 a key only if the other side of the comparison is not a plain column."""
 
@@ -59,11 +71,8 @@ STOPS_CHILDREN = f"""(SELECT b.state FROM mqlite_steps AS b
 """The condition that a request to cancel the run applies to its open children. A run that 0.2.0
 suspended has no state, so only its next delivery can decide that."""
 
-# As text, because the JSON operators of both databases raise errors for some stored values.
-IS_RUN = f"""replace(CAST(e.properties AS TEXT), ' ', '') LIKE '%%"{WORKFLOW_ROLE}":"run"%%'"""
-
 LOSES_RETRIES = f"""(c.name = '{BATCH}' OR (
-               SELECT b.value LIKE '%%"compensates": false%%' FROM mqlite_steps AS b
+               SELECT $has_nothing_to_undo FROM mqlite_steps AS b
                 WHERE b.run = %(run)s AND b.name = '{STATE}' AND b.position = 0))"""
 """The condition that a cancellation drops the retries of the child `c`, because no compensation
 depends on its outcome."""
@@ -71,7 +80,7 @@ depends on its outcome."""
 
 def _is_first_or_dropped(claims: int) -> str:
     """Return the condition that `e` has only this many deliveries, or loses its retries."""
-    return f"""CASE WHEN {IS_RUN} THEN e.delivery_count = {claims} AND e.errors IS NULL
+    return f"""CASE WHEN $is_run THEN e.delivery_count = {claims} AND e.errors IS NULL
                     ELSE {LOSES_RETRIES} OR e.delivery_count + e.uncounted_retries = {claims}
                                             AND e.error_class IS NULL END"""
 
@@ -112,12 +121,12 @@ UNSTARTED = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
          {LAST_FIRST} LIMIT %(limit)s"""
 
 LAST_ATTEMPT = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP} AND {LOSES_RETRIES}
-           AND (SELECT e.state || '' = 'locked' AND NOT {IS_RUN}
+           AND (SELECT e.state || '' = 'locked' AND NOT $is_run
                   FROM mqlite_messages AS e WHERE e.id = c.child)
          {IN_ORDER} LIMIT 1"""
 
 STARTED_RUNS = f"""SELECT c.child {FROM_OPEN} AND {TO_STOP}
-           AND (SELECT {IS_RUN} AND NOT {IS_UNSTARTED}
+           AND (SELECT $is_run AND NOT {IS_UNSTARTED}
                   FROM mqlite_messages AS e WHERE e.id = c.child)
            AND (%(again)s OR (SELECT b.state FROM mqlite_steps AS b
                                WHERE b.run = c.child AND b.name = '{CANCEL}' AND b.position = 0)
@@ -131,7 +140,7 @@ CAN_GO_ON = f"""(SELECT CASE t.kind WHEN 'gather' THEN t.state = 'open' AND {OPE
                  WHERE t.run = s.run AND t.name = s.name AND t.position = 0)"""
 """The condition that a run need not wait at the step to which the row `s` belongs."""
 
-IS_RECEIVING = f"""(SELECT b.value LIKE '%%"is_receiving": true%%' FROM mqlite_steps AS b
+IS_RECEIVING = f"""(SELECT $is_receiving FROM mqlite_steps AS b
                   WHERE b.run = s.run AND b.name = '{STATE}' AND b.position = 0)"""
 
 WAKES = f"coalesce({CAN_GO_ON}, {IS_RECEIVING})"
@@ -145,13 +154,13 @@ IS_STOPPING = f"""(SELECT dead_letter_reason FROM mqlite_messages WHERE id = s.r
                  ORDER BY c.name || '' DESC, c.position DESC LIMIT 1) IS NOT NULL"""
 """The condition that the run of the row `s` was discarded and has open children."""
 
-OF_RUN = "FROM mqlite_messages WHERE id = %(run)s AND state || '' <> 'completed'"
+OF_RUN = "FROM mqlite_messages WHERE id = %(run)s AND state || '' <> 'completed' $for_key_share"
 
 # The first event counts. A request to cancel has already ended the current wait, unless that is
 # shielded.
 SEND = f"""INSERT INTO mqlite_steps AS s (run, name, kind, state, started_at, finished_at, value)
-        SELECT id, %(name)s, 'wait', 'done', %(now)s, %(now)s, %(value)s {OF_RUN}"""
-UNLESS_SENT = f"""ON CONFLICT (run, name, position) DO UPDATE
+        SELECT id, %(name)s, 'wait', 'done', %(now)s, %(now)s, %(value)s {OF_RUN}
+        ON CONFLICT (run, name, position) DO UPDATE
            SET state = 'done', unseen = true, finished_at = %(now)s, value = %(value)s
          WHERE s.kind = 'wait' AND s.state = 'open'
            AND (({IS_CANCELLED}) IS NOT TRUE OR {RUN_STATE} = 'shielded')
@@ -163,8 +172,8 @@ ADD_EVENT = f"""INSERT INTO mqlite_steps
           {OF_RUN}"""
 
 REQUEST_CANCEL = f"""INSERT INTO mqlite_steps AS s (run, name, kind, state, unseen, started_at)
-        SELECT id, '{CANCEL}', 'cancel', 'open', true, %(now)s {OF_RUN}"""
-UNLESS_REQUESTED = """ON CONFLICT (run, name, position) DO UPDATE
+        SELECT id, '{CANCEL}', 'cancel', 'open', true, %(now)s {OF_RUN}
+        ON CONFLICT (run, name, position) DO UPDATE
            SET state = 'open', unseen = true, started_at = %(now)s, finished_at = 0
          WHERE s.state <> 'open'"""
 
@@ -175,12 +184,12 @@ OR_REPLACE = """ON CONFLICT (run, name, position) DO UPDATE
            SET state = excluded.state, ordinal = excluded.ordinal, value = excluded.value,
                finished_at = excluded.finished_at"""
 
-SYNC_REDRIVEN = """UPDATE mqlite_steps AS s
+SYNC_REDRIVEN = """UPDATE mqlite_steps AS s $child_index
            SET (state, value, finished_at) = (
                SELECT CASE m.state WHEN 'completed' THEN 'done' ELSE 'open' END,
                       CAST(m.result AS TEXT), m.finished_at
                  FROM mqlite_messages AS m WHERE m.id = s.child)
-         WHERE s.state = 'failed'
+         WHERE s.child $in_ids AND s.state = 'failed'
            AND (SELECT m.state FROM mqlite_messages AS m WHERE m.id = s.child) <> 'dead_lettered'"""
 
 IS_SPARE = """c.value <> 'null'

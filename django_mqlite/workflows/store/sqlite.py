@@ -1,43 +1,45 @@
 """The steps on SQLite, where the write lock covers all rows."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
 from ...store.base.fence import FENCE
-from ...store.base.statement import Connection, Statement
+from ...store.base.sqlite import SQLite
+from ...store.base.statement import Statement, Template
 from ...types import Lease
 from . import common, sql
 from .rows import Row
-from .sql import INSERT, VALUES
+from .sql import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, VALUES, WAKES
 
 IDS, RUNS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs"))
 
 GIVEN_ROWS = """FROM json_each(%(rows)s) AS given
          CROSS JOIN mqlite_steps AS s NOT INDEXED WHERE s.rowid = given.value"""
 
-FROM_OPEN = sql.FROM_OPEN.replace("WHERE", "INDEXED BY mqlite_steps_open WHERE")
+
+def has_field(document: str, key: str, text: str) -> str:
+    """Return the condition that a field of a JSON object is this string, `true` or `false`."""
+    field = f"""{document}, '$."' || {key} || '"'"""
+    return f"""coalesce(CASE WHEN NOT json_valid({document}) THEN NULL
+                             WHEN json_type({field}) = 'text' THEN json_extract({field})
+                             ELSE json_type({field}) END = {text}, false)"""
 
 
-def _indexed(text: str) -> str:
-    """Name the index of open children in shared SQL, so that no statistics displace it."""
-    return text.replace(sql.FROM_OPEN, FROM_OPEN)
-
-
-OPEN_CHILD, WAKES, IS_STOPPING = map(_indexed, (sql.OPEN_CHILD, sql.WAKES, sql.IS_STOPPING))
-CHECK_STEP, UNSTARTED, STARTED_RUNS = map(
-    _indexed, (sql.CHECK_STEP, sql.UNSTARTED, sql.STARTED_RUNS)
-)
-SYNC_REDRIVEN = sql.SYNC_REDRIVEN.replace("AS s", "AS s INDEXED BY mqlite_steps_child", 1)
-
-
-class SQLiteSteps(common.Steps):
-    def __init__(self, connection: Connection) -> None:
-        self.connection = connection
+class SQLiteSteps(SQLite, common.Steps):
+    WORDS: ClassVar[Mapping[str, str]] = {
+        **SQLite.WORDS,
+        **sql.json_words(has_field),
+        # The indexes are named, so that no statistics displace them.
+        "open_index": "INDEXED BY mqlite_steps_open",
+        "child_index": "INDEXED BY mqlite_steps_child",
+        "for_key_share": "",
+    }
 
     PROGRESS = Statement(sql.PROGRESS.replace("run = %(run)s", "unlikely(run = %(run)s)"))
 
-    OPEN_CHILDREN = Statement(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
+    OPEN_CHILDREN = Template(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
-    CHECK_STEP = Statement(CHECK_STEP)
+    CHECK_STEP = Template(sql.CHECK_STEP)
 
     SUSPEND = Statement(f"{sql.RELEASE}, state = %(state)s, visible_at = %(at)s WHERE {FENCE}")
 
@@ -86,16 +88,6 @@ class SQLiteSteps(common.Steps):
         f"DELETE FROM mqlite_steps WHERE unlikely(run = %(run)s) AND {sql.IS_HISTORY}"
     )
 
-    SYNC_REDRIVEN = Statement(f"{SYNC_REDRIVEN} AND s.child IN {IDS}")
-
-    SEND = Statement(f"{sql.SEND} {sql.UNLESS_SENT}")
-
-    REQUEST_CANCEL = Statement(f"{sql.REQUEST_CANCEL} {sql.UNLESS_REQUESTED}")
-
-    ADD_EVENT = Statement(sql.ADD_EVENT)
-
-    UNSTARTED = Statement(UNSTARTED)
-
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
 
@@ -104,7 +96,7 @@ class SQLiteSteps(common.Steps):
          CROSS JOIN mqlite_messages AS m NOT INDEXED WHERE m.id = given.value
     """)
 
-    STOPPED = Statement(f"""
+    STOPPED = Template(f"""
         SELECT c.child FROM mqlite_steps AS c INDEXED BY mqlite_steps_child
          WHERE c.child IN {IDS} AND {sql.must_not_start(f"c.run IN {RUNS}")}
     """)
@@ -114,19 +106,15 @@ class SQLiteSteps(common.Steps):
          WHERE c.child IN {IDS} AND {sql.IS_SPARE}
     """)
 
-    LAST_ATTEMPT = Statement(_indexed(sql.LAST_ATTEMPT))
-
-    STARTED_RUNS = Statement(STARTED_RUNS)
-
     REQUESTS = Statement(f"SELECT s.rowid {GIVEN_ROWS} AND s.kind = 'cancel'")
 
-    LAST_CHILDREN = Statement(f"""
+    LAST_CHILDREN = Template(f"""
         SELECT rowid FROM mqlite_steps AS s INDEXED BY mqlite_steps_child
          WHERE child IN {IDS} AND {OPEN_CHILD} IS NULL AND NOT coalesce({IS_STOPPING}, false)
     """)
 
     def wake_parents(self, children: Sequence[int], *, now: int) -> bool:
-        if rows := self._column(self.LAST_CHILDREN, ids=self._array(children)):
+        if rows := self._column(self.LAST_CHILDREN, ids=self.array(children)):
             self.wake(rows, now=now)
             self.clear(rows)
         return bool(rows)
@@ -141,14 +129,12 @@ class SQLiteSteps(common.Steps):
          WHERE unseen AND run + 0 IN {RUNS} LIMIT %(limit)s
     """)
 
-    STOPPING = Statement(f"SELECT run {GIVEN_ROWS} AND {IS_STOPPING}")
+    STOPPING = Template(f"SELECT run {GIVEN_ROWS} AND {IS_STOPPING}")
 
-    LOCK_OPEN_CHILDREN = Statement(
-        f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s"
-    )
+    LOCK_OPEN_CHILDREN = Template(f"SELECT child {FROM_OPEN} AND run + 0 IN {RUNS} LIMIT %(limit)s")
 
     # A run that awaits a retry keeps its backoff.
-    WAKE = Statement(f"""
+    WAKE = Template(f"""
         UPDATE mqlite_messages NOT INDEXED SET state = 'active', visible_at = %(now)s
          WHERE id IN (SELECT run {GIVEN_ROWS} AND {WAKES})
            AND state IN ('deferred', 'scheduled') AND delivery_count = 0

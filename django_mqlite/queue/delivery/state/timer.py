@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeVar
 
 from ....timing import monotonic_ms
+from ....utils.error_text import OVERDUE
 from ....utils.tracebacks import Place, traceback_of
 
 E = TypeVar("E", bound=BaseException)
@@ -11,9 +12,6 @@ E = TypeVar("E", bound=BaseException)
 SLOW_QUERY_MS = 100
 """The package's own queries count towards a timeout if they are quicker than this. Otherwise a
 handler that only calls the package in a loop would never time out."""
-
-TIMED_OUT = "ran longer than its timeout"
-"""The text that distinguishes an exceeded timeout from a TimeoutError of the project's code."""
 
 WIND_DOWN_MS = 30_000
 """The time, plus the timeout, for code that runs after a handler, such as middleware."""
@@ -74,7 +72,9 @@ class Timer:
     def error(self) -> TimeoutError:
         """Return the error with which the delivery fails if it is overdue."""
         seconds = (self.timeout_ms or 0) / 1_000
-        return self.at_deadline(TimeoutError(f"the attempt {TIMED_OUT}, {seconds:g} s"))
+        error = TimeoutError(f"the attempt ran longer than its timeout, {seconds:g} s")
+        setattr(error, OVERDUE, True)
+        return self.at_deadline(error)
 
     def at_deadline(self, error: E) -> E:
         """Return the error with a traceback that shows where the code was at the deadline."""
