@@ -174,10 +174,11 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
         shape = store.schema.shape()
     if not shape:
         return []
-    recorded = MigrationRecorder(connection).applied_migrations()
+    labels = ("django_mqlite", *optional_apps())
+    recorded = _recorded_migrations(connection, labels)
     objects = {fact.object for fact in shape}
     statements: tuple[str, ...] = ()
-    for label in ("django_mqlite", *optional_apps()):
+    for label in labels:
         known = list(package_migrations(label))
         applied = [migration for migration in known if (label, migration.name) in recorded]
         tables = optional_apps()[label].tables if label in optional_apps() else ()
@@ -186,6 +187,13 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
     expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
     differences = (_difference(fact, objects) for fact in sorted(expected - shape))
     return list(dict.fromkeys(differences))
+
+
+def _recorded_migrations(connection: BaseDatabaseWrapper, labels: Iterable[str]) -> set[object]:
+    """Return each app and name. applied_migrations() would build the project's whole history."""
+    recorder = MigrationRecorder(connection)
+    rows = recorder.migration_qs.filter(app__in=labels).values_list("app", "name")
+    return set(rows) if recorder.has_table() else set()
 
 
 def _difference(fact: Fact, objects: set[str]) -> str:
