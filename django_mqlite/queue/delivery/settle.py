@@ -232,8 +232,8 @@ def settle_or_postpone(
     store = for_connection(connection)
     in_groups = [s.message.id for s in settlements if s.message.line is not None]
     in_use = store.groups.groups_in_use(in_groups) if in_groups else set()
-    checked = _leases(s for s in settlements if s.skips_row_in_use and s.message.id not in in_use)
-    if checked:
+    skipping = [s for s in settlements if s.skips_row_in_use and s.message.id not in in_use]
+    if checked := skipping and _leases(skipping):
         held_rows = store.leases.leases_in_use(checked, to_delete=True)
         in_use |= {lease.id for lease in held_rows}
         unstarted = _leases(s for s in settlements if isinstance(s.outcome, NotStarted))

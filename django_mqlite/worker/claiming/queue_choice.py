@@ -10,8 +10,8 @@ Normally a query finds the queues that have claimable messages. Two shortcuts av
 import math
 import time
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
 from itertools import chain, repeat
+from typing import NamedTuple
 
 from django.db import connections
 
@@ -43,8 +43,7 @@ GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class Plan(NamedTuple):
     """The claim of one poll: its queues in order, and the free slots, in total and per queue."""
 
     queues: Sequence[str] = ()
@@ -100,16 +99,17 @@ class QueueChoice:
             self.expect_messages()
         outcomes = [settlement.outcome for settlement in settlements]
         expected = {new.queue for new in successors_of(outcomes)}
-        # A round trip checks that the watched queues are empty before it settles. It would miss a
-        # message that these settles make claimable, such as the next one of a group.
-        self._modes.record_expected(chain(expected, (s.message.queue for s in settlements)))
 
-        # Guess. Outcomes other than completions need a transaction with statements for each queue.
-        is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
-        expects_work = free and (was_woken or settlements)
-        if expects_work and is_one_statement and self._can_guess and (queues := self._guess(full)):
-            limit = min(free, most_per_statement())
-            return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
+        if self._has_round_trip:
+            # A round trip checks that the watched queues are empty before it settles. It would miss
+            # a message that these settles make claimable, such as the next one of a group.
+            self._modes.record_expected(chain(expected, (s.message.queue for s in settlements)))
+            # Guess. Other outcomes need a transaction with statements for each queue.
+            is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
+            may_guess = free and (was_woken or settlements) and is_one_statement and self._can_guess
+            if may_guess and (queues := self._guess(full)):
+                limit = min(free, most_per_statement())
+                return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
         # Go on with the backlog, or only settle if no slot is free.
         if (free and has_backlog) or (settlements and not free):
