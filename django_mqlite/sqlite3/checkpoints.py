@@ -9,7 +9,6 @@ SQLite's wal.c). The last connection's checkpoint is safe too, because no writer
 
 import re
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from os import stat  # a project's tests may patch os.stat
 from typing import Any
 
@@ -50,13 +49,10 @@ def pragma(driver: Any, text: str) -> tuple[Any, ...]:
     return tuple(driver.execute(f"PRAGMA {text}").fetchall()[0])
 
 
-@dataclass(slots=True)
 class _Wal:
-    schema: str
-    database: str
-    path: str
-    limit: int
-    size: int = 0
+    def __init__(self, schema: str, database: str, limit: int) -> None:
+        self.schema, self.database, self.path = schema, database, f"{database}-wal"
+        self.limit, self.size = limit, 0
 
 
 class AutomaticCheckpoints:
@@ -84,10 +80,7 @@ class AutomaticCheckpoints:
         is_alone = any(pragma(cursor, f"{s}.locking_mode") == ("exclusive",) for s in schemas)
         if is_alone or not pages:
             schemas = []
-        self._wals = [
-            _Wal(s, databases[s], f"{databases[s]}-wal", self._limit_size(cursor, s))
-            for s in schemas
-        ]
+        self._wals = [_Wal(s, databases[s], self._limit_size(cursor, s)) for s in schemas]
         pragma(cursor, f"wal_autocheckpoint = {NEVER if schemas else pages and self._pages}")
 
     def _limit_size(self, cursor: Any, schema: str) -> int:

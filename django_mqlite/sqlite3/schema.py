@@ -11,12 +11,11 @@ from typing import Any, Self
 
 from django.db.backends.sqlite3 import schema
 
-MAY_BREAK_KEYS = re.compile(
-    r"""\b (?: INTO (?! \s+ mqlite_messages \b )
-             | UPDATE (?: \s+ OR \s+ \w+ )? | DELETE \s+ FROM | TABLE (?: \s+ IF \s+ EXISTS )? )
-        \W+ (?: main \W+ )? mqlite_(?: queues | messages | steps ) \b""",
-    re.IGNORECASE | re.DOTALL | re.VERBOSE,
-)
+MAY_BREAK_KEYS = r"""
+    \b (?: INTO (?! \s+ mqlite_messages \b )
+         | UPDATE (?: \s+ OR \s+ \w+ )? | DELETE \s+ FROM | TABLE (?: \s+ IF \s+ EXISTS )? )
+    \W+ (?: main \W+ )? mqlite_(?: queues | messages | steps ) \b
+"""
 
 OTHER_BROKEN_TABLES = """
     SELECT name FROM sqlite_master AS t
@@ -68,6 +67,6 @@ class DatabaseSchemaEditor(schema.DatabaseSchemaEditor):
             self.connection.execute_wrappers.remove(self._note_write)
 
     def _note_write(self, execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
-        if MAY_BREAK_KEYS.search(str(sql)):
+        if re.search(MAY_BREAK_KEYS, str(sql), re.IGNORECASE | re.VERBOSE):
             self.connection.has_intact_messages = False
         return execute(sql, *rest)
