@@ -6,7 +6,7 @@ one that it has open, which no other process can read.
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from os import getpid, stat  # a project's tests may patch os.stat
+from os import fsdecode, fsencode, getpid, stat  # a project's tests may patch os.stat
 from pathlib import Path
 from typing import Any
 from weakref import ReferenceType, ref
@@ -47,7 +47,8 @@ class OpenFiles:
         self.driver = driver
         self.is_wal = False
         self._pid = getpid()
-        self._identities: dict[str, Identity | None] = {}
+        self._identities: dict[bytes, Identity | None] = {}
+        """By file name, which is encoded once instead of by each check."""
 
     def __contains__(self, file: Identity | None) -> bool:
         return file is not None and file in self._identities.values()
@@ -59,7 +60,7 @@ class OpenFiles:
         connection.execute("PRAGMA schema_version").fetchall()  # the first read creates the files
         self.is_wal = connection.execute("PRAGMA main.journal_mode").fetchall()[0][0] == "wal"
         if self.is_wal:
-            names = [f"{self.path}{suffix}" for suffix in SUFFIXES]
+            names = [fsencode(f"{self.path}{suffix}") for suffix in SUFFIXES]
             self._identities = {name: identity(name) for name in names}
             _in_use.add(ref(self, _in_use.discard))
 
@@ -84,9 +85,9 @@ class OpenFiles:
         for name, original in recorded.items() if system.CAN_REPLACE_OPEN_FILES else ():
             if identity(name) != original and self._identities is recorded:  # not closed meanwhile
                 raise self.driver.OperationalError(
-                    f"{name} was replaced or removed while the database was open. {consequence}; "
-                    "restart the process. Use `manage.py mqlite backup` for backups, and stop all "
-                    "processes before a restore."
+                    f"{fsdecode(name)} was replaced or removed while the database was open. "
+                    f"{consequence}; restart the process. Use `manage.py mqlite backup` for "
+                    "backups, and stop all processes before a restore."
                 )
 
     def are_usable(self) -> bool:

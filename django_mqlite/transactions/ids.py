@@ -75,12 +75,12 @@ def prepare_write(connection: BaseDatabaseWrapper) -> None:
     SQLite never assigns an id below that of an existing message.
     """
     check_schema(connection)
+    if connection.vendor != "postgresql":
+        return
     database = connection.alias, connection.settings_dict["NAME"]
     if database in _checked or connection in migrating:  # `migrate` checks the sequence at its end
         return
     # Under SERIALIZABLE, reading the highest id would conflict with every concurrent enqueue.
-    if connection.vendor == "postgresql" and (
-        connection.get_autocommit() or not ids.is_serializable(connection)
-    ):
+    if connection.get_autocommit() or not ids.is_serializable(connection):
         advance_ids(connection, thorough=False)
     _checked.add(database)

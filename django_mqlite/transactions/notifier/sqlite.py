@@ -39,21 +39,21 @@ def sidecar(path: Path, suffix: str) -> Path:
 
 def notifier_path(connection: BaseDatabaseWrapper, suffix: str = WORKERS) -> Path | None:
     """Return the path of the notifier's file, or None if the database is not a file."""
-    return _beside(str(connection.settings_dict["NAME"]), suffix)
+    name = _beside(str(connection.settings_dict["NAME"]), suffix)
+    return Path(name) if name else None
 
 
 @lru_cache(maxsize=16)
-def _beside(name: str, suffix: str) -> Path | None:
-    path = _path(name)
-    return None if path is None else sidecar(path, suffix)
+def _beside(database: str, suffix: str) -> str:
+    path = _path(database)
+    return "" if path is None else str(sidecar(path, suffix))
 
 
 def notify(connection: BaseDatabaseWrapper) -> None:
     """Touch the notifier's file, if there is one."""
-    path = notifier_path(connection)
     try:
-        if path is not None:
-            os.utime(path)
+        if name := _beside(str(connection.settings_dict["NAME"]), WORKERS):
+            os.utime(name)
     except OSError:
         pass  # the file is missing or read-only; workers also poll
 
@@ -76,7 +76,7 @@ def is_awaited(connection: BaseDatabaseWrapper) -> bool:
 def notify_results(connection: BaseDatabaseWrapper) -> None:
     """Touch the file of the results notifier, if there is one."""
     try:
-        os.utime(notifier_path(connection, RESULTS) or "")
+        os.utime(_beside(str(connection.settings_dict["NAME"]), RESULTS))
     except OSError:
         _missing_until[connection.alias] = time.monotonic() + MISSING_FOR
 
