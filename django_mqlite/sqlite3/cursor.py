@@ -1,12 +1,12 @@
 """The driver's cursors, which choose how each statement waits for the write lock."""
 
+from collections import deque
 from collections.abc import Callable, Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
 from .driver import Database, is_busy, is_locked
-from .returning import ReturningCursor
 from .statements import (
     CHECKPOINT,
     COMMIT,
@@ -16,6 +16,66 @@ from .statements import (
     WRITE,
     journal_mode_in,
 )
+
+
+class ReturningCursor(Database.Cursor):  # type: ignore[misc]
+    """A cursor that finishes a write before its caller fetches the rows of RETURNING.
+
+    Outside a transaction, SQLite commits and releases the write lock only after the last row. If
+    the turn ended before that, the next writer would find the database locked, and sleep. An
+    unfinished write also outlives a rollback, and then keeps later writes from committing.
+
+    Each fetch calls the driver first, which raises if the cursor or its connection is closed.
+    """
+
+    _returned: deque[Any] | None = None
+    _count = 0
+
+    @property
+    def rowcount(self) -> int:
+        """The number of changed rows. pysqlite3 reads it before a write with RETURNING ends."""
+        reported: int = super().rowcount
+        return reported if self._returned is None or reported < 0 else self._count or reported
+
+    def run_to_end(self, write: Callable[..., Any], *arguments: Any) -> Any:
+        """Call `write`, a method of the driver's cursor, and read the rows that it returns."""
+        row_factory: Any = self.row_factory  # type: ignore[has-type]
+        try:
+            self.row_factory = None  # applied by each fetch, because the caller may still change it
+            write(*arguments)
+            self._returned = deque(super().fetchall())
+            self._count = len(self._returned)
+        except BaseException:
+            # After an error in a converter, for example, the statement still holds the lock.
+            with suppress(Database.Error):
+                super().execute("")
+            raise
+        finally:
+            self.row_factory = row_factory
+        return self
+
+    def fetchone(self) -> Any:
+        row = super().fetchone()
+        return self._take(1)[0] if self._returned else row
+
+    def fetchmany(self, size: int | None = None) -> Any:
+        size = self.arraysize if size is None else size
+        rows = super().fetchmany(size)
+        return self._take(size) if self._returned else rows
+
+    def fetchall(self) -> Any:
+        rows = super().fetchall()
+        return self._take(-1) if self._returned else rows
+
+    def __next__(self) -> Any:
+        return self.fetchone() if self._returned else super().__next__()
+
+    def _take(self, size: int) -> list[Any]:
+        """Remove and return up to `size` rows; a negative size means all, as for the driver."""
+        returned = self._returned or deque()
+        count = size if 0 <= size < len(returned) else len(returned)
+        rows = [returned.popleft() for _ in range(count)]
+        return [self.row_factory(self, row) for row in rows] if self.row_factory else rows
 
 
 class Cursor(ReturningCursor):
@@ -106,3 +166,43 @@ class Cursor(ReturningCursor):
             return connection.run_as_writer(wait_inside, once=True)
         finally:
             connection.leave_if_ended()
+
+
+class ReadsAhead(Cursor):
+    """The cursor of `QuerySet.iterator()`, which uses only `fetchmany()`. Its loop may write.
+
+    A query with unread rows keeps its connection on a snapshot, and SQLite refuses to write from a
+    snapshot once another connection has committed. A worker commits all the time, so a loop that
+    enqueues a task for each row would fail. Instead, the remaining rows are then read into memory.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        super().__init__(connection)
+        self._rows: deque[Any] = deque()
+        self._error: BaseException | None = None
+        self._has_read_ahead = False
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        size = self.arraysize if size is None else size
+        if not self._has_read_ahead:
+            self.connection.readers.add(self)
+            rows: list[Any] = super().fetchmany(size)
+            return rows
+        if self._error is not None and not self._rows:
+            raise self._error
+        return [self._rows.popleft() for _ in range(min(size, len(self._rows)))]
+
+    def read_ahead(self) -> None:
+        """Read the remaining rows. After an error, the loop must not end as if it had them all."""
+        self._has_read_ahead = True
+        try:
+            self._rows.extend(self)
+        except BaseException as error:
+            self._error = error
+            raise
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        self.connection.readers.discard(self)
+        super().close()
