@@ -8,10 +8,11 @@ for example a retry, so the worker regularly starts again from the beginning.
 
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Literal
 
+from ...limits import QueueLimits
 from ...store.round_trip import RoundTripResult, ScanRange
-from .claim_modes import ClaimModes
 
 MANY_ENTRIES = 5_000
 """Index entries per claim at which a worker starts to use positions. Below, the order is exact."""
@@ -31,6 +32,58 @@ MAX_RANGES = 33
 """The maximum scan ranges per queue: 16 priorities and their gaps. Each costs an index search."""
 
 BEGINNING = ScanRange("").first_id
+
+
+WATCH_INTERVAL = 1.0
+"""Seconds between two attempts to watch declined queues. A queue can look empty while its messages
+wait for limits per key. Each attempt to watch it wastes a round trip, which declines it again."""
+
+
+class ClaimModes:
+    """The queues that allow a round trip. Only the `record_` methods change a mode.
+
+    A round trip cannot enforce limits, so each queue is in one of three modes:
+
+    - *direct*, the initial mode: a round trip claims from it.
+    - *declined*: it has limits or is missing, so the whole claim needs a transaction.
+    - *watched*: it was declined, but is empty. A round trip accepts it while it is empty or has no
+      limits, so that one idle queue with limits does not slow down all the others.
+    """
+
+    def __init__(self) -> None:
+        self._modes: dict[str, Literal["declined", "watched"]] = {}  # all others are direct
+        self._watch_at = 0.0
+
+    def is_direct(self, queue: str) -> bool:
+        return queue not in self._modes
+
+    def allow_round_trip(self, queues: Iterable[str]) -> bool:
+        return "declined" not in map(self._modes.get, queues)
+
+    def watched(self, queues: Iterable[str]) -> set[str]:
+        return {q for q in queues if self._modes.get(q) == "watched"} if self._modes else set()
+
+    def record_declined(self, queues: Iterable[str]) -> None:
+        self._modes.update(dict.fromkeys(queues, "declined"))
+
+    def record_expected(self, queues: Iterable[str]) -> None:
+        """Decline watched queues that may get a message in the transaction of the next claim."""
+        if self._modes:
+            self.record_declined(self.watched(queues))
+
+    def record_claimed(self, queues: Iterable[str]) -> None:
+        """Make watched queues direct if a round trip has claimed from them: they have no limits."""
+        for queue in self.watched(queues):
+            del self._modes[queue]
+
+    def record_query(self, claimable: Mapping[str, QueueLimits], *, now: float) -> None:
+        """Make the queues with messages direct or declined, and watch the empty declined ones."""
+        for queue in claimable:
+            self._modes.pop(queue, None)
+        if "declined" in self._modes.values() and now >= self._watch_at:
+            self._watch_at = now + WATCH_INTERVAL
+            self._modes = dict.fromkeys(self._modes, "watched")
+        self.record_declined(queue for queue, limits in claimable.items() if limits.is_set)
 
 
 class ScanPositions:

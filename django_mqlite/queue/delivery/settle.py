@@ -38,10 +38,9 @@ from ...utils.error_text import (
 )
 from ..support.base import get_model
 from ..support.decorator import operation
-from .arguments import check_outcome, checked_leases
 from .continuations import store_continuations
 from .failure_logs import traceback_for_log, traceback_if_new
-from .leases import check_messages, refuse_iterator, renew_free
+from .leases import check_messages, check_outcome, checked_leases, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
 from .progress import keep_newest_progress
 from .refunds import refund_tokens

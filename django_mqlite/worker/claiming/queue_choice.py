@@ -3,7 +3,7 @@
 Normally a query finds the queues that have claimable messages. Two shortcuts avoid it:
 
 - On PostgreSQL, a worker can *guess*: it claims from all its queues in one round trip, which also
-  completes the finished messages. `queue/delivery/claim_modes.py` tracks which queues allow that.
+  completes the finished messages. `ClaimModes` tracks which queues allow that.
 - If the first queue has filled every slot, it has a backlog, and the next claim goes there again.
 """
 

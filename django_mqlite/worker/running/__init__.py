@@ -1,7 +1,7 @@
 """The path of an attempt, in the order in which it meets the files.
 
 1. The pool. `local_pool.py` sets it up, and `pool.py` is what the main loop sees of it. A claimed
-   message may wait in `prefetch.py`, and `lease_renewal.py` renews its lease from the claim on.
+   message may wait in its `Prefetch`, and `lease_renewal.py` renews its lease from the claim on.
    `thread_pool.py` gives it a thread, which may be that of `main_thread.py` or `event_loop.py`.
 2. The executor. `executor.py` looks up the handler, starts its timer, and cleans up after it.
 3. The call. `handler_calls.py` calls the handler, inside `middleware.py` and any transaction. The

@@ -6,8 +6,7 @@ import pytest
 
 from django_mqlite.limits import QueueLimits
 from django_mqlite.queue.delivery import scan_positions
-from django_mqlite.queue.delivery.claim_modes import ClaimModes
-from django_mqlite.queue.delivery.scan_positions import BEGINNING, ScanPositions
+from django_mqlite.queue.delivery.scan_positions import BEGINNING, ClaimModes, ScanPositions
 from django_mqlite.store.round_trip import RoundTripResult, ScanRange
 
 WHOLE = ScanRange("jobs")

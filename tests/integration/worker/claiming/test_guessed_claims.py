@@ -11,7 +11,7 @@ from django.test.utils import CaptureQueriesContext
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue import lookup
 from django_mqlite.queue.delivery import scan_positions
-from django_mqlite.queue.delivery.claim_modes import WATCH_INTERVAL
+from django_mqlite.queue.delivery.scan_positions import WATCH_INTERVAL
 from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES

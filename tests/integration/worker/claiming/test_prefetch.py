@@ -16,7 +16,7 @@ from django_mqlite.store import for_connection
 from django_mqlite.worker.claiming import pending_settles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
-from django_mqlite.worker.running.prefetch import PATIENCE_MS, PAUSE_MS
+from django_mqlite.worker.running.pool import PATIENCE_MS, PAUSE_MS
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from tests.support.operations import outage, overwrite, row_of
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401

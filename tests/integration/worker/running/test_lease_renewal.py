@@ -22,7 +22,7 @@ from django_mqlite.worker.running.lease_renewal import (
     MIN_CHECK_INTERVAL,
     LeaseRenewer,
 )
-from django_mqlite.worker.running.prefetch import Prefetch
+from django_mqlite.worker.running.pool import Prefetch
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS, Watcher
