@@ -5,7 +5,7 @@ from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import discard_warnings, retry_advice, retry_refusal
 from .recovery import claimed_children, edits, redrives
-from .steps.shutdown import serving
+from .steps.attempts import serving
 from .sweep import StepsExtension
 
 

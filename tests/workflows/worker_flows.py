@@ -9,7 +9,7 @@ from pathlib import Path
 from django_mqlite import Reject
 from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, StepFailed, workflow
-from django_mqlite.workflows.steps.shutdown import is_worker_stopping
+from django_mqlite.workflows.steps.attempts import is_worker_stopping
 from tests.support.waiting import HOUR, wait_until
 from tests.support.worker_app.tasks import double, double_async
 from tests.support.worker_app.waiting import LONGEST_WAIT, insist_on, wait_for, wait_for_condition

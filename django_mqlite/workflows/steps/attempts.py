@@ -1,17 +1,21 @@
 """Call the function of a step, and record its value or its final failure."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, cast
 
 from django.db import transaction
 
 from ...exceptions import NothingHasRun
+from ...extensions.base import ShutdownEvents
 from ...handlers import check_has_run
 from ...handlers.retries import IS_RETRIED
 from ...logs import queue_and_task
+from ...models import Message
 from ...queue.delivery.late_returns import accept_late_return
+from ...queue.delivery.state import Delivery
 from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
@@ -21,10 +25,32 @@ from ...utils.loop_marks import call_with_mark
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
 from ..replaying.replay import AT_ONCE, Replay, logger
-from ..replaying.timeouts import restart_timeout
 from ..store import Row
 from ..values import encoded, error_as_json, warn_of_unstored
-from .shutdown import is_worker_stopping
+
+_shutdowns: list[ShutdownEvents] = []
+
+
+@contextmanager
+def serving(worker: str, shutdown: ShutdownEvents) -> Iterator[None]:
+    """Let the runs of this worker see its shutdown, so that they stop before their next step."""
+    _shutdowns.append(shutdown)
+    try:
+        yield
+    finally:
+        _shutdowns.remove(shutdown)
+
+
+def is_worker_stopping(run: Message) -> bool:
+    return run.delivery.claim.is_in_worker and any(shutdown.requested for shutdown in _shutdowns)
+
+
+def _restart_timeout(delivery: Delivery) -> None:
+    """Give the code that follows the full timeout. Raises TimeoutError if it has expired."""
+    if delivery.timer.timeout_ms is not None:
+        if delivery.timer.is_overdue:
+            raise delivery.timer.error()
+        delivery.restart_timeout()
 
 
 class Attempts:
@@ -44,7 +70,7 @@ class Attempts:
         if is_worker_stopping(self._message):
             self._replay.suspend_if_open(AT_ONCE)
         others = tuple(name for name in self._earlier if name != step.name)
-        restart_timeout(delivery)
+        _restart_timeout(delivery)
         # An atomic step that is interrupted is rolled back.
         self._replay.begin(step, interrupted=others if atomic else (*others, step.name))
         step = self._end_interrupted(step) or self._attempt(step, function, atomic=atomic)
@@ -107,7 +133,7 @@ class Attempts:
 
         if self._message.delivery.timer.is_overdue or interrupt_if_stopped(error):
             raise error
-        restart_timeout(self._message.delivery)
+        _restart_timeout(self._message.delivery)
         self._journal.update(interrupted=self._earlier)
         if not self._journal.is_last_attempt(error):
             raise error
@@ -156,7 +182,7 @@ class Attempts:
             self._replay.raise_if_ending()
         if not accept_late_return(self._message):
             raise self._message.delivery.timer.error()
-        restart_timeout(self._message.delivery)
+        _restart_timeout(self._message.delivery)
         try:
             check_has_run(value)
         except NothingHasRun:
