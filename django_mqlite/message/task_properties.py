@@ -33,6 +33,11 @@ CELERY_OWN = ("celery:join", "celery:report")
 MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
 
 
+def workflow_role(properties: object) -> str | None:
+    """Return WORKFLOW_ROLE, even if another program has stored something other than an object."""
+    return properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None
+
+
 def has_workflow_role(message: "Message") -> bool:
     return isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
 

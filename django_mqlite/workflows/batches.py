@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 
 from ..handlers import Handler
-from ..message.task_properties import WORKFLOW_ROLE
+from ..message.task_properties import workflow_role
 from ..models import Message
 from ..queue.delivery.under_lease import retrying
 from ..queue.sending.enqueue import prepare_destination
@@ -176,8 +176,7 @@ def _without_callback(calls: Any) -> Call:
 
 def batch_of(message: Message) -> Batch | None:
     """Return the batch whose callback the message is, or None."""
-    is_callback = (message.properties or {}).get(WORKFLOW_ROLE) == "batch"
-    return _counted(Batch(message)) if is_callback else None
+    return _counted(Batch(message)) if workflow_role(message.properties) == "batch" else None
 
 
 def as_callback(handler: Handler, message: Message) -> Handler:

@@ -6,9 +6,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from ..queue.support.decorator import operation
-from ..task_backend import ReturnValueRefused
 from ..task_backend.eager import resume_when_committed
-from ..task_backend.from_messages import shared_backend
 from ..transactions import after_commit, write_transaction
 from .recovery.cancellation import store_cancel
 from .recovery.redrives import has_ended
@@ -18,7 +16,7 @@ from .steps.inbox import add_event
 from .store import steps_of
 from .sweep import sweep_promptly
 from .validation import checked_name
-from .values import encoded
+from .values import encoded_input
 
 
 def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> bool:
@@ -31,11 +29,7 @@ def send(run: Any, name: str, value: Any = None, *, append: bool = False) -> boo
     name = checked_name(name)
     if (message := run_of(run)) is None:
         return False
-    typed = shared_backend(message.properties.get("backend", "default")).conversion.typed
-    try:
-        stored = encoded(value, typed=typed, name="the value")
-    except ReturnValueRefused as error:
-        raise TypeError(f"The event {name!r} cannot be stored: {error.description}") from error
+    stored = encoded_input(message, value, f"The event {name!r}", name="the value")
     if is_stored := store_event(str(message._state.db), message.pk, name, stored, append=append):
         resume_when_committed(message)
     return is_stored

@@ -12,7 +12,7 @@ from django.db import connections
 from django.db.models import Exists, Max, OuterRef, QuerySet
 
 from .. import timing
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE
+from ..message.task_properties import REPLY_TO, workflow_role
 from ..models import Message
 from ..queue.upkeep.loaddata import Load, has_table, reserve_ids
 from ..types import State
@@ -120,7 +120,7 @@ def _steps(using: str) -> "QuerySet[Step]":
 
 def _is_begun_run(message: Message) -> bool:
     """Return whether the message is a batch, or a run that has been delivered."""
-    role = message.properties.get(WORKFLOW_ROLE) if isinstance(message.properties, dict) else None
+    role = workflow_role(message.properties)
     counts = message.delivery_count, message.interruptions, message.uncounted_retries
     return role == "batch" or (role == "run" and (any(counts) or message.errors is not None))
 

@@ -11,7 +11,7 @@ from django.db import connections
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role, workflow_role
 from ..models import DeadLetter, Message
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
@@ -146,8 +146,7 @@ def has_started(message: Message) -> bool:
 
 def is_run(message: Message) -> bool:
     """Return whether the message is a run of a workflow, or a batch."""
-    properties = message.properties if isinstance(message.properties, dict) else {}
-    return is_task(message) and properties.get(WORKFLOW_ROLE) in ("run", "batch")
+    return is_task(message) and workflow_role(message.properties) in ("run", "batch")
 
 
 def run_of(run: Any) -> Message | None:
@@ -173,7 +172,7 @@ def _message_of(run: Any) -> Message | None:
 
 def progress_of(message: Message) -> RunProgress | None:
     """Return the progress of a run or a batch, or None for another task."""
-    if not has_workflow_role(message) or message.properties[WORKFLOW_ROLE] == "child":
+    if workflow_role(message.properties) in (None, "child"):
         return None
     return steps_of(connections[str(message._state.db)]).progress(message.pk)
 
@@ -217,9 +216,7 @@ def blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
     for message in messages:
         if message.line is None or not has_workflow_role(message):
             continue
-        relatives, id = steps.open_children(message.pk), message.pk
-        while parent := steps.parent(id):
-            relatives.append(id := parent[0])
+        relatives = [*steps.open_children(message.pk), *steps.ancestors(message.pk)]
         rows = stored.filter(HasId(relatives), finished_at=None).values_list("pk", "queue", "line")
         if any(places.get(row[0], row[1:]) == places[message.pk] for row in rows):
             return message

@@ -1,6 +1,7 @@
 """The panel on the admin page of a run or a child: the timeline, its buttons, and the parent."""
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -125,23 +126,20 @@ class Panel:
         admin, request, run = self._own_admin, self._request, self._message
         actions = offered_actions(admin, request, run)
         actions = [(RESUME if a.name == REDRIVE.name else a, url) for a, url in actions]
-        links = []
+        links, url_of = [], partial(admin.url, "extension", run.pk, WorkflowsConfig.label)
         if (doubts := doubts_of(run)) and is_permitted(admin, request, RESUME, run):
-            url = admin.url("extension", run.pk, WorkflowsConfig.label, "resume")
-            links.append((gettext("Resume…"), url))
+            links.append((gettext("Resume…"), url_of("resume")))
             actions = [(action, url) for action, url in actions if action is not RESUME]
         if can_cancel(run) and may_cancel(admin, request, run):
-            url = admin.url("extension", run.pk, WorkflowsConfig.label, "cancel")
-            actions.append((CANCEL_RUN, url))
+            actions.append((CANCEL_RUN, url_of("cancel")))
         if may_retry_members(admin, request, run) and failed_members(run.pk):
-            url = admin.url("extension", run.pk, WorkflowsConfig.label, "members")
-            actions.insert(0, (RETRY_MEMBERS, url))
+            actions.insert(0, (RETRY_MEMBERS, url_of("members")))
         is_open = run.state != State.COMPLETED and not has_ended(str(run._state.db), run.pk)
         is_open = is_open and (run.state != State.DEAD_LETTERED or can_resume(run))
         if is_open and run.properties[WORKFLOW_ROLE] == "run" and may_send(admin, request, run):
             names = (name for step in steps for name in step["events"][:1])
             query = urlencode([("name", name) for name in names if content_of(run).may_name(name)])
-            url = admin.url("extension", run.pk, WorkflowsConfig.label, "send")
+            url = url_of("send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
         waits = [step for step in steps if step["status"] == "waiting"]
         if waits:  # waking the run helps only if new code no longer has this wait

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 from django.db.models import Exists, OuterRef, Q, QuerySet
 
 from ... import timing
-from ...message.task_properties import WORKFLOW_ROLE
+from ...message.task_properties import workflow_role
 from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...transactions import write_transaction
 from ...types import State
-from ...utils.error_text import is_timeout, stored_failures
+from ...utils.error_text import is_timeout, last_failure, stored_failures
 from ..journal import Journal
 from ..models import HasField, Step
 from ..replaying.run_state import RunState
@@ -94,7 +94,7 @@ def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> 
     """Return those of the steps, which have begun and not ended, that were interrupted."""
     names = state.interrupted
     if names is None:
-        names = state.begun if any(map(_is_interruption, stored_failures(run.errors)[-1:])) else ()
+        names = state.begun if _is_interruption(last_failure(run.errors)) else ()
     return tuple(name for name in names if name in begun and not name.startswith(":"))
 
 
@@ -167,7 +167,7 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
     """Yield the tasks that were interrupted, and the workflows that were discarded at work."""
     states = Step.objects.using(using).filter(run__in=list(errors), name=STATE, position=0)
     roles = Message.objects.using(using).filter(pk__in=list(errors)).values_list("pk", "properties")
-    runs = {id: RunState() for id, properties in roles if _is_workflow(properties)}
+    runs = {id: RunState() for id, properties in roles if workflow_role(properties) == "run"}
     runs |= {id: RunState.from_json(value) for id, value in states.values_list("run", "value")}
     earlier = Step.objects.using(using).filter(
         run=run, name=INTERRUPTION, position__in=list(errors)
@@ -190,11 +190,7 @@ def _last_timeouts(using: str, errors: Mapping[Any, str | None]) -> dict[int, Ma
     """Query the last error of each child with a TimeoutError. The trigger copies only its text."""
     ids = [id for id, value in errors.items() if _error_of(value).get("class") == "TimeoutError"]
     rows = Message.objects.using(using).filter(pk__in=ids).values_list("pk", "errors")
-    return {id: last for id, stored in rows for last in stored_failures(stored)[-1:]}
-
-
-def _is_workflow(properties: object) -> bool:
-    return isinstance(properties, dict) and properties.get(WORKFLOW_ROLE) == "run"
+    return {id: last_failure(stored) for id, stored in rows if stored}
 
 
 def _is_interruption(error: Mapping[str, Any]) -> bool:

@@ -7,7 +7,7 @@ from typing import Any
 from django.db import connections
 from django.db.models import Case, Exists, Max, OuterRef, Q, QuerySet, When
 
-from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
+from ...message.task_properties import REPLY_TO, workflow_role
 from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.conditions import HasId
@@ -112,7 +112,7 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
     for id, properties, reason, reply_to in letters.values_list(
         "pk", "properties", "dead_letter_reason", "reply_to"
     ):
-        role = properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None
+        role = workflow_role(properties)
         is_outcome = in_place and role in ("run", "batch") and reason in OUTCOMES
         if is_outcome and (has_ended(using, id) or deleted_child(using, id)):
             ended.append(id)  # under other code, a replay could ship a refunded order

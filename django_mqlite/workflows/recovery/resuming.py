@@ -1,7 +1,7 @@
 """Resume a run that cannot know whether a step or a child has had its effect."""
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Literal, get_args
 
 from asgiref.sync import sync_to_async
@@ -11,19 +11,17 @@ from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.decorator import operation
 from ...store import for_connection
-from ...task_backend import ReturnValueRefused
 from ...task_backend.eager import resume_when_committed
-from ...task_backend.from_messages import shared_backend
 from ...transactions import write_transaction
 from ...types import State
-from ...utils.error_text import stored_failures
+from ...utils.error_text import last_failure
 from ...utils.foreign_code import safe_repr
 from ..models import Step
 from ..replaying.run_state import RunState
 from ..runs import run_of
 from ..store import IN_DOUBT, Row, steps_of
 from ..validation import checked_name
-from ..values import encoded
+from ..values import encoded_input
 from .cancellation import is_too_late, store_cancel, without_failed_work
 from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
 from .redrives import deleted_child, has_cancel_request, has_ended
@@ -64,7 +62,8 @@ def resume(
         is_resumed = _reopen(using, message.pk, checked_name(step))
     else:
         doubts = _chosen(using, message.pk, step, None if children is None else {*children})
-        is_resumed = store_outcome(using, message.pk, doubts, outcome, _encoded(message, value))
+        stored = encoded_input(message, value, "The value")
+        is_resumed = store_outcome(using, message.pk, doubts, outcome, stored)
     if is_resumed:
         resume_when_committed(message)
     return is_resumed
@@ -94,15 +93,6 @@ def _chosen(using: str, run: int, step: str | None, children: set[int] | None) -
     return doubts
 
 
-def _encoded(run: Message, value: object) -> str:
-    """Return the value of a step of this run as JSON. Raises TypeError."""
-    typed = shared_backend(run.properties.get("backend", "default")).conversion.typed
-    try:
-        return encoded(value, typed=typed)
-    except ReturnValueRefused as error:
-        raise TypeError(f"The value cannot be stored: {error.description}") from error
-
-
 @operation(retries=True)
 def store_outcome(
     using: str, run: int, doubts: Sequence[Doubt], outcome: Outcome, value: str
@@ -129,9 +119,8 @@ def store_outcome(
 
 def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | None:
     """Lock the run, its ancestors and these children; return the run if it is a dead letter."""
-    steps, ids = steps_of(connections[using]), [run]
-    while parent := steps.parent(ids[-1]):
-        ids.append(parent[0])
+    steps = steps_of(connections[using])
+    ids = [run, *steps.ancestors(run)]
     unique = Message.objects.using(using).filter(pk__in=ids, unique_key__isnull=False)
     for queue, key in unique.values_list("queue", "unique_key"):  # first, as in a redrive
         for_connection(steps.connection).duplicates.holders(queue, [str(key)])
@@ -252,7 +241,7 @@ def fatal_step(run: Message) -> Row | None:
     if run.dead_letter_reason != "StepFailed":
         return None
     using, cause = str(run._state.db), run.dead_letter_description or ""
-    last: Mapping[str, Any] = next(reversed(stored_failures(run.errors)), {})
+    last = last_failure(run.errors)
     failed = Step.objects.using(using).filter(run=run.pk, position=0, state="failed")
     for name in failed.values_list("name", flat=True):
         # Up to 0.8.0, only the text named the step.

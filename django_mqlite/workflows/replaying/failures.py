@@ -6,7 +6,7 @@ from functools import partial
 
 from ...models import Message
 from ...utils.blame import EXPECTED, FAULTS, is_expected
-from ...utils.error_text import chain_of, stored_failures
+from ...utils.error_text import chain_of, last_failure
 from ..exceptions import StepFailed, StepOutcome
 from ..journal import Journal
 from ..store import Row
@@ -49,7 +49,7 @@ class Failures:
             return True
         child = Message.objects.using(self._journal.using).filter(pk=row.child)
         errors = self._journal.retrying(child.values_list("errors", flat=True).first)
-        return any(EXPECTED in last for last in stored_failures(errors)[-1:])
+        return EXPECTED in last_failure(errors)
 
     def error_of(self, step: Row, outcomes: Sequence[StepOutcome]) -> StepFailed:
         """Return the error to raise. A rejection must not hide an earlier fault."""

@@ -20,7 +20,7 @@ from ...queue.delivery.under_lease import run_atomically
 from ...task_backend import ReturnValueRefused
 from ...task_backend.from_messages import shared_backend
 from ...task_backend.results import MqliteTaskContext
-from ...utils.error_text import is_interruption, is_timeout, stored_failures
+from ...utils.error_text import is_interruption, is_timeout, last_failure
 from ...utils.loop_marks import call_with_mark
 from ..exceptions import InDoubt, WorkflowError
 from ..recovery.doubts import interrupted_steps
@@ -90,7 +90,7 @@ class Attempts:
             return None
         left = journal.attempts_left()
         if step.name in self._replay.history.begun:
-            last: Mapping[str, Any] = next(reversed(stored_failures(self._message.errors)), {})
+            last = last_failure(self._message.errors)
             name = (last.get("class") or "Interrupted").rpartition(".")[2]
             text = last.get("message") or ""
             # The raised limit has kept a shutdown from counting the only attempt.

@@ -97,15 +97,13 @@ class Children:
         """Refuse a child that would wait behind one of its ancestors, which waits for the child."""
         pairs = zip(self._drafts, rows, strict=True)
         children = {(draft.queue, row.line): draft for draft, row in pairs if row.line is not None}
-        ancestor: tuple[int, str, str] | None = (run, "", "")
-        while children and ancestor:
-            row = Message.objects.using(using).filter(pk=ancestor[0]).values_list("queue", "line")
+        for ancestor in (run, *steps_of(connections[using]).ancestors(run)) if children else ():
+            row = Message.objects.using(using).filter(pk=ancestor).values_list("queue", "line")
             if child := children.get(row.first()):  # type: ignore[arg-type]
                 raise ValueError(
                     f"{self._caller} would never end, because {child.subject} would wait behind "
                     f"its own run in queue {child.queue!r}: move one to another group or queue."
                 )
-            ancestor = steps_of(connections[using]).parent(ancestor[0])
 
     def announce(self) -> None:
         """Send task_enqueued for the stored calls, after the caller's commit if there is one."""

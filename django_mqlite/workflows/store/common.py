@@ -1,7 +1,7 @@
 """The operations on the table of steps, and the statements that both databases share."""
 
 from abc import abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 from ...store.base.fence import FENCE, HAS_LEASE
@@ -16,10 +16,8 @@ from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
 class Steps(Subject, Protocol):
     """The operations on the steps of runs. A `row id` is valid only while its row is locked."""
 
-    PROGRESS: Statement
     OPEN_CHILDREN: Statement
     ADD_CHILDREN: Statement
-    DELETE_HISTORY: Statement
     RUN_STATUS: Statement
     STOPPED: Statement
     SPARE: Statement
@@ -73,6 +71,8 @@ class Steps(Subject, Protocol):
         """Count the children of a step."""
         return Counts(**dict(self.COUNTS.all(self.connection, run=run, name=name)))
 
+    PROGRESS: Statement = Template(sql.PROGRESS)
+
     def progress(self, run: int) -> RunProgress:
         """Count the members of a batch, or the children of a run's last gather of several calls."""
         rows = self.PROGRESS.all(self.connection, run=run)
@@ -100,6 +100,11 @@ class Steps(Subject, Protocol):
     def parent(self, child: int) -> tuple[int, str, str] | None:
         """Return the run and the step of a child, and the state of the child's row."""
         return self.PARENT.one(self.connection, id=child)
+
+    def ancestors(self, id: int) -> Iterator[int]:
+        """Yield the run of a child, then the run of that run, and so on."""
+        while parent := self.parent(id):
+            yield (id := parent[0])
 
     CANCEL_STATE: Statement = Statement(f"""
         SELECT (SELECT state FROM mqlite_steps
@@ -178,6 +183,8 @@ class Steps(Subject, Protocol):
     RESTART: Statement = Statement(
         f"{RELEASE}, state = 'active', visible_at = %(now)s, body = %(body)s WHERE {FENCE}"
     )
+
+    DELETE_HISTORY: Statement = Template(sql.DELETE_HISTORY)
 
     def restart(self, lease: Lease, body: bytes, *, now: int) -> None:
         """Delete the steps of a run that save() has locked, and queue it again with this body."""

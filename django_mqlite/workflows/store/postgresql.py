@@ -55,10 +55,9 @@ class PostgreSQLSteps(PostgreSQL, common.Steps):
         **sql.json_words(has_field),
         "open_index": "",
         "child_index": "",
+        "in_run": "run = %(run)s",
         "for_key_share": "FOR KEY SHARE",  # it delays only the completion and deletion of the run
     }
-
-    PROGRESS = Statement(sql.PROGRESS)
 
     OPEN_CHILDREN = Template(f"""
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
@@ -113,8 +112,6 @@ class PostgreSQLSteps(PostgreSQL, common.Steps):
                CASE WHEN %(new)s THEN place ELSE id END, 'child', 'open', id, %(now)s
           FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS given (id, place)
     """)
-
-    DELETE_HISTORY = Statement(f"DELETE FROM mqlite_steps WHERE run = %(run)s AND {sql.IS_HISTORY}")
 
     LOCK_UNSTARTED = Template(f"""
         SELECT c.child {FROM_OPEN} AND {sql.TO_STOP}

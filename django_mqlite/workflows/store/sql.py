@@ -45,14 +45,14 @@ OPEN_CHILD = f"""(SELECT c.position {FROM_OPEN}
 """An open child of the step to which the row `s` belongs, or NULL."""
 
 FAN_OUTS = f"""FROM mqlite_steps AS s
-                 WHERE run = %(run)s AND s.position + 0 = 0 AND s.kind = 'gather'
+                 WHERE $in_run AND s.position + 0 = 0 AND s.kind = 'gather'
                    AND (s.name = '{BATCH}' OR (
                         SELECT min(c.position) FROM mqlite_steps AS c
                          WHERE c.run = s.run AND c.name = s.name AND c.position > 1) > 1)"""
 """The step of a batch, or the gathers of a run that have several children."""
 
 PROGRESS = f"""SELECT kind, state, count(*), max(finished_at) FROM mqlite_steps
-         WHERE run = %(run)s AND name IN ('{CANCEL}', (
+         WHERE $in_run AND name IN ('{CANCEL}', (
                SELECT max(s.name) {FAN_OUTS} AND s.ordinal = (SELECT max(s.ordinal) {FAN_OUTS})))
          GROUP BY kind, state"""
 
@@ -196,6 +196,7 @@ IS_SPARE = """c.value <> 'null'
            AND (SELECT state FROM mqlite_messages WHERE id = c.run) = 'completed'"""
 """The condition that the child `c` has an outcome that its run no longer needs."""
 
-IS_HISTORY = f"""name || '' NOT IN ('{CANCEL}', '{STATE}') AND kind <> 'event'
+DELETE_HISTORY = f"""DELETE FROM mqlite_steps
+         WHERE $in_run AND name || '' NOT IN ('{CANCEL}', '{STATE}') AND kind <> 'event'
            AND NOT (kind = 'wait' AND ordinal = 0 AND state = 'done')"""
-"""The condition that a restart deletes the row. It keeps the unread events; see inbox.py."""
+"""The statement of a restart. It keeps the unread events; see inbox.py."""

@@ -32,10 +32,9 @@ class SQLiteSteps(SQLite, common.Steps):
         # The indexes are named, so that no statistics displace them.
         "open_index": "INDEXED BY mqlite_steps_open",
         "child_index": "INDEXED BY mqlite_steps_child",
+        "in_run": "unlikely(run = %(run)s)",
         "for_key_share": "",
     }
-
-    PROGRESS = Statement(sql.PROGRESS.replace("run = %(run)s", "unlikely(run = %(run)s)"))
 
     OPEN_CHILDREN = Template(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
@@ -83,10 +82,6 @@ class SQLiteSteps(SQLite, common.Steps):
                value, %(now)s
           FROM json_each(%(ids)s)
     """)
-
-    DELETE_HISTORY = Statement(
-        f"DELETE FROM mqlite_steps WHERE unlikely(run = %(run)s) AND {sql.IS_HISTORY}"
-    )
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
