@@ -9,8 +9,8 @@ from django.db import connections
 from kombu.utils.json import dumps
 
 from .. import timing
+from ..extensions.app_hooks import CeleryHooks
 from ..extensions.base import FailedTask, ShutdownEvents
-from ..extensions.celery import CeleryHooks
 from ..handlers import Handler
 from ..message import CELERY
 from ..message.opaque import is_opaque

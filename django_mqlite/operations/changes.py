@@ -11,7 +11,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
-from ..extensions.workflows import workflow_hooks
+from ..extensions.app_hooks import workflow_hooks
 from ..queue.support.base import get_model
 from ..queue.support.conditions import HasId
 from ..queue.support.decorator import operation

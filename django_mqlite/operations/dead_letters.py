@@ -8,7 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
-from ..extensions.workflows import workflow_hooks
+from ..extensions.app_hooks import workflow_hooks
 from ..limits import read_rate
 from ..message.task_properties import REPLY_TO
 from ..queue.support.base import MessageT, from_rows, get_model, require_queue

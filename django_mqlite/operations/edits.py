@@ -7,8 +7,8 @@ from django.db import connections
 
 from ..conf import get_settings
 from ..exceptions import UniqueKeyTaken
+from ..extensions.app_hooks import workflow_hooks
 from ..extensions.tasks import extension_for
-from ..extensions.workflows import workflow_hooks
 from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
 from ..message.task_properties import has_workflow_role

@@ -7,9 +7,8 @@ from uuid import UUID
 from django.db.models import QuerySet
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from ..extensions.celery import celery_hooks
+from ..extensions.app_hooks import celery_hooks, workflow_hooks
 from ..extensions.tasks import extension_for
-from ..extensions.workflows import workflow_hooks
 from ..message import CELERY, TASK
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
 from ..message.typed_json import plain_value

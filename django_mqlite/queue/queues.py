@@ -12,7 +12,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import check_consistent, declared_config, get_settings, queue_columns
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
-from ..extensions.celery import celery_hooks
+from ..extensions.app_hooks import celery_hooks
 from ..extensions.tasks import queue_settings, required_queues
 from ..limits import Rate
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from django.db.models import Min, Q
 
 from ..exceptions import TransactionRefused
-from ..extensions.celery import celery_hooks
+from ..extensions.app_hooks import celery_hooks
 from ..extensions.tasks import (
     open_queues,
     queues_of_tasks,

@@ -9,7 +9,7 @@ from typing import Any
 
 from django.db import connections
 
-from ..extensions.workflows import WorkflowHooks
+from ..extensions.app_hooks import WorkflowHooks
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.support.decorator import operation

@@ -12,7 +12,7 @@ from django.template.response import TemplateResponse
 from django.utils.translation import gettext, ngettext
 
 from ...exceptions import MqliteError
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...models import Message
 from ...monitoring.inspection.delays import by_cause, delay_warnings, unserved_warnings
 from ...operations.bulk import DISCARDED, check

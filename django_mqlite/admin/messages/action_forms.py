@@ -7,7 +7,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
 from ...monitoring.inspection.plain_states import ALL_RUNS

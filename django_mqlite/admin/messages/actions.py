@@ -15,7 +15,7 @@ from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...handlers.vocabulary import worded_lazy
 from ...models import Message
 from ...operations import changes

@@ -15,7 +15,7 @@ from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
 from ...monitoring.inspection.plain_states import ALL_RUNS, RUN_REASONS

@@ -15,7 +15,7 @@ from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext
 
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...message.mail import MAIL
 from ...message.task_properties import has_workflow_role
 from ...models import DeadLetter, Message

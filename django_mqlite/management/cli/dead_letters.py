@@ -8,7 +8,7 @@ from django.core.management.base import CommandError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
-from django_mqlite.extensions.workflows import workflow_hooks
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions.workflows import workflow_hooks
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.models import Message, Queue
 from django_mqlite.operations.bulk import select
 from django_mqlite.operations.changes import EMPTY, PRUNE

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.utils.module_loading import import_string
 
-from django_mqlite.extensions.workflows import workflow_hooks
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.models import Message
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from django.core.management.base import CommandError
 
-from django_mqlite.extensions.workflows import workflow_hooks
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings

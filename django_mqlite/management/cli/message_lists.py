@@ -4,7 +4,7 @@ from argparse import ArgumentParser
 
 from django.db.models import Q
 
-from django_mqlite.extensions.workflows import workflow_hooks
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.plain_states import (
     ALL_RUNS,

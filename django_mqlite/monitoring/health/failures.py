@@ -9,8 +9,8 @@ from typing import Any
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
+from ...extensions.app_hooks import workflow_hooks
 from ...extensions.tasks import extension_for
-from ...extensions.workflows import workflow_hooks
 from ...handlers.retries import MAX_POSTPONEMENTS, postponement_ms
 from ...message import CELERY
 from ...message.mail import MAIL

@@ -8,7 +8,7 @@ from itertools import islice
 from django.db import connections
 from django.utils.translation import gettext as _
 
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import open_queues, queues_of_tasks
 from ...handlers import get_handlers
 from ...queue.delivery.cancellation_leases import awaited_cancellations

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.db.models import QuerySet
 from django.utils.translation import gettext_lazy as _
 
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...message import TASK
 from ...queue.delivery.cancellation_leases import awaited_cancellations
 from ...types import Page, QueueStats, State

@@ -7,8 +7,8 @@ from django.db import connections
 from django.utils.translation import gettext as _
 
 from ... import timing
+from ...extensions.app_hooks import workflow_hooks
 from ...extensions.tasks import extension_for, task_content_types
-from ...extensions.workflows import workflow_hooks
 from ...queue.support.base import get_model
 from ...queue.workers import parse_object
 from ...store.base.rows import MessageStatus

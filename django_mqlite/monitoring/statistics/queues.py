@@ -7,7 +7,7 @@ from django.db import connections
 
 from ... import timing
 from ...exceptions import QueueNotFound
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...limits import QueueLimits
 from ...queue.support.base import checked_connection
 from ...queue.workers import live_workers

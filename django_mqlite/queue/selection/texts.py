@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.models import F, Q, Value
 
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
 from ...message.task_properties import STORES_STARTS, WORKFLOW_ROLE

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...types import State
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_id, checked_text

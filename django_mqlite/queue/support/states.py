@@ -11,7 +11,7 @@ from django.db.models.lookups import Exact, In, IsNull
 from django.db.models.sql import Query
 
 from ...columns import built_by
-from ...extensions.workflows import workflow_hooks
+from ...extensions.app_hooks import workflow_hooks
 from ...message import CELERY_RETRY
 from ...types import State
 from ...utils.foreign_code import safe_repr

@@ -17,7 +17,7 @@ from django.db.models.lookups import Exact, In
 from django.db.models.sql.where import WhereNode
 
 from ...exceptions import MqliteError
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import extension_for, get_known_tasks, task_content_types, type_and_name_of
 from ...handlers.discovery import task_modules
 from ...message import CELERY, TASK

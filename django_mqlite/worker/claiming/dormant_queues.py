@@ -10,7 +10,7 @@ from collections.abc import Callable, Container
 
 from django.db import connections
 
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import task_content_types
 from ...models import Message
 from ...utils.engines import engine_of

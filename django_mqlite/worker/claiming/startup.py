@@ -9,7 +9,7 @@ from django.db import Error, connections
 
 from ...exceptions import MigrationRequired, MqliteError, QueueNotFound
 from ...extensions import features
-from ...extensions.celery import celery_hooks
+from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import (
     SET_TASKS,
     has_backend,

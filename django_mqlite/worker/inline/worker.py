@@ -13,8 +13,8 @@ from django.db.models import Q
 
 from ... import timing
 from ...exceptions import TransactionLeftOpen
+from ...extensions.app_hooks import workflow_hooks
 from ...extensions.tasks import handler_of
-from ...extensions.workflows import workflow_hooks
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import CurrentMessage, current_message, filter_task_logs

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.utils.translation import gettext as _
 
-from ....extensions.celery import celery_hooks
+from ....extensions.app_hooks import celery_hooks
 from ....extensions.tasks import queues_of_backends
 from ....limits import UNLIMITED, QueueLimits
 from ....queue.workers import HeldLease, is_live

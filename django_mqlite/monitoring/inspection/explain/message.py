@@ -10,9 +10,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 
 from .... import timing
-from ....extensions.celery import celery_hooks
+from ....extensions.app_hooks import celery_hooks, workflow_hooks
 from ....extensions.tasks import open_queues, queues_of_tasks, task_content_types
-from ....extensions.workflows import workflow_hooks
 from ....handlers import get_handlers
 from ....limits import UNLIMITED, QueueLimits
 from ....queue.delivery.cancellation_leases import awaited_cancellations
