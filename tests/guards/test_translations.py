@@ -75,7 +75,7 @@ def test_texts_were_found():
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_catalogue_has_every_text_and_no_other(language):
-    """ARCHITECTURE.md has the commands that update the catalogs, under health rules."""
+    """CONTRIBUTING.md has the commands that update the catalogs."""
     assert set(written(language)) == texts()
 
 
