@@ -130,7 +130,7 @@ def _facts(driver: Any, kind: str, name: str, sql: str) -> Iterator[Fact]:
 
 def _facts_in_sql(sql: str) -> Iterator[str]:
     """Yield the facts that no pragma reports: CHECK constraints and the kind of the table."""
-    tokens = list(_tokens(sql))
+    tokens = _tokens(sql)
     for index, word in enumerate(tokens):
         if word == "check":
             yield f"CHECK {' '.join(_parenthesis(tokens[index + 1 :]))}"
@@ -148,12 +148,13 @@ def _parenthesis(tokens: list[str]) -> Iterator[str]:
             return
 
 
-def _tokens(sql: str) -> Iterator[str]:
-    """Yield the tokens of a statement, without comments and without quotes around names."""
-    for token in TOKEN.findall(sql):
-        if token.startswith(("--", "/*")):
-            continue
-        yield token if token.startswith("'") else token.strip('"`[]').lower()
+def _tokens(sql: str) -> list[str]:
+    """Return the tokens of a statement, without comments and without quotes around names."""
+    return [
+        token if token[0] == "'" else token.strip('"`[]').lower()
+        for token in TOKEN.findall(sql)
+        if token[:2] not in ("--", "/*")
+    ]
 
 
 POSTGRESQL_OBJECTS = r"""
