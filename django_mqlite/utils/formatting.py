@@ -1,7 +1,7 @@
 """Format states, times and durations for people, in the active language and time zone."""
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -241,6 +241,11 @@ def shortened(text: str | None, length: int = PREVIEW) -> str | None:
     if len(line) <= length:  # Truncator examines every character
         return line or None
     return Truncator(line).chars(length)
+
+
+def first_names(names: Sequence[str], limit: int) -> str:
+    """Return the first names with commas, and an ellipsis if there are more."""
+    return ", ".join(names[:limit]) + (", …" if len(names) > limit else "")
 
 
 def queue_labels(queues: Iterable[str], threads: Mapping[str, int]) -> list[str]:

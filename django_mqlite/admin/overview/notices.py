@@ -16,6 +16,7 @@ from ...monitoring.inspection.delays import by_cause
 from ...monitoring.inspection.explain.context import commands_for
 from ...monitoring.inspection.privacy import masks_any
 from ...types import State
+from ...utils.formatting import first_names
 from ..formatting import displayable, grouped, joined, with_code
 from ..marks import ALARM, FINE, WARNING, mark
 from ..messages.page import MessagePage
@@ -192,5 +193,5 @@ def _others(situation: Situation, urls: Urls) -> Iterator[Notice]:
 
 
 def _named(text: str, items: Sequence[str]) -> Notice:
-    names = ", ".join(items[:MAX_NAMED]) + ", …" * (len(items) > MAX_NAMED)
+    names = first_names(items, MAX_NAMED)
     return Notice(capfirst(text) % {"names": names})

@@ -18,7 +18,7 @@ from ...schedules.statuses import future_schedules
 from ...schedules.store import schedules_store
 from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
-from ...utils.formatting import format_ticks, format_time
+from ...utils.formatting import first_names, format_ticks, format_time
 from ..inspection.explain.context import commands_for
 from ..store.explain import explain_store
 from ..store.health import FailedMessage
@@ -69,7 +69,7 @@ def broken_code(survey: Survey) -> Iterator[Symptom]:
         stopped += [name for name, _schedule, record in _declared(survey) if not record]
         stopped += _overdue_ticks(survey)
     if errors := [*known.errors, *of_workers] or (stopped and import_errors(of_any_module=True)):
-        names = ", ".join(stopped[:MAX_LISTED]) + ", …" * (len(stopped) > MAX_LISTED)
+        names = first_names(stopped, MAX_LISTED)
         text = "%(error)s." + (names and _(" These schedules do not run: %(names)s."))
         advice = _(
             "Correct the code and restart the workers. If they do not need the module, add it to "
@@ -249,6 +249,6 @@ def stopped_schedules(survey: Survey) -> Iterator[Symptom]:
             "If the clock is correct, run `manage.py mqlite schedules %(schedule)s resume`, and "
             "the same for any others. Ticks that ran while the clock was ahead then run again."
         )
-        listed = ", ".join(names[:MAX_LISTED]) + ", …" * (len(names) > MAX_LISTED)
+        listed = first_names(names, MAX_LISTED)
         time = format_time(min(positions.values()), now=survey.now)
         yield survey.symptom(text, advice, schedule=names[0], names=listed, time=time)

@@ -9,6 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...extensions.app_hooks import celery_hooks
 from ...types import State
 from ...utils.foreign_code import safe_repr
+from ...utils.formatting import first_names
 from ...utils.validation import checked_id, checked_text
 from ..lookup import with_own_ids
 from .batches import BATCH
@@ -76,7 +77,7 @@ def _look_up(
     for message_id, queues in matches.items():
         if len(queues) > 1:
             names = [f"#{number} of {name}" for number, name in queues.items()]
-            listed = ", ".join(names[:MAX_LISTED]) + (", …" if names[MAX_LISTED:] else "")
+            listed = first_names(names, MAX_LISTED)
             raise ValueError(
                 f"Several messages have the message id {message_id!r}: {listed}. Pass a sequence "
                 "number."

@@ -12,7 +12,7 @@ from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....timing import iso
-from ....utils.formatting import format_rate, printable
+from ....utils.formatting import first_names, format_rate, printable
 from ...store.key_usage import key_usage_store
 from ..privacy import hidden
 
@@ -111,4 +111,4 @@ def _without_token(bucket: Bucket, scheduled: dict[int, int], now: int) -> Reaso
 
 def _listed(ids: Iterable[int]) -> str:
     names = [f"#{id}" for id in ids]
-    return ", ".join(names[:MAX_NAMED] + ["…"] * (len(names) > MAX_NAMED))
+    return first_names(names, MAX_NAMED)
