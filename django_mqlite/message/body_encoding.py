@@ -1,8 +1,7 @@
 """Encode data as a message's body within the size limits, and decode a body by its content type."""
 
 import json
-from email.message import Message
-from functools import lru_cache
+import re
 from typing import Any
 
 from ..exceptions import MessageTooLarge
@@ -17,6 +16,12 @@ TASK = "application/vnd.django-mqlite.task+json"
 """The content type of a task; the subject is the path of its function."""
 CELERY = "application/vnd.django-mqlite.celery+json"
 """The content type of a Celery task; the subject is its name."""
+
+# Stored texts were encoded by this pattern. The email package finds another charset after an odd
+# quote, and raises TypeError for some parameters.
+TEXT_IN_CHARSET = re.compile(
+    r"""\s*text/[^;]*;(?:.*;)?\s*charset\s*=\s*["']?([^\s"';]+)""", re.IGNORECASE
+)
 
 BINARY = (bytes, bytearray, memoryview)
 
@@ -69,15 +74,10 @@ def _encode_text(text: str, charset: str) -> bytes:
     return body
 
 
-@lru_cache(maxsize=64)
 def charset_of(content_type: str | None) -> str:
     """Return the charset of a text's content type, by default UTF-8; ValueError if unknown."""
-    headers = Message()
-    headers["Content-Type"] = content_type if content_type and is_text(content_type) else TEXT
-    # get_content_charset() would misread stored types with odd quotes, comments or two charsets.
-    values = [v for key, v in headers.get_params([]) if key == "charset" and isinstance(v, str)]
-    names = [value.strip("\"'").replace(";", " ").partition(" ")[0] for value in values]
-    charset = codec_name(next(filter(None, reversed(names)), "utf-8").lower())
+    match = TEXT_IN_CHARSET.match(content_type or "")
+    charset = codec_name(match[1].lower()) if match else "utf-8"
     if charset is None:
         raise ValueError(f"the content type {content_type!r} has an unknown charset")
     return charset

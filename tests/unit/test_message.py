@@ -356,6 +356,8 @@ def test_body_is_decoded_by_its_content_type(body, content_type, data):
         ('text/plain; charset="latin-1; format=flowed', "latin-1"),
         ("text/plain; charset=latin-1; charset*=utf-8''x; charset=", "latin-1"),
         ("text/plain; charset=''", "utf-8"),
+        ("text/plain; name*0=a; name*=b", "utf-8"),
+        ('text/plain; name=5"; charset=latin-1', "latin-1"),
         ("text/plain; charset", "utf-8"),
         ("text/plain; x-charset=latin-1", "utf-8"),
     ],
