@@ -3,7 +3,6 @@
 import logging
 import os
 import sys
-from codecs import lookup
 from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
@@ -328,11 +327,10 @@ def enable_loggers() -> None:
 
 
 def prepare_stdout() -> None:
-    """Let print() write each line at once, and escape what a file on Windows cannot encode."""
+    """Let print() write each line at once, and escape what the output cannot encode."""
     if isinstance(sys.stdout, TextIOWrapper):
-        errors = None if lookup(sys.stdout.encoding).name == "utf-8" else "backslashreplace"
         with suppress(OSError):  # it flushes, and the output may be gone
-            sys.stdout.reconfigure(line_buffering=True, errors=errors)
+            sys.stdout.reconfigure(line_buffering=True, errors="backslashreplace")
 
 
 def flush_sentry() -> None:
