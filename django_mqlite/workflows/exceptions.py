@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 
 from ..exceptions import MqliteError, Reject
 from ..utils.blame import JudgedError
+from ..utils.error_text import storable
 
 
 class StepOutcome(NamedTuple):
@@ -35,7 +36,7 @@ class StepFailed(_RunError, JudgedError):
     def __init__(self, step: str, outcomes: Sequence[StepOutcome]) -> None:
         self.step = step
         self.outcomes = list(outcomes)
-        self.facts = {"step": step}
+        self.facts = {"step": storable(step)}
         failures = [outcome for outcome in outcomes if not outcome.succeeded]
         share = f" in {len(failures)} of {len(outcomes)} calls" if len(outcomes) > 1 else ""
         first, error = failures[0].id, str(failures[0].error)

@@ -1,6 +1,7 @@
 """A run acts on stored fields, never on the wording of an error or the spelling of JSON."""
 
 import json
+from uuid import UUID
 
 import pytest
 from django.db import connection
@@ -9,6 +10,7 @@ from django_mqlite import Reject
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, cancel, resume, send, workflow
+from django_mqlite.workflows.exceptions import StepOutcome
 from django_mqlite.workflows.models import Step
 from django_mqlite.workflows.sweep import sweep
 from tests.support.operations import overwrite
@@ -291,3 +293,29 @@ def test_child_workflow_with_undecodable_properties_is_cancelled(text):
     drain()
 
     assert done == ["charge", "refund"]
+
+
+@pytest.mark.parametrize(
+    "damage", ["{broken", '{"is_receiving": NaN}', '{"a":' + "[" * 200_000], ids=len
+)
+def test_damaged_state_of_one_run_does_not_stop_the_others(damage):
+    damaged, healthy = (start(lambda flow: flow.receive("next", "paid").value) for _ in range(2))
+    drain()
+    send(damaged, "paid", 1, append=True)
+    send(healthy, "paid", 2, append=True)
+
+    Step.objects.filter(kind="state", run=message_of(damaged).pk).update(value=damage)
+    sweep("default", limit=100)
+
+    assert message_of(healthy).state == "active"
+
+
+@pytest.mark.parametrize("name", [UUID(int=1), "a\0b"], ids=["uuid", "nul"])
+def test_run_that_raises_step_failed_with_any_name_becomes_a_dead_letter(name):
+    def body(flow):
+        raise StepFailed(name, [StepOutcome(None, error="refused")])
+
+    run = start(body)
+    drain()
+
+    assert message_of(run).dead_letter_reason == "StepFailed"

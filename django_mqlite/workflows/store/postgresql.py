@@ -7,6 +7,7 @@ the row of a gather, which a discard of the run writes. The sweep waits for no l
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
+from ...message.task_properties import WORKFLOW_ROLE
 from ...store.base.fence import FENCE, HAS_LEASE
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.postgresql_locks import GROUP_IS_FREE
@@ -42,17 +43,24 @@ STEPS_OF_ROWS = f"""(SELECT DISTINCT run, name
 
 
 def has_field(document: str, key: str, text: str) -> str:
-    """Return the condition that a field of a JSON object is this string, `true` or `false`."""
-    # `->>` raises an error for \u0000 and for lone surrogates, so these escapes are spoiled first.
-    decodable = rf"replace({document}::text, '\u', '\t')::json"
-    return f"""coalesce(CASE WHEN starts_with({document}::text, '{{')
-                             THEN {decodable} ->> {key}::text END = {text}, false)"""
+    """Return the condition that a field of a flat JSON object is this string, `true` or `false`.
+
+    A step's value is text, whose cast to JSON would fail for all runs if one row were damaged.
+    """
+    pattern = rf"""'[{{,]\s*"' || {key}::text || '"\s*:\s*"?' || {text}::text || '"?\s*[,}}]'"""
+    return f"coalesce({document} ~ ({pattern}), false)"
+
+
+# `->>` raises an error for \u0000 and for lone surrogates, so these escapes are spoiled first.
+IS_RUN = rf"""coalesce(replace(e.properties::text, '\u', '\t')::json ->> '{WORKFLOW_ROLE}' = 'run',
+                       false)"""
 
 
 class PostgreSQLSteps(PostgreSQL, common.Steps):
     WORDS: ClassVar[Mapping[str, str]] = {
         **PostgreSQL.WORDS,
         **sql.json_words(has_field),
+        "is_run": IS_RUN,
         "open_index": "",
         "child_index": "",
         "in_run": "run = %(run)s",

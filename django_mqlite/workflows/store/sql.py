@@ -2,15 +2,13 @@
 
 from collections.abc import Callable
 
-from ...message.task_properties import WORKFLOW_ROLE
 from ...store.leases.common import NO_LEASE
 from .rows import BATCH, CANCEL, STATE, Row
 
 
 def json_words(has_field: Callable[[str, str, str], str]) -> dict[str, str]:
-    """Return the conditions on the message `e`, and on the STATE row `b`, in a database's SQL."""
+    """Return the conditions on the STATE row `b`, in a database's SQL."""
     return {
-        "is_run": has_field("e.properties", f"'{WORKFLOW_ROLE}'", "'run'"),
         "has_nothing_to_undo": has_field("b.value", "'compensates'", "'false'"),
         "is_receiving": has_field("b.value", "'is_receiving'", "'true'"),
     }

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
+from ...message.task_properties import WORKFLOW_ROLE
 from ...store.base.fence import FENCE
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
@@ -29,6 +30,7 @@ class SQLiteSteps(SQLite, common.Steps):
     WORDS: ClassVar[Mapping[str, str]] = {
         **SQLite.WORDS,
         **sql.json_words(has_field),
+        "is_run": has_field("e.properties", f"'{WORKFLOW_ROLE}'", "'run'"),
         # The indexes are named, so that no statistics displace them.
         "open_index": "INDEXED BY mqlite_steps_open",
         "child_index": "INDEXED BY mqlite_steps_child",
