@@ -235,6 +235,7 @@ def test_worker_gives_its_claim_back_if_the_check_fails(make_worker, monkeypatch
 # Cost
 
 
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 @pytest.mark.usefixtures("new_tables")
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(
@@ -267,6 +268,7 @@ def test_work_of_stopping_grows_linearly(kind, stop):
     assert large < 13 * small
 
 
+@pytest.mark.not_on_libsql("counts SQLite's steps")
 @pytest.mark.usefixtures("new_tables")
 @pytest.mark.django_db(transaction=True)
 def test_work_of_a_retry_does_not_depend_on_its_siblings(late_sweep):
