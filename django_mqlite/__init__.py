@@ -56,7 +56,7 @@ else:
         return sorted({*globals(), *__all__})
 
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 __all__ = [
     "AccessKeyExists",

@@ -19,9 +19,10 @@ DIRECTORY = Path(__file__).parent
 FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "9288367", "51480c5", "330f1b5", "e4270e0"
 FORMAT_5 = "2592717"
 VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8 = "f8ef92c", "e2d9603", "8f8c0ff", "0dcdc2c"
-"""These have format 5 too."""
+VERSION_0_9 = "55c7a22"
+"""These have format 5 too. They were recorded on Python 3.11, Django 5.2 and django-tasks."""
 
-PREVIOUS = VERSION_0_8
+PREVIOUS = VERSION_0_9
 """The only release whose workers must run beside this one's."""
 
 DUMP = "postgresql.sql" if IS_POSTGRESQL else "sqlite.sql"
@@ -55,6 +56,7 @@ def features(commit: str | None) -> dict[str, str]:
         parts.append("VERSION_0_6")
     if commit not in (FORMAT_4, FORMAT_5, VERSION_0_5, VERSION_0_6, VERSION_0_7):
         parts.append("VERSION_0_8")
+        parts += [] if commit == VERSION_0_8 else ["VERSION_0_9"]
     return optional_apps(commit) | {f"MQLITE_TEST_{part}": "1" for part in parts}
 
 

@@ -4,12 +4,14 @@ import pytest
 
 from django_mqlite.monitoring.alerts.stored import update_alerts
 from django_mqlite.monitoring.health import lasting_problems
-from tests.releases.releases import VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8
+from tests.releases.releases import VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8, VERSION_0_9
 from tests.support.workers import ALIAS
 
 
 @pytest.mark.rule("11.4")
-@pytest.mark.parametrize("release", [VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8])
+@pytest.mark.parametrize(
+    "release", [VERSION_0_5, VERSION_0_6, VERSION_0_7, VERSION_0_8, VERSION_0_9]
+)
 def test_mailed_problem_that_returns_is_mailed_only_after_an_hour(upgraded, clock):
     def check(problems, after):
         clock.advance(after)

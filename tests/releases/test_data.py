@@ -28,7 +28,7 @@ pytestmark = pytest.mark.rule("11.4")
 
 WITHOUT_HANDLERS = (
     "default", "flows", "celery", "later", "parcels", "reports", "pages", "mqlite-mail",
-    "mqlite-mail-news", "mqlite-mail-kept",
+    "mqlite-mail-news", "mqlite-mail-kept", "accounts", "mqlite-mail-inline",
 )  # fmt: skip
 """The queues of tasks, runs and mail."""
 

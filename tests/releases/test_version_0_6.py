@@ -5,11 +5,11 @@ import re
 import pytest
 
 from tests.releases.project.reports import summarize
-from tests.releases.releases import VERSION_0_6, VERSION_0_7, VERSION_0_8
+from tests.releases.releases import VERSION_0_6, VERSION_0_7, VERSION_0_8, VERSION_0_9
 
 pytestmark = [
     pytest.mark.rule("11.4"),
-    pytest.mark.parametrize("release", [VERSION_0_6, VERSION_0_7, VERSION_0_8]),
+    pytest.mark.parametrize("release", [VERSION_0_6, VERSION_0_7, VERSION_0_8, VERSION_0_9]),
 ]
 
 

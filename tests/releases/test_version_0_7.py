@@ -4,11 +4,11 @@ import pytest
 
 from django_mqlite.models import Message
 from tests.releases.project.reports import summarize
-from tests.releases.releases import VERSION_0_7, VERSION_0_8
+from tests.releases.releases import VERSION_0_7, VERSION_0_8, VERSION_0_9
 
 pytestmark = [
     pytest.mark.rule("11.4"),
-    pytest.mark.parametrize("release", [VERSION_0_7, VERSION_0_8]),
+    pytest.mark.parametrize("release", [VERSION_0_7, VERSION_0_8, VERSION_0_9]),
 ]
 
 

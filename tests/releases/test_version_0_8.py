@@ -1,4 +1,4 @@
-"""A run without compensation, kept mail, a schedule and a deleted message of 0.8.0 are kept."""
+"""A run without compensation, kept mail, a schedule and a deleted message since 0.8.0 are kept."""
 
 import json
 import re
@@ -8,9 +8,12 @@ import pytest
 from django_mqlite.models import Message, Schedule
 from django_mqlite.testing import drain
 from tests.releases.project.flows import read
-from tests.releases.releases import VERSION_0_8
+from tests.releases.releases import VERSION_0_8, VERSION_0_9
 
-pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", [VERSION_0_8])]
+pytestmark = [
+    pytest.mark.rule("11.4"),
+    pytest.mark.parametrize("release", [VERSION_0_8, VERSION_0_9]),
+]
 
 
 def test_workers_finish_the_run_and_send_each_kept_mail_once(finish):
