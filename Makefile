@@ -10,7 +10,7 @@ DEMO := .venv/.demo
 INSTALLED := .venv/.installed
 ANALYSIS := .venv/.analysis
 # --no-compile halves the time: most installed modules are never imported.
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable .
 PYTEST := $(BIN)/python -m pytest
 SELECTION = -q -n 2 --dist loadgroup $(addprefix --tier=,$(TIER)) --area=$(AREA) $(ARGS)
 COVERAGE := $(BIN)/python -m coverage
@@ -112,15 +112,15 @@ $(BIN)/python:
 
 $(DEMO): pyproject.toml | $(BIN)/python
 	@echo "Installing the shop into .venv ..."
-	@$(INSTALL) '.[demo]'
+	@$(INSTALL) --group demo
 	@touch $@
 
 $(INSTALLED): pyproject.toml | $(BIN)/python
 	@echo "Installing the development tools into .venv ..."
-	@$(INSTALL) '.[demo,dev,docs]'
+	@$(INSTALL) --group dev
 	@touch $@ $(DEMO)
 
 $(ANALYSIS): $(INSTALLED)
 	@echo "Installing Cosmic Ray and Coverage.py into .venv ..."
-	@$(INSTALL) '.[analysis]'
+	@$(INSTALL) --group analysis
 	@touch $@

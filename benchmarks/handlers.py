@@ -5,14 +5,10 @@ import time
 from pathlib import Path
 
 from django.conf import settings
+from django.tasks import task
 
 from django_mqlite import handler
 from django_mqlite.models import Message, Queue
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6.0
-    from django_tasks import task
 
 
 @handler("noop")

@@ -10,11 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from subprocess import Popen
 from threading import Event
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import connection
 
-T = TypeVar("T")
 ROOT = Path(__file__).resolve().parent.parent
 
 
@@ -79,7 +78,7 @@ def is_listening(port: int) -> bool:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
-def wait_until(condition: Callable[[], T], worker: Popen[Any] | None = None) -> T:
+def wait_until[T](condition: Callable[[], T], worker: Popen[Any] | None = None) -> T:
     """Return the first true result; raise RuntimeError after a timeout or if the worker ends."""
     deadline = time.monotonic() + 120
     while not (result := condition()):

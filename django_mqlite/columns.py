@@ -98,7 +98,7 @@ def _check_units(expression: Any) -> bool:
 def _output_field(expression: Any) -> Any:
     try:
         return expression.output_field
-    except (AttributeError, FieldError):
+    except AttributeError, FieldError:
         return None
 
 

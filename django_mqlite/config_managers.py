@@ -1,7 +1,5 @@
 """The managers of queues, subscriptions, schedules and access keys. `managers.py` exports them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -10,32 +8,30 @@ from django.db import models
 from django.views.decorators.debug import sensitive_variables
 
 from .conf import queue_config
-from .queue.support.base import DatabaseManager, KeyT, M, require_queue
+from .queue.support.base import DatabaseManager, require_queue
 from .queue.support.decorator import async_twin, operation
 from .store.base.rules import RUNTIME_PREFIX
 from .timing import Duration
-from .utils.first_use import LazyModule
 from .utils.validation import checked_integer, checked_name, checked_text
+lazy from .access_keys import keys as access_keys
+lazy from .limits import QueueLimits
+lazy from .monitoring.statistics import queues as statistics
+lazy from .queue import queues
+lazy from .schedules import control as schedules
+lazy from .topics import subscriptions
+lazy from .types import KeyStats, NewKey, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
 
 if TYPE_CHECKING:
-    from .limits import QueueLimits
     from .models import AccessKey, Message
-    from .queue import queues
-    from .types import KeyStats, NewKey, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
-else:
-    queues = LazyModule("django_mqlite.queue.queues")
 
-# Type checkers do not import the features, which would then form a cycle with the models.
-access_keys = LazyModule("django_mqlite.http.access_keys")
-schedules = LazyModule("django_mqlite.schedules.control")
-statistics = LazyModule("django_mqlite.monitoring.statistics.queues")
-subscriptions = LazyModule("django_mqlite.topics.subscriptions")
+type AnyMessage = Message
+"""For public signatures, which users' tools evaluate. An alias is evaluated only on demand."""
 
 SCHEDULE_ROWS = models.Q(key__startswith="schedule:") | models.Q(key__startswith=RUNTIME_PREFIX)
 """The rows of mqlite_meta that are schedules."""
 
 
-class QueueManager(DatabaseManager[M]):
+class QueueManager[M: models.Model](DatabaseManager[M]):
     """Create, configure and count queues: `Queue.objects`.
 
     A single queue has pause() and resume().
@@ -173,7 +169,7 @@ class QueueManager(DatabaseManager[M]):
     aoverview = async_twin(overview)
 
 
-class SubscriptionManager(DatabaseManager[M]):
+class SubscriptionManager[M: models.Model](DatabaseManager[M]):
     """Subscribe queues to topics: `Subscription.objects`.
 
     Message.objects.publish() sends a message to the subscriptions of a topic.
@@ -227,7 +223,7 @@ class SubscriptionManager(DatabaseManager[M]):
     aunsubscribe = async_twin(unsubscribe)
 
 
-class ScheduleManager(DatabaseManager[M]):
+class ScheduleManager[M: models.Model](DatabaseManager[M]):
     """Create, list and control recurring schedules: `Schedule.objects`.
 
     A schedule is created at run time, or declared in MQLITE['SCHEDULES'] or with @periodic.
@@ -332,7 +328,7 @@ class ScheduleManager(DatabaseManager[M]):
     arewind = async_twin(rewind)
 
     @operation
-    def run_now(self, name: str) -> Message | None:
+    def run_now(self, name: str) -> AnyMessage | None:
         """Enqueue the schedule's message now, and return it; the next tick does not change.
 
         Returns None, and enqueues nothing, if the previous message is unfinished and the schedule
@@ -344,7 +340,7 @@ class ScheduleManager(DatabaseManager[M]):
     arun_now = async_twin(run_now)
 
 
-class AccessKeyManager(DatabaseManager[KeyT]):
+class AccessKeyManager[KeyT: AccessKey](DatabaseManager[KeyT]):
     """Create, check and revoke the access keys of the HTTP broker: `AccessKey.objects`."""
 
     @sensitive_variables()
@@ -406,7 +402,7 @@ class AccessKeyManager(DatabaseManager[KeyT]):
         return await sync_to_async(sensitive_variables()(lambda: self.find_key(secret)))()
 
     @operation
-    def record_use(self, key: AccessKey) -> None:
+    def record_use(self, key: KeyT) -> None:
         """Record the use of the key, unless it was recorded in the last minute.
 
         A failure is logged and does not matter: a request must not fail because of it.

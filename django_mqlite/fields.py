@@ -3,7 +3,7 @@
 import json
 from datetime import date, datetime, time
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from django import forms
 from django.core.exceptions import ValidationError
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     NullableTextField = models.TextField[str | None, str | None]
 else:
     NullableTextField = models.TextField
-
-M = TypeVar("M", bound=models.Model)
 
 
 class DocumentField(models.JSONField):
@@ -61,7 +59,7 @@ class DocumentField(models.JSONField):
     ) -> Any:
         try:
             return super().from_db_value(value, expression, connection)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return value
 
 
@@ -117,11 +115,11 @@ class EpochMillisecondsField(models.Field):
         return columns.TimeColumn(alias, self, output_field)
 
     def value_to_string(self, obj: models.Model) -> str:
-        at = self.value_from_object(obj)
+        at: Any = self.value_from_object(obj)
         return at.isoformat() if at else ""
 
 
-class IndexedQuerySet(models.QuerySet[M]):
+class IndexedQuerySet[M: models.Model](models.QuerySet[M]):
     """A query set whose order by a time can use an index."""
 
     def __init__(self, model: Any = None, query: Any = None, *args: Any, **options: Any) -> None:

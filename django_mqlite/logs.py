@@ -33,7 +33,7 @@ class CurrentMessage(NamedTuple):
     message_id: str | None = None
 
     @classmethod
-    def of(cls, message: "Message") -> Self:
+    def of(cls, message: Message) -> Self:
         """Return the identifiers of the message, with control characters escaped."""
         return cls(message.queue, message.id, message.message_id and printable(message.message_id))
 
@@ -52,14 +52,14 @@ def task_suffix(task: str | None, result_id: str | None) -> str:
     return printable(f" ({task}, id={result_id})" if result_id else f" ({task})")
 
 
-def log_name(message: "Message") -> str:
+def log_name(message: Message) -> str:
     """Return "message #7 of orders", or "task #7 of default" with the task and its result id."""
     other = "mail" if is_mail_queue(message.queue) else "message"
     noun = other if result_id_of(message) is None else "task"
     return f"{noun} #{message.pk} of {queue_and_task(message)}"
 
 
-def queue_and_task(message: "Message") -> str:
+def queue_and_task(message: Message) -> str:
     """Return the message's queue for a log line, followed by task_suffix()."""
     return message.queue + task_suffix(message.subject, result_id_of(message))
 

@@ -44,14 +44,14 @@ class LocaleMiddleware:
     async_safe = True
     separates_unique_keys = False
 
-    def on_enqueue(self, message: "NewMessage") -> dict[str, str]:
+    def on_enqueue(self, message: NewMessage) -> dict[str, str]:
         """Return the active language, if there is one, and the current time zone."""
         properties = {"time_zone": _name_of(timezone.get_current_timezone())}
         if language := translation.get_language():
             properties["language"] = language
         return properties
 
-    def around_delivery(self, message: "Message") -> ExitStack:
+    def around_delivery(self, message: Message) -> ExitStack:
         """Activate the stored language and time zone until the returned stack is exited."""
         properties = message.properties or {}
         with ExitStack() as stack:
@@ -105,13 +105,13 @@ class TenantMiddleware:
 
     separates_unique_keys = True
 
-    def on_enqueue(self, message: "NewMessage") -> dict[str, str] | None:
+    def on_enqueue(self, message: NewMessage) -> dict[str, str] | None:
         """Return the active schema. The public one is left out if no key depends on it."""
         schema = getattr(_tenants_connection(), "schema_name", _public_schema())
         is_needed = message.scope or "schema" in json.loads(message.properties or "{}")
         return {"schema": schema} if is_needed or schema != _public_schema() else None
 
-    def around_delivery(self, message: "Message") -> ExitStack:
+    def around_delivery(self, message: Message) -> ExitStack:
         """Select the stored tenant. On exit, also undo what the handler has selected by hand."""
         connection = _tenants_connection()
         if not hasattr(connection, "set_tenant"):  # such as SQLite in the settings for tests
@@ -211,7 +211,7 @@ class FirstViewRun(ExitStack):
         self._is_committed = True
 
     @contextmanager
-    def deferring(self, connection: "DatabaseWrapper") -> Iterator[None]:
+    def deferring(self, connection: DatabaseWrapper) -> Iterator[None]:
         """Defer the next transaction; later ones, such as those of commit hooks, begin as usual."""
         mode, begun = connection.transaction_mode, 0
 

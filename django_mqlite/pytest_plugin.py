@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def mqlite_clock() -> "Iterator[FakeClock]":
+def mqlite_clock() -> Iterator[FakeClock]:
     """Yield the FakeClock of the test, stopped at the beginning of 2026."""
     from .testing.fake_clock import FakeClock  # noqa: PLC0415 - see above
 
@@ -23,7 +23,7 @@ def mqlite_clock() -> "Iterator[FakeClock]":
 
 
 @pytest.fixture
-def mqlite_drain(db: None) -> "Callable[..., list[Message]]":
+def mqlite_drain(db: None) -> Callable[..., list[Message]]:
     """Return django_mqlite.testing.drain, and enable the database for the test."""
     from .testing import drain  # noqa: PLC0415 - see above
 
@@ -31,7 +31,7 @@ def mqlite_drain(db: None) -> "Callable[..., list[Message]]":
 
 
 @pytest.fixture
-def assert_enqueued(db: None) -> "Callable[..., list[Message]]":
+def assert_enqueued(db: None) -> Callable[..., list[Message]]:
     """Return django_mqlite.testing.assert_enqueued, and enable the database for the test."""
     from .testing.assertions import assert_enqueued as assertion  # noqa: PLC0415 - see above
 

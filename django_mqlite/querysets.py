@@ -6,31 +6,21 @@ from typing import TYPE_CHECKING, Any, Self
 
 from asgiref.sync import sync_to_async
 
-from .queue.support.base import MessageT
 from .queue.support.decorator import async_twin, operation
 from .queue.support.orm_guards import GuardedQuerySet
 from .timing import Duration
-from .utils.first_use import LazyModule
+lazy from .operations import bulk, changes, dead_letters, erasure
+lazy from .operations import reschedule as rescheduling
+lazy from .queue.selection import arguments, results, texts
+lazy from .types import BulkCount
 
 if TYPE_CHECKING:
-    from .queue.selection import arguments, results, texts
-    from .types import BulkCount
-else:
-    arguments = LazyModule("django_mqlite.queue.selection.arguments")
-    texts = LazyModule("django_mqlite.queue.selection.texts")
-    results = LazyModule("django_mqlite.queue.selection.results")
-
-# Type checkers do not import the features, which would then form a cycle with the models.
-bulk = LazyModule("django_mqlite.operations.bulk")
-changes = LazyModule("django_mqlite.operations.changes")
-dead_letters = LazyModule("django_mqlite.operations.dead_letters")
-erasure = LazyModule("django_mqlite.operations.erasure")
-rescheduling = LazyModule("django_mqlite.operations.reschedule")
+    from .models import Message
 
 __all__ = ["MessageQuerySet"]
 
 
-class MessageQuerySet(GuardedQuerySet[MessageT]):
+class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
     """A selection of messages, such as `Message.objects.filter(queue="mail")`.
 
     retry(), discard(), activate(), reschedule() and delete() change the messages to which they
@@ -79,7 +69,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         into: str | None = None,
         discarded: bool = False,
         force: bool = False,
-    ) -> "BulkCount":
+    ) -> BulkCount:
         """Run the failed messages again, with a fresh set of attempts; return their number.
 
         They keep their ids and their places in their groups. With `into` they move to the end of
@@ -101,7 +91,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     aretry = async_twin(retry)
 
     @operation
-    def discard(self) -> "BulkCount":
+    def discard(self) -> BulkCount:
         """Make the unfinished messages fail without running them again; return their number.
 
         `retry(discarded=True)` undoes it. A running one ends as in Message.objects.discard().
@@ -112,7 +102,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     adiscard = async_twin(discard)
 
     @operation
-    def activate(self) -> "BulkCount":
+    def activate(self) -> BulkCount:
         """Make the deferred messages active again; return their number."""
         return self._apply(changes.ACTIVATE)
 
@@ -125,7 +115,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         run_after: datetime | Duration | None = None,
         priority: int | None = None,
         queue: str | None = None,
-    ) -> "BulkCount":
+    ) -> BulkCount:
         """Change the messages that are neither running nor finished; return their number.
 
         They keep their ids, their attempts and their order. `run_after` is a datetime, or a
@@ -146,7 +136,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
     areschedule = async_twin(reschedule)
 
     @operation
-    def delete(self) -> "tuple[BulkCount, dict[str, int]]":
+    def delete(self) -> tuple[BulkCount, dict[str, int]]:
         """Delete the messages that are not running; return their number, as Django's delete() does.
 
         Messages that a foreign key refers to are skipped, whatever its `on_delete` says. After
@@ -155,7 +145,7 @@ class MessageQuerySet(GuardedQuerySet[MessageT]):
         self._result_cache, count = None, erasure.delete(self)
         return count, {self.model._meta.label: int(count)} if count else {}
 
-    def _apply(self, change: object) -> "BulkCount":
+    def _apply(self, change: bulk.Operation) -> BulkCount:
         self._result_cache = None
         return bulk.select(self, change).apply()
 

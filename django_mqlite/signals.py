@@ -59,7 +59,7 @@ problem_ended = Signal()
 
 
 def send_after_commit(
-    using: str, signal: Signal, message: "Message | Released", **facts: Any
+    using: str, signal: Signal, message: Message | Released, **facts: Any
 ) -> None:
     """Call send_now() once the transaction is committed, and not if it is rolled back."""
     after_commit(using, partial(send_now, using, signal, message, **facts))
@@ -68,7 +68,7 @@ def send_after_commit(
 def send_now(
     using: str,
     signal: Signal,
-    message: "Message | Released",
+    message: Message | Released,
     *,
     sender: type[Any] | None = None,
     worker: str | None = None,
@@ -133,7 +133,7 @@ def send_dead_letter_after_commit(
     after_commit(using, partial(send_dead_letter_now, message, failed, sender=sender))
 
 
-def send_dead_letter_now(message: "Message | Released", failed: FailedTask, **facts: Any) -> None:
+def send_dead_letter_now(message: Message | Released, failed: FailedTask, **facts: Any) -> None:
     """Report a dead letter to the extension of its task, if it is one, and then send the signal."""
     extension = extension_for(message.content_type)
     is_logged = extension is not None and call_guarded(

@@ -108,18 +108,18 @@ class TaskFacts(CallFacts):
         return len(self.worker_ids)
 
 
-def is_task(message: "Message") -> bool:
+def is_task(message: Message) -> bool:
     """Return whether the message is a task."""
     return message.content_type == TASK
 
 
-def shown_result(message: "Message") -> Any:
+def shown_result(message: Message) -> Any:
     """Return the message's result; of Celery's record of a success, only the return value."""
     is_record = message.content_type == CELERY and isinstance(message.result, dict)
     return message.result.get("result") if is_record else message.result
 
 
-def call_facts(message: "Message") -> CallFacts:
+def call_facts(message: Message) -> CallFacts:
     """Return the call that a task's message stores. Raises NotATask."""
     try:
         document = decode(bytes(message.body), message.content_type)
@@ -145,7 +145,7 @@ def call_facts(message: "Message") -> CallFacts:
     )
 
 
-def task_facts(message: "Message", call: CallFacts | None = None) -> TaskFacts:
+def task_facts(message: Message, call: CallFacts | None = None) -> TaskFacts:
     """Return all facts of a task's message; pass its `call` if it is known. Raises NotATask."""
     call = call or call_facts(message)
     failures = [_failure(error) for error in stored_failures(message.errors)]
@@ -177,7 +177,7 @@ def task_facts(message: "Message", call: CallFacts | None = None) -> TaskFacts:
     )
 
 
-def _properties(message: "Message") -> dict[str, str]:
+def _properties(message: Message) -> dict[str, str]:
     properties = {} if message.properties is None else message.properties
     if not (
         isinstance(properties, dict) and all(map(isinstance, properties.values(), repeat(str)))
@@ -187,7 +187,7 @@ def _properties(message: "Message") -> dict[str, str]:
 
 
 def _options(
-    message: "Message", properties: Mapping[str, str]
+    message: Message, properties: Mapping[str, str]
 ) -> tuple[datetime | None, dict[str, Any]]:
     """Return run_after and the options. `visible_at` is no substitute: a retry changes it."""
     at, written = properties.get("run_after"), properties.get("options")
@@ -213,7 +213,7 @@ def _failure(error: Mapping[str, Any]) -> Failure:
     )
 
 
-def _worker_ids(message: "Message", failures: Iterable[Failure]) -> list[str]:
+def _worker_ids(message: Message, failures: Iterable[Failure]) -> list[str]:
     """Return a worker for each attempt. A message keeps only its last failures.
 
     A redrive resets the delivery count but keeps the errors.
@@ -225,7 +225,7 @@ def _worker_ids(message: "Message", failures: Iterable[Failure]) -> list[str]:
     return [UNKNOWN_WORKER] * min(unknown, MAX_UNKNOWN_WORKERS) + known
 
 
-def _unattempted_end(message: "Message", failures: list[Failure]) -> list[Failure]:
+def _unattempted_end(message: Message, failures: list[Failure]) -> list[Failure]:
     """Return the reason of a dead letter that no attempt explains, such as an expired TTL."""
     if message.state != State.DEAD_LETTERED:
         return []

@@ -39,7 +39,7 @@ class Server:
     """The user that runs it, because PostgreSQL refuses to run as root; None is the current one."""
 
     @classmethod
-    def create(cls) -> "Server":
+    def create(cls) -> Server:
         """Create the data directory of a new server; raise DemoError without PostgreSQL."""
         if os.name != "posix":
             raise DemoError("The temporary PostgreSQL server needs Linux or macOS.")

@@ -9,7 +9,6 @@ import zlib
 from collections.abc import Callable
 from itertools import filterfalse
 
-import django
 import pytest
 from django.apps import apps
 from hypothesis import settings
@@ -214,8 +213,8 @@ def strict_queue(clock, make_queue):
 
 @pytest.fixture
 def admins(settings):
-    settings.ADMINS = ["ops@example.com" if django.VERSION >= (6,) else ("Ops", "ops@example.com")]
-    # Django 6.1 warns if a project without MAILERS sends mail; older versions ignore the setting.
+    settings.ADMINS = ["ops@example.com"]
+    # Django warns if a project without MAILERS sends mail.
     settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
 
 

@@ -8,7 +8,6 @@ test's own database when the test hands it over in MQLITE_TEST_DATABASE.
 """
 
 import os
-from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -70,8 +69,6 @@ if "MQLITE_TEST_CORE_ONLY" not in os.environ:
     SILENCED_SYSTEM_CHECKS = ["mqlite.W040"]  # only single tests have a Celery project
 if ENGINE == "libsql":
     SILENCED_SYSTEM_CHECKS = ["mqlite.W008", "mqlite.W040"]  # the server has its defaults
-if find_spec("django.tasks") is None:
-    INSTALLED_APPS += ["django_tasks"]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",

@@ -51,8 +51,8 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
-      - run: python -m pip install -e ".[demo,dev,docs]"
+          python-version-file: .python-version
+      - run: python -m pip install -e . --group dev
       - run: python -m pytest -n 3 --dist loadgroup --tier quick
       - run: python -m pytest -n 2 tests/platforms
         if: ${{ !cancelled() }}

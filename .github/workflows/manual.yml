@@ -25,8 +25,8 @@ jobs:
         run: grep -q '^## .* - unreleased$' CHANGELOG.md || echo released=true >> "$GITHUB_OUTPUT"
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
-      - run: python -m pip install ".[docs]"
+          python-version-file: .python-version
+      - run: python -m pip install . --group docs
       - run: python -m sphinx -W --keep-going -d build/doctrees -b html docs build/html
       - uses: actions/upload-pages-artifact@v5
         with:

@@ -2,8 +2,6 @@
 
 import os
 
-import django
-
 from benchmarks.settings import DATABASES, SECRET_KEY  # noqa: F401
 
 INSTALLED_APPS = ["django_mqlite"]
@@ -22,9 +20,5 @@ BACKEND = os.environ["MQLITE_BENCHMARK_MAIL_BACKEND"]
 HOST, PORT = "127.0.0.1", int(os.environ["MQLITE_BENCHMARK_MAIL_PORT"])
 USER, PASSWORD = "shop", "not a secret"
 
-if django.VERSION >= (6, 1):
-    OPTIONS = {"host": HOST, "port": PORT, "use_tls": True, "username": USER, "password": PASSWORD}
-    MAILERS = {"default": {"BACKEND": BACKEND, "OPTIONS": OPTIONS}}
-else:
-    EMAIL_BACKEND, EMAIL_HOST, EMAIL_PORT, EMAIL_USE_TLS = BACKEND, HOST, PORT, True
-    EMAIL_HOST_USER, EMAIL_HOST_PASSWORD = USER, PASSWORD
+OPTIONS = {"host": HOST, "port": PORT, "use_tls": True, "username": USER, "password": PASSWORD}
+MAILERS = {"default": {"BACKEND": BACKEND, "OPTIONS": OPTIONS}}

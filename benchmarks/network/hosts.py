@@ -4,7 +4,6 @@ The namespaces have no names and no link to the machine's own network. The kerne
 them with its last process.
 """
 
-import ctypes
 import fcntl
 import json
 import os
@@ -30,7 +29,6 @@ WORKERS = tuple(f"10.77.0.{number}" for number in range(11, 15))
 DELAY = 0.0003
 """Seconds that the relay holds a packet. Waking the relay and the hosts takes about 0.2 ms more."""
 
-CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
 
@@ -46,7 +44,7 @@ class Network:
     def on(self, host: str) -> Iterator[None]:
         """Move this thread to the host. Sockets and processes created there stay there."""
         with _returning():
-            _call("setns", self.namespaces[host].fileno(), CLONE_NEWNET)
+            os.setns(self.namespaces[host].fileno(), os.CLONE_NEWNET)
             yield
 
     def partition(self, partition: Partition) -> None:
@@ -108,7 +106,7 @@ def running_network() -> Iterator[Network]:
 def _create_host(stack: ExitStack, address: str) -> tuple[BinaryIO, int]:
     """Return a new namespace and the descriptor of its network device; `stack` closes both."""
     with _returning():
-        _call("unshare", CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         namespace = stack.enter_context(OWN_NAMESPACE.open("rb"))
         device = os.open("/dev/net/tun", os.O_RDWR)
         stack.callback(os.close, device)
@@ -128,10 +126,4 @@ def _returning() -> Iterator[None]:
         try:
             yield
         finally:
-            _call("setns", previous.fileno(), CLONE_NEWNET)
-
-
-def _call(function: str, *arguments: int) -> None:
-    """Call the C library, because `os` has these functions only from Python 3.12 on."""
-    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+            os.setns(previous.fileno(), os.CLONE_NEWNET)

@@ -27,14 +27,12 @@ ENVIRONMENT = Environment(
         "pysqlite3; sys_platform == 'linux' and platform_machine == 'x86_64'",  # the sqlite extra
         "typer<0.29",  # `pgq run` of PgQueuer 1.6.0 fails with a newer one
     ),
-    min_python=(3, 12),
 )
 
 FREE_THREADED = Environment(
     name="free-threaded",
     packages=("Django~=6.1.0", "psutil", "cronsim"),
-    min_python=(3, 14),
-    suffix="t",
+    interpreter="python3.15t",
 )
 
 

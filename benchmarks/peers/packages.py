@@ -1,10 +1,8 @@
 """The virtual environments of the peers."""
 
-import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import gettempdir
@@ -27,14 +25,11 @@ class Environment:
 
     name: str
     packages: tuple[str, ...]
-    min_python: tuple[int, int]
-    """The minimum version of Python."""
-    suffix: str = ""
-    """The end of the interpreter's name: "t" for a free-threaded build."""
+    interpreter: str = sys.executable
 
     @property
     def home(self) -> Path:
-        return ENVIRONMENTS / f"{self.name}-{self.min_python[0]}.{self.min_python[1]}"
+        return ENVIRONMENTS / self.name
 
     @property
     def python(self) -> Path:
@@ -57,11 +52,8 @@ def prepare(environment: Environment) -> str:
         and environment.installed.read_text(encoding="utf-8") == requirements
     ):
         return ""
-    python = next(pythons(environment.min_python, environment.suffix), None)
-    if python is None:
-        return "needs Python {}.{}{}, which is not installed".format(
-            *environment.min_python, environment.suffix
-        )
+    if not (python := shutil.which(environment.interpreter)):
+        return f"needs {environment.interpreter}, which is not installed"
     for command in (
         [python, "-m", "venv", "--clear", environment.home],
         [environment.python, "-m", "pip", "install", "--quiet", *environment.packages],
@@ -72,24 +64,6 @@ def prepare(environment: Environment) -> str:
             return "could not be installed"
     environment.installed.write_text(requirements, encoding="utf-8")
     return ""
-
-
-def pythons(min_python: tuple[int, int], suffix: str) -> Iterator[str]:
-    """Yield interpreters of at least this version: the current one, in PATH, from pyenv."""
-    if sys.version_info >= min_python and not suffix:
-        yield sys.executable
-        return
-    pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
-    for minor in range(min_python[1], min_python[1] + 4):
-        name = f"python{min_python[0]}.{minor}{suffix}"
-        for path in (shutil.which(name), *pyenv.glob(f"versions/*/bin/{name}")):
-            if path and works(path):
-                yield str(path)
-
-
-def works(python: str | Path) -> bool:
-    """Return False for a pyenv shim without a selected version."""
-    return not subprocess.run([python, "-c", ""], capture_output=True, check=False).returncode
 
 
 def versions(python: str | Path, package: str) -> str:

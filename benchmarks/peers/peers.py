@@ -1,6 +1,6 @@
 """How do real and no-op tasks on SQLite compare with Huey and the Django queues?
 
-`new_project.py` describes the parts. The row for free-threaded Python needs `python3.14t` in PATH.
+`new_project.py` describes the parts. The row for free-threaded Python needs `python3.15t` in PATH.
 """
 
 import sys

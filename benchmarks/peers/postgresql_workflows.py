@@ -35,7 +35,6 @@ ENVIRONMENT = Environment(
         *("dbos==3.9.0", "celery[redis]==5.7.0"),
         *("Django~=6.1.0", "psycopg[binary]", "psutil", "cronsim"),
     ),
-    min_python=(3, 12),
 )
 
 

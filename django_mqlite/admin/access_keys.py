@@ -18,9 +18,9 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
 
+from ..access_keys.keys import checked_patterns, create_key
 from ..exceptions import MqliteError
 from ..handlers.vocabulary import has_tokens, routes_to
-from ..http.access_keys import checked_patterns, create_key
 from ..models import AccessKey
 from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of

@@ -2,9 +2,8 @@
 
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
-import django
 from django.contrib import admin
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import LogEntry
@@ -33,9 +32,6 @@ from .routes import standard_urls
 from .submissions import answer_once, claim, submission_of
 from .words import TITLES, shown_name
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 STYLES = ("admin", "lists", "figures", "message", "confirm", "themes")
 
 FIELD = "admin/django_mqlite/filter_field.html"
@@ -58,7 +54,7 @@ class UncountedChangeList(ChangeList):
     read many only to skip them.
     """
 
-    model_admin: "BaseAdmin"
+    model_admin: BaseAdmin
 
     def get_results(self, request: HttpRequest) -> None:
         self.position = request.GET.get(PAGE_VAR) or None
@@ -281,11 +277,7 @@ class BaseAdmin(RestrictedAdmin):
             model_name=opts.model_name,
             verbose_name_plural=TITLES.get(self.model, capfirst(opts.verbose_name_plural)),
         )
-        return {
-            "title": named.verbose_name_plural,
-            "named_opts": named,
-            "has_breadcrumb_list": django.VERSION >= (6, 1),
-        }
+        return {"title": named.verbose_name_plural, "named_opts": named}
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -316,7 +308,7 @@ class EditForm(BaseForm):
             field.show_hidden_initial = was_shown or not self.is_bound
 
 
-def validated(check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
+def validated[**P, T](check: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
     """Return the result of a check for a form; raise its ValueError as a ValidationError."""
     try:
         return check(*args, **options)

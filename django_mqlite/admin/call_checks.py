@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from inspect import Parameter, Signature
-from types import GenericAlias, NoneType, SimpleNamespace, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from types import GenericAlias, NoneType
+from typing import Any, Literal, Union, get_args, get_origin
 
 from django.utils.translation import gettext
 
@@ -17,7 +17,7 @@ from ..handlers.known_tasks import KnownTask
 from ..message import TASK
 from ..models import Queue
 from ..types import OrderingMode
-from ..utils.foreign_code import call_guarded
+from ..utils.signatures import resolved_hint
 
 SCALARS: Mapping[Any, tuple[type, ...]] = {
     NoneType: (NoneType,), bool: (bool,), int: (int,), float: (int, float), str: (str,)
@@ -26,7 +26,7 @@ SCALARS: Mapping[Any, tuple[type, ...]] = {
 
 ARRAYS = (list, tuple, set, frozenset, Sequence, AbstractSet, Collection, Iterable)
 
-Converter = Callable[[Any, Any], Any]
+type Converter = Callable[[Any, Any], Any]
 """A function from a checked JSON value and its hint to the argument. Raises ValueError."""
 
 
@@ -39,11 +39,8 @@ def lacking_groups(tasks: Iterable[KnownTask]) -> set[str]:
 
 
 def hint_of(task: KnownTask, parameter: Parameter) -> Any:
-    """Return the evaluated hint, or Any if it needs a name that only type checkers import."""
-    alone = SimpleNamespace(__annotations__={"hint": parameter.annotation})
-    names = getattr(inspect.unwrap(task.function), "__globals__", {})
-    hint = call_guarded(lambda: get_type_hints(alone, names)["hint"], lambda error: Any)
-    if hint in (Any, Parameter.empty):
+    """Return the hint of the value that the parameter receives, or Any."""
+    if (hint := resolved_hint(task.function, parameter)) is Any:
         return Any
     if parameter.kind == Parameter.VAR_POSITIONAL:
         return GenericAlias(list, hint)
@@ -52,9 +49,8 @@ def hint_of(task: KnownTask, parameter: Parameter) -> Any:
 
 def fitted(value: Any, hint: Any, convert: Converter = lambda value, hint: value) -> Any:
     """Return the value with each part converted; raise ValueError unless it fits the hint."""
-    hint = getattr(hint, "__supertype__", hint)  # of a NewType
     kind, members = get_origin(hint) or hint, get_args(hint)
-    if kind in (Union, UnionType):
+    if kind is Union:
         return _first_fit(value, members, convert)
     if kind is Literal:
         _require(value in members)
@@ -100,7 +96,7 @@ def _by_parameter(task: KnownTask, call: Mapping[str, Any]) -> dict[str, Any]:
     try:
         signature = Signature(list(task.parameters.values()))
         bound = signature.bind(*(call.get("args") or ()), **(call.get("kwargs") or {}))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return {}
     return {name: list(v) if type(v) is tuple else v for name, v in bound.arguments.items()}
 

@@ -20,7 +20,7 @@ SPARKLINE = """<svg class="mqlite-spark" role="img" viewBox="0 0 {} 100" \
 preserveAspectRatio="none"><title>{}</title><path class="done" d="{}"/>\
 <path class="failed" d="{}"/></svg>"""
 
-Chart = dict[str, Any]
+type Chart = dict[str, Any]
 
 
 class Bar(NamedTuple):

@@ -5,7 +5,7 @@ import re
 import textwrap
 from collections.abc import Callable, Collection, Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from django.utils.formats import number_format
 from django.utils.html import conditional_escape, format_html, format_html_join
@@ -30,7 +30,7 @@ from ..utils.formatting import (
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise
 
-LazyText: TypeAlias = "StrOrPromise"
+type LazyText = StrOrPromise
 """A text that may be translated lazily."""
 
 MAX_CHARACTERS = 20_000
@@ -148,7 +148,7 @@ def readable_body(body: bytes, content_type: str | None) -> str:
     """
     try:
         return _readable(message.decode(body, content_type))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _readable(_text_or_bytes(body))
 
 

@@ -79,7 +79,7 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         return sorted(queue.name for queue in self.visible_rows(request, Queue))
 
 
-def _checks_each_row(model_admin: "admin.ModelAdmin[Any]") -> bool:
+def _checks_each_row(model_admin: admin.ModelAdmin[Any]) -> bool:
     method = getattr(model_admin.has_view_permission, "__func__", None)
     return method not in (RestrictedAdmin.has_view_permission, admin.ModelAdmin.has_view_permission)
 

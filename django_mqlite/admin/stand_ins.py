@@ -6,6 +6,7 @@ things without importing the pages.
 
 import sys
 from collections.abc import Callable
+from importlib import import_module
 from typing import Any
 
 from django.contrib.admin import AdminSite
@@ -13,7 +14,6 @@ from django.db.models import Model
 from django.forms.widgets import MediaDefiningClass
 from django.urls import URLPattern
 
-from ..utils.first_use import LazyModule
 from .navigation import order_entries
 from .permissions import RestrictedAdmin
 
@@ -26,7 +26,6 @@ VIEWS = {
     "extension_view", "history_view", "overview_tables", "run_view",
 }  # fmt: skip
 
-_pages = LazyModule(PAGES)
 _stand_ins: list[RestrictedAdmin] = []
 
 
@@ -54,14 +53,14 @@ def _has_any_page() -> bool:
 
 
 def _real(cls: type) -> Any:
-    return getattr(_pages, cls.__name__) if isinstance(cls, StandInClass) else cls
+    return getattr(import_module(PAGES), cls.__name__) if isinstance(cls, StandInClass) else cls
 
 
 class StandIn(RestrictedAdmin):
     """An admin that imports the pages when it is changed, or used after startup."""
 
     def __init_subclass__(cls) -> None:
-        """Skip the inspection of subclasses in Django 6.1, which would import the pages."""
+        """Skip Django's inspection of subclasses, which would import the pages."""
 
     def __getattribute__(self, name: str) -> Any:
         if _has_any_page() or not (name in READ_AT_STARTUP or name in VIEWS):

@@ -113,7 +113,7 @@ def answer_once(
         # The other request may commit meanwhile, and the view then refuses this one.
         try:
             response = view()
-        except (AlreadySubmitted, PermissionDenied, Http404):
+        except AlreadySubmitted, PermissionDenied, Http404:
             if not (submission.read() and submission.is_repeated):
                 raise
         else:

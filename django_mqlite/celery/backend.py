@@ -52,7 +52,7 @@ KIND = "value"
 MIN_PAUSE_SHARE = 0.02
 """The minimum pause between reads, as a fraction of the wait so far: busy queues notify nonstop."""
 
-Meta = dict[str, Any]
+type Meta = dict[str, Any]
 
 
 # set(), get() and delete() are the methods of Celery's key-value backends, such as that for Redis.

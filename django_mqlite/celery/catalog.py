@@ -9,7 +9,7 @@ from typing import Any
 from ..handlers.known_tasks import Enqueue, KnownTask
 from ..message import CELERY
 from ..models import Message
-from ..utils.foreign_code import signature_of
+from ..utils.signatures import signature_of
 from .envelope import TASK_LIMITS, TIME_LIMITS, limit_ms, request_of
 from .project import celery_app, import_tasks, is_broker_of, queue_of
 from .sending.by_name import sender_of
@@ -71,7 +71,7 @@ def declared_limit_ms(message: Message) -> int:
     sent = request_of(bytes(message.body), message.queue).get("timelimit") or (None, None)
     limits = [0]
     for name, of_call in zip(TIME_LIMITS, sent, strict=True):
-        # Celery copies annotations for "*" to each task, and since 5.7 the settings as well.
+        # Celery copies annotations for "*" to each task, and the settings as well.
         defaults = [a.get("*", {}).get(name) for a in app.annotations if isinstance(a, dict)]
         defaults.append(app.conf.get(dict(app.Task.from_config).get(name, "")))
         if of_call and name not in copied.split():

@@ -29,7 +29,7 @@ from .running.hooks import uncalled_hooks
 from .serializers.checks import check_decoded_formats, check_serializers
 from .settings import Cause, ineffective_settings, is_set_by_code, is_set_by_environment, name_of
 
-VERSIONS = ((5, 4), (5, 5), (5, 6), (5, 7))
+VERSION = (5, 7)
 
 KEEPS_FAILED_TASKS = "Failed Celery tasks are kept until you delete them."
 LIMIT_FAILED_TASKS = (
@@ -128,7 +128,7 @@ def _how_to_override(app: Any, setting: str) -> str:
 
 
 def _check_version(_app: Any) -> Iterator[CheckMessage]:
-    if celery.VERSION[:2] not in VERSIONS:
+    if celery.VERSION[:2] != VERSION:
         yield Error(
             f"Celery {celery.__version__} is not supported.",
             hint=f"Install {describe_extra('celery')}, which selects a supported version.",

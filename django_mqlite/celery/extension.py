@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db import connections
 from kombu.utils.json import dumps
@@ -20,7 +20,6 @@ from ..queue.selection.documents import BodyContains
 from ..queue.selection.texts import has_text, spellings
 from ..recurrence import Schedule
 from ..types import NewMessage
-from ..utils.first_use import LazyModule, lazy_modules
 from .beat import beat_schedules
 from .catalog import check_envelope, declared_limit_ms, function_named, known_tasks
 from .envelope import accepted_call, request_of, sender_in
@@ -29,16 +28,9 @@ from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
 from .store import ANY_DUE, RETRIES, Records
-
-if TYPE_CHECKING:
-    from .results import sweep
-    from .running import handler, worker_signals
-else:
-    handler = LazyModule("django_mqlite.celery.running.handler")
-    sweep = LazyModule("django_mqlite.celery.results.sweep")
-    worker_signals = LazyModule("django_mqlite.celery.running.worker_signals")
-
-lazy_modules.append("django_mqlite.celery.transport")  # Kombu imports it for the first call
+lazy from . import transport  # noqa: F401 - for preload(); Kombu imports it for the first call
+lazy from .results import sweep
+lazy from .running import handler, worker_signals
 
 
 class CeleryExtension(CeleryHooks):

@@ -159,7 +159,7 @@ def queue_of(task: Any) -> str | None:
     """Return the queue of a call without arguments, or None if its route names no queue."""
     options = {"queue": queue} if (queue := getattr(task, "queue", None)) else {}
     with suppress(Exception):  # a router is the project's code, and may need the arguments
-        # Routing adds to the queues, all of which a worker serves before Celery 5.7.
+        # A copy, because routing adds to the app's queues.
         queues = task.app.amqp.Queues(list(task.app.amqp.queues.values()))
         route = task.app.amqp.Router(queues).route(options, task.name, (), {}, task)
         return stored_name(route["queue"].name)

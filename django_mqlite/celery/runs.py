@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from threading import get_ident
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -57,8 +57,6 @@ FREQUENT = 1.0
 RETRY_AFTER = 5.0
 """Seconds after an error in which no state is tried. The caller has stored one in its transaction,
 which locks the row, so each would wait for that lock."""
-
-T = TypeVar("T")
 
 
 class LiveStates:
@@ -145,8 +143,6 @@ class TaskRun:
     successors: list[Write] = field(default_factory=list)
     """The retry or the replacement that the body has published."""
     writes: list[Write] = field(default_factory=list)
-    links: list[Any] = field(default_factory=list)
-    """The rest of the chain. Before Celery 5.6, the tracer loses a link that it fails to send."""
     has_state: bool = False
     """True if the table may have an earlier state of the task, such as STARTED."""
     live_states: LiveStates | None = None
@@ -294,7 +290,7 @@ def running(run: TaskRun | None) -> Iterator[None]:
 
 
 @as_broker
-def read(query: Callable[[], T]) -> T:
+def read[T](query: Callable[[], T]) -> T:
     """Run a query. The server may have closed the connection during a long task."""
     run = current_run.get()
     return reconnecting(query) if run is None else retrying(run.message, query)

@@ -47,7 +47,7 @@ class Reply(KombuMessage):
 class Channel(base.StdChannel):
     """The operations that producers and monitors use. Declarations create nothing."""
 
-    def __init__(self, connection: "Transport") -> None:
+    def __init__(self, connection: Transport) -> None:
         self.connection = connection
 
     def prepare_message(self, *parts: Any) -> dict[str, Any]:
@@ -163,7 +163,7 @@ class Transport(base.Transport):
             raise TimeoutError
         self.on_reply(_unread.replies.popleft())
 
-    def establish_connection(self) -> "Transport":
+    def establish_connection(self) -> Transport:
         app = _sending_app()
         for pool in (app.pool, app.producer_pool) if is_broker_of(app) else ():
             if pool.limit and pool.limit < POOL_SIZE:

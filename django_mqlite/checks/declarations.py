@@ -5,11 +5,9 @@ and because the result must not depend on what other checks have imported.
 """
 
 import ast
-import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from importlib.util import resolve_name
 from itertools import chain, starmap
 from pathlib import Path
 from sys import modules
@@ -23,6 +21,7 @@ from ..extensions.tasks import SET_TASKS, get_known_tasks, queues_of_backends
 from ..handlers import get_handlers
 from ..handlers.discovery import broken_modules, handlers_can_be_read, is_excluded, module_names
 from ..handlers.periodic import declared_schedules
+lazy from ..utils.outlines import imports_in, statements_of
 
 DECORATORS = {
     "django_mqlite.handler": "handler",
@@ -194,23 +193,14 @@ def _imported_by(roots: Iterable[str], files: Mapping[str, Path]) -> set[str]:
 
 
 def _imports(module: str, file: Path, statements: list[ast.stmt]) -> Iterator[tuple[str, str]]:
-    """Yield the local name and the full path of everything that the statements import."""
     package = module if file.name == "__init__.py" else module.rpartition(".")[0]
-    for statement in statements:
-        if isinstance(statement, ast.Import):
-            yield from ((alias.asname or alias.name, alias.name) for alias in statement.names)
-        elif isinstance(statement, ast.ImportFrom):
-            with suppress(ImportError):  # more dots than packages
-                source = resolve_name("." * statement.level + (statement.module or ""), package)
-                for alias in statement.names:
-                    yield alias.asname or alias.name, f"{source}.{alias.name}"
+    return imports_in(statements, package)
 
 
 def _statements(file: Path, *, containing: Iterable[bytes] = (b"",)) -> list[ast.stmt]:
-    """Return the top-level statements of the file; none if it is not valid Python."""
-    with suppress(OSError, SyntaxError, ValueError, RecursionError):
+    """Return the top-level statements of the file; none if it cannot be read."""
+    with suppress(OSError):
         source = file.read_bytes()
         if any(marker in source for marker in containing):
-            with warnings.catch_warnings(action="ignore"):  # such as invalid escape sequences
-                return ast.parse(source).body
+            return statements_of(source)
     return []

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.core.checks import CheckMessage, Error, Warning
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -18,19 +18,13 @@ from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig
 from ..utils.engines import engine_of
-from ..utils.first_use import LazyModule
 from ..utils.formatting import format_exact_duration, format_ticks
 from ..utils.validation import OPTION_NAMES, suggestion
 from . import queried_connection, without_opening_pool
 from .settings import imported_handlers, schedules_are_valid
 from .sqlite import check_journal_mode
-
-if TYPE_CHECKING:
-    from ..queue import workers
-    from ..schedules import control
-else:
-    workers = LazyModule("django_mqlite.queue.workers")
-    control = LazyModule("django_mqlite.schedules.control")
+lazy from ..queue import workers
+lazy from ..schedules import control
 
 DECLARE_QUEUE = (
     "Correct the name, or declare the queue in MQLITE['QUEUES'] and run `manage.py migrate`."

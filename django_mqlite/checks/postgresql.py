@@ -106,7 +106,7 @@ def check_postgresql(**_: Any) -> list[CheckMessage]:
     return [*_check_driver(connection), *_check_pooler(connection)]
 
 
-def _check_driver(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
+def _check_driver(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
     version = connection.Database.__version__.split()[0]
     if uses_psycopg2(connection):
         yield Error(
@@ -116,7 +116,7 @@ def _check_driver(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
         )
 
 
-def _check_pooler(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
+def _check_pooler(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
     if get_settings().listen is not True:
         return
     settings = connection.settings_dict
@@ -156,7 +156,7 @@ def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[Check
     ]
 
 
-def _check_encoding(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
+def _check_encoding(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
     encoding = connection.connection.info.parameter_status("server_encoding")
     if encoding != "UTF8":
         yield Warning(
@@ -168,7 +168,7 @@ def _check_encoding(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
         )
 
 
-def _check_listen_address(connection: "DatabaseWrapper") -> Iterator[CheckMessage]:
+def _check_listen_address(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
     if isinstance(get_settings().listen, bool):
         return
     try:
@@ -194,7 +194,7 @@ def _check_version(facts: ServerFacts) -> Iterator[CheckMessage]:
         )
 
 
-def _check_isolation(connection: "DatabaseWrapper", facts: ServerFacts) -> Iterator[CheckMessage]:
+def _check_isolation(connection: DatabaseWrapper, facts: ServerFacts) -> Iterator[CheckMessage]:
     """Yield an error unless transactions are read committed, by the OPTIONS or by default."""
     configured = connection.settings_dict["OPTIONS"].get("isolation_level")
     level = facts.isolation

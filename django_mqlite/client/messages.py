@@ -88,7 +88,7 @@ class Received:
     _ends_at: float = field(default=0.0, init=False, repr=False)
 
     @classmethod
-    def of(cls, document: Mapping[str, Any], queue: str, transport: Transport) -> "Received":
+    def of(cls, document: Mapping[str, Any], queue: str, transport: Transport) -> Received:
         """Return the message in an answer of the broker."""
         text = {name: document.get(name, "") for name in (*TEXTS, "lock_token")}
         message = cls(

@@ -7,7 +7,7 @@ from typing import Any
 from ..timing import Duration, milliseconds
 from .transport import ADMIN_SERVICE, OWN_SERVICE, QUEUE_SERVICE, Transport
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 """An object as the broker sends it, with the names of its fields."""
 
 

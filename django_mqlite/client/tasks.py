@@ -58,7 +58,7 @@ class TaskResult:
             raise ValueError(f"Task {self.task} has not finished: use the result of wait().")
         return self._return_value
 
-    def wait(self, timeout: Duration | None = None) -> "TaskResult":
+    def wait(self, timeout: Duration | None = None) -> TaskResult:
         """Return the finished result, successful or not.
 
         Raises TimeoutError after `timeout`, a timedelta or seconds; the task is not canceled.

@@ -189,7 +189,7 @@ class Transport:
         """
         try:
             stamp = parsedate_to_datetime(date or "").timestamp()
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return
         least, most = stamp - time.time(), stamp + 2 - sent_at
         if self._clock_ahead < least - 0.5:

@@ -35,7 +35,7 @@ class TickDispatcher(Protocol):
 class Features:
     """The work that monitoring, schedules and topics add to workers. `apps.py` supplies it."""
 
-    new_observer: Callable[[str], "Observer"]
+    new_observer: Callable[[str], Observer]
     new_dispatcher: Callable[[str], TickDispatcher]
     merge_match_counts: Callable[..., int]
 

@@ -79,15 +79,15 @@ class WorkflowHooks(Extension):
 
     # Workers
 
-    def wrap_handler(self, message: "Message", handler: "Handler") -> "Handler | None":
+    def wrap_handler(self, message: Message, handler: Handler) -> Handler | None:
         """Return the handler of a task with a workflow role, or None if it cannot run here."""
         return None
 
-    def discard_stopped(self, using: str, claimed: Sequence["Message"]) -> list["Message"]:
+    def discard_stopped(self, using: str, claimed: Sequence[Message]) -> list[Message]:
         """Discard and return the claimed children whose run was cancelled or discarded."""
         return []
 
-    def has_started(self, message: "Message") -> bool:
+    def has_started(self, message: Message) -> bool:
         """Return True if an earlier delivery has done work that the task may have to undo."""
         return False
 
@@ -103,7 +103,7 @@ class WorkflowHooks(Extension):
     def after_redrive(self, using: str, children: Mapping[int, int]) -> None:
         """Track redriven children, given their new ids by their old. Runs in the transaction."""
 
-    def on_edit(self, using: str, id: int, copy: "Message", *, has_moved_on: bool) -> None:
+    def on_edit(self, using: str, id: int, copy: Message, *, has_moved_on: bool) -> None:
         """Put the edited copy of dead letter `id` in its place, or raise ValueError.
 
         Runs in the edit's transaction. `has_moved_on` is the answer of before_redrive().
@@ -117,11 +117,11 @@ class WorkflowHooks(Extension):
 
     # Queries and advice
 
-    def batch_of(self, message: "Message") -> Any:
+    def batch_of(self, message: Message) -> Any:
         """Return the `batch` of the message's result, or None."""
         return None
 
-    def progress_of(self, message: "Message") -> "RunProgress | None":
+    def progress_of(self, message: Message) -> RunProgress | None:
         """Return the progress of a run or a batch; None for another message."""
         return None
 
@@ -138,7 +138,7 @@ class WorkflowHooks(Extension):
 
     def waits_of(
         self, using: str, quotes: Mapping[int, Callable[[str], str]]
-    ) -> Mapping[int, "RunWait"]:
+    ) -> Mapping[int, RunWait]:
         """Return what the runs among these scheduled or deferred messages wait for."""
         return {}
 
@@ -150,19 +150,19 @@ class WorkflowHooks(Extension):
         self,
         using: str,
         message: MessageStatus,
-        usual: "Explanation",
+        usual: Explanation,
         *,
         now: int,
         reaper_runs: bool,
-    ) -> "Explanation":
+    ) -> Explanation:
         """Return the explanation of the message: `usual`, or a better one."""
         return usual
 
-    def warnings(self, using: str, id: int | None = None) -> Iterable["TaskWarning"]:
+    def warnings(self, using: str, id: int | None = None) -> Iterable[TaskWarning]:
         """Return the warnings about all runs, or about this one."""
         return ()
 
-    def retry_refusal(self, letter: "Message") -> str:
+    def retry_refusal(self, letter: Message) -> str:
         """Return why a retry of the dead letter would fail at once, and what to do; or ""."""
         return ""
 

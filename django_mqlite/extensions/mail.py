@@ -1,9 +1,9 @@
 """The facts about mail that alerts and checks need without importing the mail backend."""
 
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Any
 
-import django
 from django.conf import settings
 from django.utils.module_loading import import_string
 
@@ -13,8 +13,8 @@ MAIL_BACKEND = "django_mqlite.mail.EmailBackend"
 
 
 def mailers() -> Mapping[str, Any]:
-    """Return the MAILERS setting, which Django reads from 6.1 on."""
-    return getattr(settings, "MAILERS", {}) if django.VERSION >= (6, 1) else {}
+    """Return the MAILERS setting, which has no default."""
+    return getattr(settings, "MAILERS", {})
 
 
 def uses_mail() -> bool:
@@ -24,7 +24,7 @@ def uses_mail() -> bool:
         return True
     if mailers():
         return any(mailer.get("BACKEND") == MAIL_BACKEND for mailer in mailers().values())
-    # Django 6.1 warns about reading the setting, even if it has its default value.
+    # Django warns about reading the setting, even if it has its default value.
     is_set: bool = settings.is_overridden("EMAIL_BACKEND")  # type: ignore[misc]
     return is_set and settings.EMAIL_BACKEND == MAIL_BACKEND
 
@@ -48,4 +48,5 @@ def has_sent_nothing(backend: object, count: int | None) -> bool:
 def register_mail() -> None:
     """Register the extension if the project uses it, before a test runner changes the settings."""
     if uses_mail():
+        import_module("django_mqlite.mail.checks")  # registers them
         register_extension(import_string("django_mqlite.mail.extension.MailExtension")())

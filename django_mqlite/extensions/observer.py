@@ -13,10 +13,10 @@ from ..types import Death, Outcome, WorkerRecord
 if TYPE_CHECKING:
     from ..models import Message
 
-Write = Callable[[BaseDatabaseWrapper, int], None]
+type Write = Callable[[BaseDatabaseWrapper, int], None]
 """A function that writes in an open transaction, given its connection and its time."""
 
-Stacks = Mapping[str, list[str]]
+type Stacks = Mapping[str, list[str]]
 """The lease fingerprints of running handlers, grouped by stack trace."""
 
 
@@ -38,11 +38,9 @@ class Observer(Protocol):
 
     def worker_started(self, worker: str, children: Children | None, *, is_burst: bool) -> None: ...
 
-    def delivery_ended(
-        self, message: "Message", ended_ms: int | None, outcome: Outcome
-    ) -> None: ...
+    def delivery_ended(self, message: Message, ended_ms: int | None, outcome: Outcome) -> None: ...
 
-    def unknown_task_postponed(self, message: "Message") -> None: ...
+    def unknown_task_postponed(self, message: Message) -> None: ...
 
     def needs_heartbeat(self, *, is_busy: bool = False, is_last: bool = False) -> bool:
         """Return True to request an early heartbeat, or one before the worker's exit."""

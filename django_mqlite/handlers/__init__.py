@@ -5,7 +5,7 @@ import sys
 import traceback
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Generator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
@@ -20,8 +20,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 ExceptionClasses = type[BaseException] | tuple[type[BaseException], ...]
-HandlerFunction = Callable[["Message"], Awaitable[object] | object]
-F = TypeVar("F", bound=Callable[..., Any])
+type HandlerFunction = Callable[[Message], Awaitable[object] | object]
 
 
 class SourceLocation(NamedTuple):
@@ -68,7 +67,7 @@ class Handler:
     def __post_init__(self) -> None:
         object.__setattr__(self, "is_async", inspect.iscoroutinefunction(self.function))
 
-    def timeout_among(self, handlers: Mapping[str, "Handler"]) -> int | None:
+    def timeout_among(self, handlers: Mapping[str, Handler]) -> int | None:
         """Return the timeout that applies to this handler, given those of the queues."""
         if self.timeout_ms is not None:
             return self.timeout_ms or None
@@ -105,7 +104,7 @@ def check_has_run(returned: object) -> None:
 _handlers: dict[str, Handler] = {}
 
 
-def handler(
+def handler[F: Callable[..., Any]](
     queue: str,
     *,
     atomic: bool = False,

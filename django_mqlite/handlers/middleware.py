@@ -21,7 +21,7 @@ from contextlib import suppress
 from copy import copy
 from functools import cache
 from hashlib import sha256
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
@@ -34,8 +34,6 @@ from ..utils.error_text import text_of
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text
 from . import is_generator_function
-
-ManagerT = TypeVar("ManagerT")
 
 HOOKS = ("on_enqueue", "around_delivery")
 
@@ -221,7 +219,7 @@ def _with_properties(message: NewMessage, added: object, hook: str) -> NewMessag
     return message._replace(properties=encoded)
 
 
-def without_middleware(manager: ManagerT) -> ManagerT:
+def without_middleware[ManagerT](manager: ManagerT) -> ManagerT:
     """Return a copy of a manager of messages that does not call on_enqueue().
 
     Schedules, the broker and the admin use it. They enqueue in a transaction of their own, and

@@ -5,7 +5,6 @@ The code and the settings decide, so the words do not change with the contents o
 
 import os
 from functools import cache
-from typing import TypeVar
 
 from django.apps import apps
 from django.conf import settings
@@ -18,10 +17,8 @@ from ..extensions.base import TaskKind
 from . import get_handlers
 from .discovery import broken_modules, handlers_can_be_read, is_excluded
 
-T = TypeVar("T")
 
-
-def worded(for_tasks: T, for_messages: T) -> T:
+def worded[T](for_tasks: T, for_messages: T) -> T:
     """Return the text that suits the project."""
     return for_messages if has_plain_messages() else for_tasks
 

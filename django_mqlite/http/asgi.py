@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from threading import current_thread, main_thread
 from types import FrameType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from django.db import Error
 
@@ -28,12 +28,11 @@ from .threads import Threads
 LARGE = 256 * 1024
 """Bytes of JSON that are converted in a thread, because they would delay other requests."""
 
-T = TypeVar("T")
 
-Scope = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
-Send = Callable[[Mapping[str, Any]], Awaitable[None]]
-Application = Callable[[Scope, Receive, Send], Awaitable[None]]
+type Scope = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
+type Send = Callable[[Mapping[str, Any]], Awaitable[None]]
+type Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
 class MqliteBroker:
@@ -144,10 +143,10 @@ class _AsgiDispatch(Dispatch):
         self._threads = threads
         self._read_timeout = read_timeout
 
-    async def read(self, call: Callable[[], T]) -> T:
+    async def read[T](self, call: Callable[[], T]) -> T:
         return await self._threads().read(call)
 
-    async def convert(self, size: int, function: Callable[..., T], *args: Any) -> T:
+    async def convert[T](self, size: int, function: Callable[..., T], *args: Any) -> T:
         return function(*args) if size < LARGE else await asyncio.to_thread(function, *args)
 
     async def run(self, rpc: Rpc, request: Any, context: Context) -> Any:
@@ -217,7 +216,7 @@ class _AsgiDispatch(Dispatch):
 
 
 def _claim_if_connected(
-    request: ReceiveRequest, context: Context, disconnect: "asyncio.Future[None]"
+    request: ReceiveRequest, context: Context, disconnect: asyncio.Future[None]
 ) -> Any:
     """Claim, unless the client has disconnected while the request waited for the writer."""
     if disconnect.done():
@@ -225,7 +224,7 @@ def _claim_if_connected(
     return RECEIVE.call(request, context)
 
 
-def _finish_from_thread(future: "asyncio.Future[None]") -> None:
+def _finish_from_thread(future: asyncio.Future[None]) -> None:
     with suppress(RuntimeError):  # the loop is closed
         future.get_loop().call_soon_threadsafe(future.set_result, None)
 

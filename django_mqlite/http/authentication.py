@@ -10,10 +10,10 @@ from typing import Any, Protocol
 from django.core.exceptions import ImproperlyConfigured
 from django.http.request import split_domain_port, validate_host
 
+from ..access_keys.keys import known_key
 from ..exceptions import MqliteError
 from ..models import AccessKey
 from ..types import RIGHTS, Right
-from .access_keys import known_key
 from .errors import Refusal
 from .tokens import configured_tokens, tokens_in
 

@@ -43,7 +43,7 @@ class Reply(NamedTuple):
     """True for the empty answer to a long poll, which is logged only for debugging."""
 
 
-Headers = tuple[tuple[str, str], ...]
+type Headers = tuple[tuple[str, str], ...]
 
 STATUS_HEADERS: dict[int, Headers] = {
     401: (("WWW-Authenticate", 'Bearer realm="mqlite"'),),
@@ -76,7 +76,7 @@ class Broker:
         using: str | None = None,
         keyring: Keyring | None = None,
         hosts: Sequence[str] | None = None,
-    ) -> "Broker":
+    ) -> Broker:
         """Return the broker of the environment and of the settings."""
         using = using or queue_alias()
         keyring = configured_keyring(using) if keyring is None else keyring

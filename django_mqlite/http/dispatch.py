@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from . import wire
 from .authentication import Key
@@ -15,8 +15,6 @@ from .rpcs.context import Context
 from .rpcs.receive import MessagesResponse, ReceiveRequest, wait_seconds
 from .rpcs.services import Rpc
 from .rpcs.tasks import TaskResult, is_unfinished
-
-T = TypeVar("T")
 
 
 class ClientGone(Exception):
@@ -82,11 +80,11 @@ class Dispatch(ABC):
         """Return how long a request with this `wait_time_ms` may wait."""
         return wait_seconds(wait_time_ms)
 
-    async def read(self, call: Callable[[], T]) -> T:
+    async def read[T](self, call: Callable[[], T]) -> T:
         """Run a function that reads from the database."""
         return call()
 
-    async def convert(self, size: int, function: Callable[..., T], *args: Any) -> T:
+    async def convert[T](self, size: int, function: Callable[..., T], *args: Any) -> T:
         """Run a function that decodes or encodes about `size` bytes of JSON."""
         return function(*args)
 

@@ -44,7 +44,7 @@ class Verdict:
     def _check(self, using: str) -> bool:
         try:
             return not lasting_problems(using, loaded_at=self._loaded_at)
-        except (Error, MqliteError):
+        except Error, MqliteError:
             return False
 
 

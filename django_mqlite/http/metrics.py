@@ -67,7 +67,7 @@ RPC_BUCKETS = (
 DOUBLINGS = range(0, 24, 2)
 """The upper bounds of waits and runs, in powers of two of a millisecond: 1 ms to 70 minutes."""
 
-Samples = Mapping[tuple[str, ...], float]
+type Samples = Mapping[tuple[str, ...], float]
 """The values of a metric by the values of its labels."""
 
 

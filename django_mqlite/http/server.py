@@ -100,7 +100,7 @@ class UpgradeIgnoringParser:
     h11, reads the body, but halves the throughput of the broker.
     """
 
-    def __init__(self, protocol: "Protocol") -> None:
+    def __init__(self, protocol: Protocol) -> None:
         self._protocol = protocol
         self._parser = protocol.parser
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import OperationalError, connections, reset_queries
 
@@ -19,8 +19,6 @@ from .rpcs.services import Rpc
 from .writer import Job, Merge, Writer
 
 READERS = 4
-
-T = TypeVar("T")
 
 
 class Threads:
@@ -77,16 +75,16 @@ class Threads:
                 raise
         return await self.loop.run_in_executor(self._waiters, self._write_alone, call)
 
-    def _write_alone(self, call: Callable[[], T]) -> T:
+    def _write_alone[T](self, call: Callable[[], T]) -> T:
         """Repeat a write that has to wait for another transaction, without delaying the writer."""
         with service_connection(self._using):
             return _closing(self._using, call)
 
-    async def read(self, call: Callable[[], T]) -> T:
+    async def read[T](self, call: Callable[[], T]) -> T:
         """Run a read on a connection of its own."""
         return await self._run_in(self._readers, call)
 
-    async def _run_in(self, pool: ThreadPoolExecutor, call: Callable[[], T]) -> T:
+    async def _run_in[T](self, pool: ThreadPoolExecutor, call: Callable[[], T]) -> T:
         return await self.loop.run_in_executor(pool, _closing, self._using, call)
 
     def end_polls(self) -> None:
@@ -120,7 +118,7 @@ def _resolve(jobs: Sequence[Job]) -> None:
             job.future.set_exception(job.error)
 
 
-def _closing(using: str, call: Callable[[], T]) -> T:
+def _closing[T](using: str, call: Callable[[], T]) -> T:
     try:
         return call()
     finally:

@@ -112,7 +112,7 @@ class _WsgiDispatch(Dispatch):
         release_pooled_connections()
         try:
             message = wait_for_task(self.broker.using, known.id, seconds)
-        except (Error, TimeoutError):
+        except Error, TimeoutError:
             return known
         key = await self.authenticate()  # it may have been revoked
         return result_after_wait(message, key)

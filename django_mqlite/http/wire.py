@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from functools import cache
 from math import isfinite
 from types import UnionType
-from typing import Annotated, Any, Generic, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 from django.core.exceptions import ImproperlyConfigured
 
@@ -86,10 +86,7 @@ class ErrorBody(Response):
     message: str
 
 
-T = TypeVar("T")
-
-
-class Decoder(Generic[T]):
+class Decoder[T]:
     """Decode requests of one type."""
 
     def __init__(self, kind: type[T]) -> None:
@@ -100,7 +97,7 @@ class Decoder(Generic[T]):
         """Return the request; raise ValueError if the body is not its JSON."""
         try:
             return self._strict.decode(body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return _decode_like_go(body, self._kind)
 
 
@@ -137,7 +134,7 @@ class _Fraction(str):
 ANY_JSON = (list[Any], dict[str, Any])
 
 
-def _decode_like_go(body: bytes, kind: type[T]) -> T:
+def _decode_like_go[T](body: bytes, kind: type[T]) -> T:
     """Decode a request that needs the leniencies, or raise ValueError with what is wrong."""
     if not body.strip():
         raise ValueError("The request body is empty (EOF); send a JSON object.")

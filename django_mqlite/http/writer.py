@@ -67,7 +67,7 @@ class Job:
     error: Exception | None = None
 
 
-Batch = list[Job]
+type Batch = list[Job]
 """Jobs that run in one call: a single one, or several with the same merge."""
 
 

@@ -13,7 +13,7 @@ from .server import LibsqlServer, RequestFailure
 from .stream import Stream, StreamReply
 from .values import Json, Parameters, decode, decode_error, decode_rows, encode, encode_statement
 
-Row = tuple[Any, ...]
+type Row = tuple[Any, ...]
 
 RETRY_FOR = 3.0
 FIRST_PAUSE = 0.05

@@ -77,7 +77,7 @@ class Stream:
         send, sent_at = self._cursor if as_cursor else self._pipeline, machine_ms()
         try:
             (*results, clock, probe), errors = send([*steps, CLOCK, PROBE], timeout)
-        except (json.JSONDecodeError, UnicodeDecodeError, LookupError, TypeError):
+        except json.JSONDecodeError, UnicodeDecodeError, LookupError, TypeError:
             raise RequestFailure(
                 "the reply is incomplete or not libSQL's", may_have_run=True
             ) from None

@@ -7,8 +7,8 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-Json = dict[str, Any]
-Parameters = Sequence[object] | Mapping[str, object]
+type Json = dict[str, Any]
+type Parameters = Sequence[object] | Mapping[str, object]
 
 QUOTED = r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?\*/"""
 PLACEHOLDER = re.compile(rf"{QUOTED}|(\?|:\w+)", re.DOTALL)
@@ -78,7 +78,7 @@ def decode_rows(result: Json) -> list[tuple[Any, ...]]:
     """Return the rows of a result, converted by the declared types of their columns."""
     types = (re.split(r"[ (]", column.get("decltype") or "")[0] for column in result["cols"])
     converters = [sqlite3.converters.get(name.upper()) for name in types]
-    return [tuple(map(_converted, row, converters)) for row in result["rows"]]
+    return [tuple(map(_converted, row, converters, strict=True)) for row in result["rows"]]
 
 
 def _converted(cell: Json, convert: Callable[[bytes], object] | None) -> object:

@@ -2,20 +2,13 @@
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING
 
 from ..extensions.base import ShutdownEvents, TaskKind
 from ..handlers import Handler
 from ..message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from ..models import Message
-from ..utils.first_use import LazyModule
-from . import checks  # noqa: F401 - registers them
 from .mailers import mail_queues
-
-if TYPE_CHECKING:
-    from . import sending
-else:
-    sending = LazyModule("django_mqlite.mail.sending")
+lazy from . import sending
 
 
 class MailExtension(TaskKind):

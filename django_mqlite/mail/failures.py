@@ -18,7 +18,7 @@ from .replies import (
     wording_of,
 )
 
-Reply = tuple[int, bytes | str]
+type Reply = tuple[int, bytes | str]
 
 
 class Verdict(IntEnum):

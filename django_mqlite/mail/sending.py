@@ -149,7 +149,7 @@ def _is_well_formed(recipient: str) -> bool:
         header: Any = HeaderRegistry()("to", recipient)
         (address,) = header.addresses
         validate_email(address.addr_spec)
-    except (AttributeError, LookupError, TypeError, ValidationError, ValueError):
+    except AttributeError, LookupError, TypeError, ValidationError, ValueError:
         return False  # the parser raises all of these for some input
     return not header.defects
 

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from email import message_from_bytes
 from email.message import Message
 from email.policy import SMTP
+from itertools import islice
 from typing import Any
 
-import django
 from django.core import mail
 from django.core.mail import EmailMessage, EmailMultiAlternatives
 
@@ -24,9 +24,9 @@ VERSION, REMAINDER_VERSION = 1, 2
 
 ATTRIBUTES = (
     "subject", "body", "from_email", "to", "cc", "bcc", "reply_to", "extra_headers", "attachments",
-    "alternatives", "encoding", "content_subtype", "mixed_subtype", "alternative_subtype",
-    "envelope_sender", "esp_extra", "merge_data", "merge_global_data", "merge_headers",
-    "merge_metadata", "metadata", "send_at", "tags", "template_id", "track_clicks", "track_opens",
+    "alternatives", "encoding", "content_subtype", "envelope_sender", "esp_extra", "merge_data",
+    "merge_global_data", "merge_headers", "merge_metadata", "metadata", "send_at", "tags",
+    "template_id", "track_clicks", "track_opens",
 )  # fmt: skip
 """The attributes that Django and django-anymail read. A subclass may define them as properties."""
 
@@ -39,19 +39,25 @@ RENDERING_METHODS = frozenset(
     for name in dir(EmailMultiAlternatives)
     if name == "message" or (name.startswith("_") and not name.startswith("__"))
 )
-"""message() and its helpers, whose names depend on the version of Django."""
+"""message() and its private helpers."""
 
-MISSING = object()
+MISSING = sentinel("MISSING")
+
+MULTIPARTS = {"mixed_subtype": "multipart/mixed", "alternative_subtype": "multipart/alternative"}
+"""The attributes with which a mail stored under Django 5.2 changes these types, to `related` for
+an inline image. Django now refuses to render a mail that has one."""
+
+OWN_HEADERS = ("bcc", "content-transfer-encoding", "content-type", "mime-version", "subject")
+"""Such a mail may also have these in `extra_headers`. Django now refuses a Bcc, or a duplicate."""
 
 
 def body_of(email: EmailMessage, mailer: str | None) -> bytes:
     """Return the stored form of a mail. Raises TypeError, ValueError, and errors of message()."""
     # Render it as Django's SMTP backend does, so that a bad header raises in the caller.
-    is_legacy = django.VERSION < (6, 0)
-    mime: Any = email.message() if is_legacy else email.message(policy=SMTP)
+    mime: Any = email.message(policy=SMTP)
     content = {"attributes": _attributes(email)}
     if _has_own_rendering(email):
-        content["mime"] = encode(mime.as_bytes(linesep="\r\n") if is_legacy else mime.as_bytes())
+        content["mime"] = encode(mime.as_bytes())
     envelope = {
         "version": VERSION,
         "mailer": mailer,
@@ -149,9 +155,12 @@ class StoredEmail(EmailMultiAlternatives):
             raise ValueError("The mail was stored by a newer release of django-mqlite.")
         self._mime = decode(content.get("mime"))
         vars(self).update({name: decode(value) for name, value in content["attributes"].items()})
+        self._subtypes = {
+            kind: vars(self).pop(name) for name, kind in MULTIPARTS.items() if name in vars(self)
+        }
         self.alternatives = [mail.EmailAlternative(*item) for item in self.alternatives]
         self.attachments = [
-            item if isinstance(item, Message) else mail.EmailAttachment(*(*item, None)[:3])
+            item if isinstance(item, Message) else mail.EmailAttachment._make((*item, None)[:3])
             for item in self.attachments
         ]
         self._fixed = self._envelope["recipients"] if self._envelope["overrides_recipients"] else []
@@ -179,12 +188,20 @@ class StoredEmail(EmailMultiAlternatives):
             rendered = message_from_bytes(self._mime, RenderedMessage)
             rendered.source, rendered.source_headers = self._mime, rendered.items()
             return rendered
-        offered = {name: getattr(self, name) for name in self._shown}
-        vars(self).update(self._shown)
+        offered = {name: getattr(self, name) for name in (*self._shown, "extra_headers")}
+        headers = self.extra_headers.items()
+        others = {name: value for name, value in headers if name.lower() not in OWN_HEADERS}
+        vars(self).update(self._shown, extra_headers=others)
         try:
-            mime = super().message(**options)
+            mime: Any = super().message(**options)
         finally:
             vars(self).update(offered)
+        for name, value in headers:
+            if name not in others and name not in mime and name.lower() != "bcc":
+                mime[name] = value
+        for part in (mime, *islice(mime.iter_parts(), 1)):  # the others are attachments
+            if subtype := self._subtypes.get(part.get_content_type()):
+                part.replace_header("Content-Type", f"multipart/{subtype}")
         mime.replace_header("Message-ID", self._envelope["message_id"])
         mime.replace_header("Date", self._envelope["date"])
         return mime

@@ -40,7 +40,7 @@ SEARCHED = (str, bytes, tuple, list, Mapping)
 
 
 class LegacyPart(MIMEBase):
-    """A MIMEBase that the parser can create. Django 5.2 attaches no other class of part."""
+    """A MIMEBase that the parser can create. Django attaches only this class and MIMEPart."""
 
     def __init__(self, policy: Any = compat32) -> None:
         Message.__init__(self, policy)

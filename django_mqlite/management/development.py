@@ -153,7 +153,7 @@ def _worker_state(
             path = os.path.realpath(getattr(module, "__file__", ""))
             return None if files.get(path) == first_files.get(path) else (files, None)
         return files, set(Queue.objects.using(using).values_list("name", flat=True))
-    except (Error, MqliteError):
+    except Error, MqliteError:
         return files, None
     finally:
         connections.close_all()  # developers replace their database

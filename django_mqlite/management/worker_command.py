@@ -186,9 +186,9 @@ def _with_defaults_of_pool(options: Options) -> Options:
 
 
 def _cpu_count() -> int:
-    """Return the number of usable CPUs, or the one that the user has given Python 3.13 or later."""
+    """Return the number of usable CPUs, or the one that the user has given Python."""
     chosen = sys._xoptions.get("cpu_count") or os.environ.get("PYTHON_CPU_COUNT")  # noqa: SLF001
-    if sys.version_info >= (3, 13) and chosen and chosen != "default":
+    if chosen and chosen != "default":
         return os.cpu_count() or 1
     return system.usable_cpus()
 

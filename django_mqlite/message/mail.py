@@ -38,7 +38,7 @@ def masked_mail(body: bytes) -> dict[str, Any]:
     try:
         envelope = read_envelope(body)
         shown = {name: envelope[name] for name in ("recipients", "from", "message_id")}
-    except (LookupError, RecursionError, TypeError, ValueError):
+    except LookupError, RecursionError, TypeError, ValueError:
         return content
     return shown | ({"sent": envelope["sent"]} if "sent" in envelope else content)
 
@@ -47,7 +47,7 @@ def recipients_of(envelope: bytes | str | None) -> list[str]:
     """Return the recipients in the JSON of an envelope, or [] if it has no readable ones."""
     try:
         recipients = json.loads(envelope or "")["recipients"]
-    except (LookupError, RecursionError, TypeError, ValueError):
+    except LookupError, RecursionError, TypeError, ValueError:
         return []
     return list(map(str, recipients)) if isinstance(recipients, list) else []
 

@@ -36,9 +36,9 @@ def refuse_opaque(body: bytes, content_type: str | None, advice: str = USE_CELER
         return
     try:
         envelope = json.loads(body)  # as a worker does, so that no spelling can hide the key
-    except (json.JSONDecodeError, UnicodeDecodeError):
+    except json.JSONDecodeError, UnicodeDecodeError:
         return
-    except (RecursionError, ValueError):  # a worker's limits may be higher than ours
+    except RecursionError, ValueError:  # a worker's limits may be higher than ours
         raise ValueError(
             "the format of this Celery task cannot be checked, because its body is nested too "
             f"deeply or has too long a number: {advice}"
@@ -50,7 +50,7 @@ def refuse_opaque(body: bytes, content_type: str | None, advice: str = USE_CELER
         )
 
 
-def shown_envelope(message: "Message") -> dict[str, Any] | None:
+def shown_envelope(message: Message) -> dict[str, Any] | None:
     """Return the readable parts of an opaque call, and None for any other message."""
     with suppress(RecursionError, ValueError):
         if message.content_type == CELERY and is_opaque(envelope := message.data):
@@ -59,7 +59,7 @@ def shown_envelope(message: "Message") -> dict[str, Any] | None:
     return None
 
 
-def describe_result(message: "Message") -> str | None:
+def describe_result(message: Message) -> str | None:
     """Return the format and the size of an opaque result, and None for any other."""
     has_one = message.content_type == CELERY and is_opaque(message.result)
     return _describe(message.result[OPAQUE]) if has_one else None

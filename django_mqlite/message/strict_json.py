@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from ..utils.expansion import MAX_STORABLE, check_size, json_parts, once_per_object
 from ..utils.foreign_code import safe_repr
-from ..utils.json_walk import path_text, walk
+from ..utils.json_walk import OBJECTS, path_text, walk
 
 Encoder = type[json.JSONEncoder]
 
@@ -127,7 +127,7 @@ def encode_json(
 def _check_keys(value: object, name: str) -> None:
     """Raise TypeError for keys that are not strings: json.dumps would change 1 to "1"."""
     for path, item in walk(value, once=True):
-        if isinstance(item, dict):
+        if isinstance(item, OBJECTS):
             for key in item:
                 if not isinstance(key, str):
                     where = path_text(name, path)
@@ -142,7 +142,7 @@ def _check_values(value: object, name: str, encoder: Encoder | None) -> None:
     for path, item in walk(value, once=True):
         if isinstance(item, list | tuple):
             continue
-        leaf = dict.fromkeys(item) if isinstance(item, dict) else item
+        leaf = dict.fromkeys(item) if isinstance(item, OBJECTS) else item
         try:
             json.dumps(leaf, cls=encoder, ensure_ascii=False, allow_nan=False).encode()
         except (TypeError, ValueError) as error:

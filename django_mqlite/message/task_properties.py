@@ -38,7 +38,7 @@ def workflow_role(properties: object) -> str | None:
     return properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None
 
 
-def has_workflow_role(message: "Message") -> bool:
+def has_workflow_role(message: Message) -> bool:
     return isinstance(message.properties, dict) and WORKFLOW_ROLE in message.properties
 
 
@@ -77,7 +77,7 @@ def stored_timeout_ms(value: object) -> int | None:
     return int(value) or None
 
 
-def timeout_ms_of(message: "Message") -> int | None:
+def timeout_ms_of(message: Message) -> int | None:
     """Return the timeout that was stored with a task's message, or None for its queue's."""
     properties = message.properties if message.content_type in (TASK, CELERY) else None
     if not isinstance(properties, dict):

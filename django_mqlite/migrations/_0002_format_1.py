@@ -216,7 +216,7 @@ def _correct_charsets(cursor: Any) -> None:
 def _text(body: bytes, charset: str) -> str | None:
     try:
         return body.decode(charset)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return None
 
 

@@ -25,7 +25,7 @@ class AccessKey(GuardedModel):
     last_used_at = EpochMillisecondsField(_("last used at"))
     revoked_at = EpochMillisecondsField(_("revoked at"))
 
-    objects: ClassVar[AccessKeyManager["AccessKey"]] = AccessKeyManager()  # type: ignore[assignment]
+    objects: ClassVar[AccessKeyManager[AccessKey]] = AccessKeyManager()  # type: ignore[assignment]
 
     class Meta:
         db_table = "mqlite_access_keys"

@@ -27,7 +27,7 @@ class MetaEntry(models.Model):
 class Schedule(MetaEntry):
     """The record of a recurring schedule: a proxy of MetaEntry with its own admin."""
 
-    objects: ClassVar[ScheduleManager["Schedule"]] = ScheduleManager()  # type: ignore[assignment]
+    objects: ClassVar[ScheduleManager[Schedule]] = ScheduleManager()  # type: ignore[assignment]
 
     class Meta:
         proxy = True
@@ -48,7 +48,7 @@ class Schedule(MetaEntry):
 
 
 class _TaskRows(models.Manager["Task"]):
-    def get_queryset(self) -> models.QuerySet["Task"]:
+    def get_queryset(self) -> models.QuerySet[Task]:
         """Exclude the other rows of the table, such as those of the workers."""
         return super().get_queryset().filter(key__startswith="task:")
 

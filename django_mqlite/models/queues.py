@@ -1,7 +1,7 @@
 """Queues, and their subscriptions to topics."""
 
 from datetime import timedelta
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from django.core.validators import MinValueValidator
 from django.db import models
@@ -12,13 +12,8 @@ from ..limits import Rate
 from ..managers import QueueManager, SubscriptionManager
 from ..queue.support.decorator import async_twin, operation
 from ..types import OrderingMode
-from ..utils.first_use import LazyModule
 from .base import GuardedModel
-
-if TYPE_CHECKING:
-    from ..queue import queues
-else:
-    queues = LazyModule("django_mqlite.queue.queues")
+lazy from ..queue import queues
 
 
 class Queue(GuardedModel):
@@ -80,7 +75,7 @@ class Queue(GuardedModel):
     fair = models.BooleanField(_("fair"), default=False)
     last_turn = models.BigIntegerField(_("last turn"), default=1)
 
-    objects: ClassVar[QueueManager["Queue"]] = QueueManager()  # type: ignore[assignment]
+    objects: ClassVar[QueueManager[Queue]] = QueueManager()  # type: ignore[assignment]
 
     class Meta:
         db_table = "mqlite_queues"
@@ -145,7 +140,7 @@ class Subscription(GuardedModel):
     expression = models.TextField(default="", blank=True, editable=False)
     created_at = EpochMillisecondsField(_("created at"))
 
-    objects: ClassVar[SubscriptionManager["Subscription"]] = SubscriptionManager()  # type: ignore[assignment]
+    objects: ClassVar[SubscriptionManager[Subscription]] = SubscriptionManager()  # type: ignore[assignment]
 
     class Meta:
         db_table = "mqlite_subscriptions"

@@ -52,7 +52,7 @@ MAX_UNKNOWN_TASKS = 50
 COUNT_BATCH = 128
 """Deliveries that are added to the counts together, which is faster than one by one."""
 
-TaskMessage = tuple[str | None, int]
+type TaskMessage = tuple[str | None, int]
 """The subject and the sequence number of a task's message."""
 
 _epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their times
@@ -84,7 +84,7 @@ class WorkerMonitor(Observer):
         filter_task_logs()
 
     def delivery_ended(
-        self, message: "Message", ended_ms: int | None = None, outcome: Outcome | None = None
+        self, message: Message, ended_ms: int | None = None, outcome: Outcome | None = None
     ) -> None:
         """Count a finished delivery by the state of its message, and the times that it took.
 
@@ -113,7 +113,7 @@ class WorkerMonitor(Observer):
         if len(self._ended) >= COUNT_BATCH:
             self._add_ended()
 
-    def unknown_task_postponed(self, message: "Message") -> None:
+    def unknown_task_postponed(self, message: Message) -> None:
         """Report the task of a call that this code cannot run, with an early heartbeat."""
         task = message.subject or ""
         if task not in self._unknown_tasks:
@@ -245,12 +245,12 @@ class WorkerMonitor(Observer):
         record_lost_runs(self._using, released)
 
 
-def _is_cancelled_run(message: "Message", outcome: Outcome | None) -> bool:
+def _is_cancelled_run(message: Message, outcome: Outcome | None) -> bool:
     is_cancelled = isinstance(outcome, Rejection) and outcome.reason == "Cancelled"
     return is_cancelled and has_workflow_role(message)
 
 
-def _only_reports_death(message: "Message", outcome: Outcome | None) -> bool:
+def _only_reports_death(message: Message, outcome: Outcome | None) -> bool:
     """Return True if this delivery only dead-lettered a Celery task whose worker had died.
 
     That death has been counted as a failed run of the task, which must not be counted twice.

@@ -1,7 +1,7 @@
 """Retry and count dead letters."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -11,7 +11,7 @@ from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions.app_hooks import workflow_hooks
 from ..limits import read_rate
 from ..message.task_properties import REPLY_TO
-from ..queue.support.base import MessageT, from_rows, get_model, require_queue
+from ..queue.support.base import from_rows, get_model, require_queue
 from ..queue.support.conditions import among
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
@@ -26,6 +26,9 @@ from .bulk import DEAD, Operation, apply_to_ids
 from .store.dead_letters import dead_letters_store
 from .store.dead_letters.common import Redelivery
 
+if TYPE_CHECKING:
+    from ..models import Message
+
 MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
 
@@ -37,7 +40,9 @@ def count_by_error(using: str, queue: str | None, *, limit: int) -> list[ErrorCo
     return store.count_by_error(queue, newest=MAX_COUNTED, limit=limit)
 
 
-def peek(model: type[MessageT], using: str, queue: str, *, limit: int) -> list[MessageT]:
+def peek[MessageT: Message](
+    model: type[MessageT], using: str, queue: str, *, limit: int
+) -> list[MessageT]:
     rows = dead_letters_store(connections[using]).peek_dead_letters(queue, limit=limit)
     if not rows:
         require_queue(connections[using], queue)

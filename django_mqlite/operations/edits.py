@@ -29,13 +29,18 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
-def redrive_with(using: str, id: int | str, data: Any) -> "Message | None":
+def redrive_with(using: str, id: int | str, data: Any) -> Message | None:
     number = sequence_number(connections[using], id, DEAD)
-    letter = get_model("DeadLetter").objects.using(using).filter(pk__in=[number]).first()
+    letter = (
+        get_model("DeadLetter")
+        .objects.using(using)
+        .filter(pk__in=[number] if number else [])
+        .first()
+    )
     return letter and replace_letter(using, letter, edited_message(letter, data))
 
 
-def edited_message(letter: "Message", data: Any) -> NewMessage:
+def edited_message(letter: Message, data: Any) -> NewMessage:
     """Return the dead letter with this data. It can run the project's code, as enqueue() does."""
     workflow_hooks().check_new_ids(str(letter._state.db), [letter.pk])
     properties = letter.properties if isinstance(letter.properties, dict) else {}
@@ -62,7 +67,7 @@ def edited_message(letter: "Message", data: Any) -> NewMessage:
 
 
 @operation(retries=True)
-def replace_letter(using: str, letter: "Message", edited: NewMessage) -> "Message | None":
+def replace_letter(using: str, letter: Message, edited: NewMessage) -> Message | None:
     """Store the result of edited_message(); return None if the dead letter is gone."""
     try:
         return _replace(using, letter, edited)
@@ -70,7 +75,7 @@ def replace_letter(using: str, letter: "Message", edited: NewMessage) -> "Messag
         return None
 
 
-def _replace(using: str, letter: "Message", edited: NewMessage) -> "Message":
+def _replace(using: str, letter: Message, edited: NewMessage) -> Message:
     id = letter.pk
     with write_transaction(using) as (connection, now):
         # Rows are locked after keys and groups, so an error below has to roll the copy back.

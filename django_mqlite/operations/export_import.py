@@ -53,11 +53,11 @@ IMPORTED_FROM = "imported_from"
 PAGE = 50
 """Dead letters that are in memory together while they are read."""
 
-Columns = dict[str, Any]
+type Columns = dict[str, Any]
 
 
 def export_dead_letters(
-    letters: "QuerySet[Any]", *, limit: int | None = None
+    letters: QuerySet[Any], *, limit: int | None = None
 ) -> Iterator[dict[str, Any]]:
     """Yield the `limit` oldest of these dead letters as JSON objects. Reads only.
 
@@ -66,7 +66,7 @@ def export_dead_letters(
     return map(document_of, _read(letters, limit))
 
 
-def _read(letters: "QuerySet[Any]", limit: int | None = None) -> Iterator[Any]:
+def _read(letters: QuerySet[Any], limit: int | None = None) -> Iterator[Any]:
     """Yield the dead letters that still exist; no transaction is open while the caller works."""
     ids = sorted(letters.order_by("finished_at", "pk").values_list("pk", flat=True)[:limit])
     messages = get_model("Message").objects.using(letters.db).order_by("pk")
@@ -79,7 +79,7 @@ def _read(letters: "QuerySet[Any]", limit: int | None = None) -> Iterator[Any]:
 class _Destination:
     """A queue, and the dead letters that it will have after the import."""
 
-    queue: "Queue"
+    queue: Queue
     fingerprints: set[bytes] = field(default_factory=set)
     count: int = 0
     size: int = 0
@@ -244,7 +244,7 @@ def _batches(letters: Iterable[Columns]) -> Iterator[list[Columns]]:
         yield batch
 
 
-def document_of(letter: "Message") -> dict[str, Any]:
+def document_of(letter: Message) -> dict[str, Any]:
     """Return the dead letter as a JSON object; its times are datetimes."""
     columns = {name: getattr(letter, name) for name in COLUMNS}
     return columns | _exported_body(bytes(letter.body), letter.content_type)

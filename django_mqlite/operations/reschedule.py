@@ -140,11 +140,11 @@ class Target:
         notify_after_commit(connection)
         return skipped.plus(count)
 
-    def _moving(self, using: str, ids: Sequence[int]) -> "list[Message]":
+    def _moving(self, using: str, ids: Sequence[int]) -> list[Message]:
         return [m for m in _read(using, ids) if m.queue != self.queue] if self.queue else []
 
     def _new_lines(
-        self, connection: BaseDatabaseWrapper, messages: "Iterable[Message]"
+        self, connection: BaseDatabaseWrapper, messages: Iterable[Message]
     ) -> dict[int, str | None]:
         """Return the ordering groups in the new queue. A debounced message keeps its series."""
         config = self.queue and for_connection(connection).queues.queue_config(self.queue)
@@ -169,16 +169,16 @@ class Target:
         return skipped
 
 
-def _read(using: str, ids: Sequence[int]) -> "list[Message]":
+def _read(using: str, ids: Sequence[int]) -> list[Message]:
     messages = get_model("Message").objects.using(using).filter(HasId(ids)).only(*FIELDS)
     return sorted(messages, key=lambda message: message.pk)
 
 
-def _keys(messages: "Iterable[Message]") -> set[str]:
+def _keys(messages: Iterable[Message]) -> set[str]:
     return {message.unique_key for message in messages if message.unique_key is not None}
 
 
-def _groups(messages: "Iterable[Message]") -> dict[OrderingGroup, set[int]]:
+def _groups(messages: Iterable[Message]) -> dict[OrderingGroup, set[int]]:
     groups = defaultdict(set)
     for message in messages:
         if message.line is not None:
@@ -186,7 +186,7 @@ def _groups(messages: "Iterable[Message]") -> dict[OrderingGroup, set[int]]:
     return groups
 
 
-def _immovable(connection: BaseDatabaseWrapper, moving: "list[Message]", queue: str) -> BulkCount:
+def _immovable(connection: BaseDatabaseWrapper, moving: list[Message], queue: str) -> BulkCount:
     """Return the messages that would run beside another one with their key or of their group.
 
     That includes a discarded call whose code has yet to stop.

@@ -12,7 +12,7 @@ from ..store.duplicates import has_tenant_of, properties_in
 from ..store.lookup import Candidate
 from ..types import State
 from ..utils.loop_marks import without_mark
-from .support.base import M, checked_connection, from_rows, get_model, parsed, require_queue
+from .support.base import checked_connection, from_rows, get_model, parsed, require_queue
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -43,13 +43,13 @@ def with_own_ids(
     return [r[:3] for r in rows if r.state in states and queue in (None, r.queue) and is_own(r)]
 
 
-def depends_on_tenant(newest: "Message | None") -> bool:
+def depends_on_tenant(newest: Message | None) -> bool:
     """Return whether an id may mean another call than the newest one that has exactly that id."""
     return bool(separators()) and (newest is None or "first_queue" in str(newest.properties))
 
 
 @without_mark
-def own_task(using: str, task_id: str, queue: str | None = None) -> "Message | None":
+def own_task(using: str, task_id: str, queue: str | None = None) -> Message | None:
     """Return message_of_task() for an id that the current tenant may have chosen."""
     if not depends_on_tenant(message := message_of_task(using, task_id, queue)):
         return message
@@ -59,7 +59,7 @@ def own_task(using: str, task_id: str, queue: str | None = None) -> "Message | N
 
 
 @without_mark
-def message_of_task(using: str, task_id: str, queue: str | None = None) -> "Message | None":
+def message_of_task(using: str, task_id: str, queue: str | None = None) -> Message | None:
     """Return the newest message of the task with this id, or None if there is none.
 
     A message in `queue` is preferred, because tasks in other queues may have the same id.
@@ -80,7 +80,7 @@ def message_of_task(using: str, task_id: str, queue: str | None = None) -> "Mess
     return tasks.order_by("pk").last() or message  # the task may have been moved
 
 
-def peek(using: str, model: type[M], queue: str, *, limit: int) -> list[M]:
+def peek[M: Message](using: str, model: type[M], queue: str, *, limit: int) -> list[M]:
     connection = checked_connection(using)
     rows = for_connection(connection).lookup.peek(queue, limit=limit)
     if not rows:

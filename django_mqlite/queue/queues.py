@@ -111,7 +111,7 @@ def declare(using: str, name: str, config: QueueConfig) -> bool:
         return _declare(connection, name, config, now=now)
 
 
-def set_paused(using: str, queue: "Queue", paused: bool) -> bool:
+def set_paused(using: str, queue: Queue, paused: bool) -> bool:
     """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
     name = checked_text(queue.pk, "name")
     with write_transaction(using) as (connection, now):

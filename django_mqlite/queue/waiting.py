@@ -47,13 +47,13 @@ NO_ANSWER = "The database did not answer in time, so the status of the task is u
 
 BATCH = 500
 
-Key = tuple[str, str]
+type Key = tuple[str, str]
 """The alias of a database and its name, which a test runner changes."""
 
 
 def wait_for_task(
     using: str, task_id: str, timeout: float | None, queue: str | None = None
-) -> "Message | None":
+) -> Message | None:
     """Return the message of the task once it has ended, or as it is after `timeout` seconds.
 
     Returns None as soon as there is no such message: it never existed, or it was deleted. Only
@@ -75,7 +75,7 @@ async def await_task(
     task_id: str,
     timeout: float | None,  # noqa: ASYNC109
     queue: str | None = None,
-) -> "Message | None":
+) -> Message | None:
     """Run wait_for_task() from a coroutine, without a thread. It can be cancelled."""
     try:
         async with asyncio.timeout(None if timeout is None else timeout + GRACE):
@@ -106,11 +106,11 @@ class Waiter:
     queue: str | None
     started: float
     deadline: float
-    future: "Future[Message | None]" = field(default_factory=Future)
+    future: Future[Message | None] = field(default_factory=Future)
     message: int | None = None
     """The id of the task's message, once it has been read."""
 
-    def end(self, answer: "Message | Exception | None") -> None:
+    def end(self, answer: Message | Exception | None) -> None:
         """Return the answer to the caller, or raise it there."""
         with suppress(InvalidStateError):  # the caller has cancelled
             if isinstance(answer, Exception):
@@ -214,7 +214,7 @@ _lock = Lock()
 
 def _watch(
     using: str, task_id: str, timeout: float | None, queue: str | None
-) -> "Future[Message | None]":
+) -> Future[Message | None]:
     now = time.monotonic()
     waiter = Waiter(task_id, queue, now, math.inf if timeout is None else now + timeout)
     with _lock:

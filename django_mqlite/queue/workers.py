@@ -105,7 +105,7 @@ def parse_worker(worker: str, text: str, seen_at: int) -> WorkerRecord | None:
         known["timed_out"] = tuple(known.get("timed_out", ()))
         known["import_errors"] = tuple(map(str, known.get("import_errors", ())))
         record = WorkerRecord(worker=worker, seen_at=seen_at, **known)
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return None
     return record if _has_valid_types(record) else None
 
@@ -123,7 +123,7 @@ def parse_object(text: str | None) -> dict[str, Any]:
     """Return the JSON object, or an empty one if another program has written something else."""
     try:
         document = json.loads(text or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

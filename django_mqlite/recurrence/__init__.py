@@ -3,14 +3,12 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta, tzinfo
-from types import MappingProxyType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..exceptions import MqliteError
 from ..message import OPTIONS, ScheduledMessageOptions, encode_json, new_message
 from ..timing import Duration, moment
 from ..utils.expansion import MAX_STORABLE
-from ..utils.first_use import LazyModule
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import (
     check_options,
@@ -19,11 +17,7 @@ from ..utils.validation import (
     integer_from_text,
     is_dotted_path,
 )
-
-if TYPE_CHECKING:
-    from . import cron
-else:
-    cron = LazyModule("django_mqlite.recurrence.cron")
+lazy from . import cron
 
 CATCH_UP = ("latest", "none", "all")
 OVERLAP = ("allow", "skip")
@@ -79,7 +73,7 @@ class Schedule:
     """
 
     name: str
-    ticks: "cron.Ticks"
+    ticks: cron.Ticks
     task: str | None = None
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
@@ -136,7 +130,7 @@ def read_schedule(
     raise ValueError(f"{where} must have either 'task' or 'queue'")
 
 
-def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> "cron.Ticks":
+def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> cron.Ticks:
     """Return the ticks; raise TypeError or ValueError, naming `where`, for an invalid option."""
     if ("cron" in options) == ("every" in options):
         raise ValueError(f"{where} must have either 'cron' or 'every'")
@@ -174,7 +168,7 @@ def _task(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     return {
         "task": path,
         "args": tuple(args),
-        "kwargs": MappingProxyType(dict(kwargs)),
+        "kwargs": frozendict(kwargs),
         "queue": options.get("queue"),
         "options": {name: options[name] for name in CALL_OPTIONS if name in options},
     }

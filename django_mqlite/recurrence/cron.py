@@ -31,7 +31,7 @@ class Cron:
     timezone: str
 
     @classmethod
-    def parse(cls, expression: object, timezone: object, where: str) -> "Cron":
+    def parse(cls, expression: object, timezone: object, where: str) -> Cron:
         """Return the validated expression; raise TypeError or ValueError that names `where`."""
         if not isinstance(expression, str):
             raise TypeError(f"{where}['cron'] must be a str, not {safe_repr(expression)}")
@@ -104,7 +104,7 @@ class Every:
     phase_ms: int = 0
 
     @classmethod
-    def parse(cls, period: Duration, phase: Duration, where: str) -> "Every":
+    def parse(cls, period: Duration, phase: Duration, where: str) -> Every:
         """Return the validated period; raise TypeError or ValueError that names `where`."""
         period_ms = milliseconds(period, f"{where}['every']", minimum=SHORTEST_PERIOD_MS)
         phase_ms = milliseconds(phase, f"{where}['phase']")

@@ -60,7 +60,7 @@ class Dispatcher:
         self._project = Project(declared=schedules, known_tasks=cache(get_known_tasks))
 
     @classmethod
-    def of_project(cls, using: str) -> "Dispatcher":
+    def of_project(cls, using: str) -> Dispatcher:
         """Return a dispatcher for every schedule of the project.
 
         A standalone reaper releases leases even if the project's modules cannot be imported. Then

@@ -210,7 +210,7 @@ def parse_record(text: str | None) -> ScheduleRecord | None:
     """Return the record; None if there is none, or another program has damaged it."""
     try:
         return record_of(json.loads(text or "null"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -218,7 +218,7 @@ def record_of(document: Any) -> ScheduleRecord | None:
     """Return the record in a JSON value, or None if the value is not a valid record."""
     try:
         record = ScheduleRecord(**{k: v for k, v in document.items() if k in _FIELDS})
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         return None
     is_valid = all(
         type(value := getattr(record, name)) is kind and (kind is str or 0 <= value <= MAX_INTEGER)

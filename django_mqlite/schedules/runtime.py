@@ -51,7 +51,7 @@ CONTEXT = "middleware_context"
 STORED_ATTEMPTS = "max_delivery_count"
 """The stored name of the option `max_attempts`."""
 
-KnownTasks = Callable[[], Mapping[str, KnownTask]]
+type KnownTasks = Callable[[], Mapping[str, KnownTask]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +89,7 @@ def read_entry(name: str, text: str) -> Entry | None:
     try:
         document = json.loads(text)
         options, record, due = document["options"], record_of(document["record"]), document["due"]
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return None
     if record is None or not isinstance(options, dict) or type(due) is not int:
         return None

@@ -62,7 +62,7 @@ def dispatch_due(using: str, schedule: Schedule) -> int | None:
         return _dispatch(using, schedule)
     except AnotherProcessWasFaster:
         return timing.now_ms()
-    except (InterfaceError, OperationalError, ScheduleLocked):
+    except InterfaceError, OperationalError, ScheduleLocked:
         raise  # the worker retries
     except Exception as error:  # noqa: BLE001 - the project's code may raise anything
         with suppress(AnotherProcessWasFaster):
@@ -113,7 +113,7 @@ def enqueue_ticks(
 
 def enqueue_now(
     connection: BaseDatabaseWrapper, schedule: Schedule, record: ScheduleRecord, *, now: int
-) -> "tuple[ScheduleRecord, Message | None]":
+) -> tuple[ScheduleRecord, Message | None]:
     """Enqueue a message between the ticks; return the new record, and the message or None."""
     if schedule.overlap == "skip" and unfinished_state(connection, record) is not None:
         return record, None
@@ -147,7 +147,7 @@ def _enqueue_tick(
     return replace(record, last_id=message.pk, last_tick=tick, last_at=now)
 
 
-def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> "Message":
+def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> Message:
     properties = properties_of(schedule.name, tick)
     inherited, key_suffix = schedule.context or ({}, "")
     if schedule.task is not None:

@@ -18,6 +18,7 @@ from typing import Any
 
 from ..exceptions import DatabaseInUse
 from ..utils.foreign_code import get_logger
+from ..utils.imports import resolve_imports
 from .open_files import files_in_use, identity
 from .paths import file_of
 from .spares import close_spares, has_spare_in
@@ -38,6 +39,13 @@ RECOVER = (
 )
 """If a killed process has left a WAL, this moves its commits into the file and deletes it."""
 
+USED_BY_HOOK = (
+    __name__,
+    *(f"django_mqlite.sqlite3.{name}" for name in ("open_files", "paths", "spares")),
+    "django_mqlite.utils.spares",
+)
+"""An import in these modules would open a file, and so call the hook from within the hook."""
+
 _configured: dict[str, set[Path]] = {}
 """The real paths of the project's databases, by file name."""
 
@@ -47,6 +55,7 @@ _is_logging = Lock()
 @cache
 def protect_open_databases() -> None:
     """Install the hook, which stays until the process ends."""
+    resolve_imports(*USED_BY_HOOK)
     sys.addaudithook(_audit)
 
 

@@ -14,13 +14,13 @@ from weakref import ReferenceType, ref
 from ..utils.platforms import system
 from .paths import SUFFIXES
 
-Identity = tuple[int, int]
+type Identity = tuple[int, int]
 
 NOT_WRITTEN = "Recent commits may be lost, and this connection can no longer write"
 MAY_BE_LOST = "This connection's last commit may be lost"
 NOT_OPENED = "No connection can be opened until the process's others are closed"
 
-_in_use: set[ReferenceType["OpenFiles"]] = set()
+_in_use: set[ReferenceType[OpenFiles]] = set()
 """Not a WeakSet, whose iteration fails if another thread adds to it."""
 
 
@@ -28,12 +28,12 @@ def identity(path: Any) -> Identity | None:
     """Return a file's device and inode, without opening it; None if they are not available."""
     try:
         facts = stat(path)  # noqa: PTH116 - a Path would triple the time
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return (facts.st_dev, facts.st_ino) if facts.st_ino else None
 
 
-def files_in_use() -> list["OpenFiles"]:
+def files_in_use() -> list[OpenFiles]:
     """Return the files of each connection that is in WAL mode."""
     return [files for reference in _in_use.copy() if (files := reference())]
 

@@ -8,7 +8,6 @@ A method performs one complete read or write. The operations choose the transact
 """
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from ..exceptions import UnsupportedDatabase
 from .base.connection_state import state_of
@@ -17,7 +16,6 @@ from .stores import PostgreSQLStore, SQLiteStore, Store
 
 __all__ = ["VENDORS", "FeatureStore", "for_connection"]
 
-S = TypeVar("S")
 
 VENDORS: dict[str, Callable[[Connection], Store]] = {
     "sqlite": SQLiteStore,
@@ -36,7 +34,7 @@ def for_connection(connection: Connection) -> Store:
     return store
 
 
-class FeatureStore(Generic[S]):
+class FeatureStore[S]:
     """The SQL of a feature. Call it with a connection to get the subject for that database."""
 
     def __init__(self, sqlite: type[S], postgresql: type[S]) -> None:

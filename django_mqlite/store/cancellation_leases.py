@@ -100,7 +100,7 @@ def parsed_cancellation(key: str, value: str, until: int) -> CancellationLease:
     queue, _, token = key.removeprefix("hold:").partition(" ")
     try:
         stored: dict[str, Any] = dict(json.loads(value))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         stored = {}
     details = {name: stored[name] for name in DETAILS if type(stored.get(name)) is DETAILS[name]}
     details["followers"] = tuple(id for id in details.get("followers", ()) if type(id) is int)

@@ -21,7 +21,7 @@ FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
                      WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
 """The key of the run-time schedule that is due first. It shares the query for the next sweep."""
 
-Probes = tuple[str, ...]
+type Probes = tuple[str, ...]
 """The `sweep_probe` of each optional app."""
 
 

@@ -4,6 +4,7 @@ Called task_backend and not tasks, because other task queues import every module
 """
 
 from ..extensions import register_extension
+from ..utils.imports import resolve_imports
 from .backend import MqliteBackend
 from .bulk import aenqueue_tasks, enqueue_tasks
 from .calls import Call, Draft
@@ -32,4 +33,5 @@ __all__ = [
 ]
 
 
+resolve_imports(__name__, f"{__name__}.backend")  # eager.py registers a check
 register_extension(TaskExtension())

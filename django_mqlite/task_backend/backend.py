@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from functools import cached_property, partial
 from inspect import iscoroutinefunction, ismethod
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from django.apps import apps
@@ -16,6 +16,8 @@ from django.core.signals import setting_changed
 from django.db import connections
 from django.db.transaction import Atomic
 from django.dispatch import receiver
+from django.tasks import exceptions as framework
+from django.tasks.backends.base import BaseTaskBackend
 
 from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
@@ -40,8 +42,6 @@ from .checks import check_backend, check_installed
 from .codec import encoded_call
 from .compat import (
     AnyTask,
-    BaseTaskBackend,
-    FrameworkInvalidTask,
     InvalidTask,
     TaskResultDoesNotExist,
     UnknownTask,
@@ -69,7 +69,6 @@ if TYPE_CHECKING:
     from ..managers import MessageManager
     from ..models import Message
 
-T = TypeVar("T")
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
@@ -79,7 +78,7 @@ KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
 PASSED_ON = [name for name in NAMES if name in OPTIONS and name not in KEY_FIELDS]
 """The options that are also those of a call's message."""
 
-Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
+type Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
 """A function from the arguments of a call to its message. Its errors name the argument."""
 
 
@@ -215,7 +214,7 @@ class MqliteBackend(BaseTaskBackend):
             backend.queues = {name}
         try:
             super(MqliteBackend, backend).validate_task(task)
-        except FrameworkInvalidTask as error:
+        except framework.InvalidTask as error:
             invalid = InvalidTask(*error.args)
             if "<locals>" in getattr(task.func, "__qualname__", ""):
                 invalid.add_note("A decorator below @task must use functools.wraps().")
@@ -245,7 +244,7 @@ class MqliteBackend(BaseTaskBackend):
         task = as_of_now(task)
         new = self.drafter(task)(args, kwargs)
 
-        def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> "Message":
+        def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
             manager = without_middleware(message_manager().db_manager(using))
             key = new.unique_key and checked_text(new.unique_key + key_suffix, "unique_key")
@@ -343,7 +342,7 @@ class MqliteBackend(BaseTaskBackend):
         return properties
 
     def stored_results(
-        self, manager: "MessageManager[Message]", task: AnyTask, messages: "Sequence[Message]"
+        self, manager: MessageManager[Message], task: AnyTask, messages: Sequence[Message]
     ) -> list[MqliteTaskResult]:
         """Return the result of each stored message, or of the first call that it repeats.
 
@@ -368,7 +367,7 @@ class MqliteBackend(BaseTaskBackend):
                 run_guarded(partial(send_signal, "task_enqueued", type(self), result))
 
     def _first_result(
-        self, manager: "MessageManager[Message]", duplicate: "Message"
+        self, manager: MessageManager[Message], duplicate: Message
     ) -> MqliteTaskResult:
         if "state" not in duplicate.get_deferred_fields():  # otherwise only its id is known
             return readable_result(duplicate)
@@ -413,7 +412,7 @@ def _message_of_call(
     return message._replace(**keys) if keys else message
 
 
-def message_manager() -> "MessageManager[Message]":
+def message_manager() -> MessageManager[Message]:
     """Return the manager for the database that messages are written to, also for reading.
 
     Raises ImproperlyConfigured if the app is not installed.
@@ -465,7 +464,7 @@ def _check_importable(task: AnyTask) -> None:
 def _check_wrappers(task: AnyTask) -> None:
     """Refuse a wrapper that is known not to run an async function.
 
-    Since Python 3.15 the wrapper of atomic() is async, but it raises in every attempt.
+    The wrapper of atomic() is async, but it raises in every attempt.
     """
     is_async = iscoroutinefunction(without_transparent_wrappers(task.func))
     if is_async and (not iscoroutinefunction(task.func) or is_wrapped_in(task.func, Atomic)):
@@ -475,7 +474,7 @@ def _check_wrappers(task: AnyTask) -> None:
         )
 
 
-def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> None:
+def check_dedup_window(manager: MessageManager[Message], task: AnyTask) -> None:
     """Require a deduplication window for a `message_id`, so that no two messages have the id."""
     if getattr(task, "message_id", None) is None:
         return
@@ -489,10 +488,10 @@ def check_dedup_window(manager: "MessageManager[Message]", task: AnyTask) -> Non
 
 
 class InvalidCall(InvalidTask, ValueError):
-    """An InvalidTask that the admin and the commands can catch without a tasks framework."""
+    """An InvalidTask that the admin and the commands catch as a ValueError."""
 
 
-def check_placement(using: str, message: "Message") -> None:
+def check_placement(using: str, message: Message) -> None:
     """Raise InvalidTask unless the queue and the priority of a stored call are valid for it."""
     properties = message.properties
     try:
@@ -523,7 +522,7 @@ def _checked_drafts(drafts: Iterable[Draft]) -> list[Draft]:
     return drafts
 
 
-def without_conflicts(stored: Iterable[T | DuplicateConflict]) -> Iterable[T]:
+def without_conflicts[T](stored: Iterable[T | DuplicateConflict]) -> Iterable[T]:
     """Yield the stored messages or rows; raise the first DuplicateConflict."""
     for message in stored:
         if isinstance(message, DuplicateConflict):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 from django.db import connections
+from django.tasks import Task
 
 from ..conf import get_settings
 from ..handlers.middleware import with_middleware_properties
@@ -20,7 +21,7 @@ from ..utils.loop_marks import without_mark
 from ..utils.tracing import current_trace, traced, with_trace
 from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager, without_conflicts
 from .calls import Call
-from .compat import Task, is_observed, send_signal
+from .compat import is_observed, send_signal
 from .eager import run_when_committed
 from .from_messages import new_result
 from .options import as_of_now
@@ -73,7 +74,7 @@ class StoredDrafts:
 
     def __init__(
         self,
-        manager: "MessageManager[Message]",
+        manager: MessageManager[Message],
         drafts: Sequence[NewMessage],
         rows: Sequence[Enqueued],
     ) -> None:
@@ -81,12 +82,12 @@ class StoredDrafts:
         self._drafts = drafts
         self.rows = rows
 
-    def __iter__(self) -> "Iterator[Message]":
-        return map(self._instance, self._drafts, self.rows)
+    def __iter__(self) -> Iterator[Message]:
+        return map(self._instance, self._drafts, self.rows, strict=True)
 
 
 @operation(retries=True)
-def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage]) -> StoredDrafts:
+def store_drafts(manager: MessageManager[Message], drafts: Sequence[NewMessage]) -> StoredDrafts:
     """Store the messages in one transaction, queue by queue; keep their order."""
     prepare_destination(manager)
     with write_transaction(manager.database) as (_, now):
@@ -94,7 +95,7 @@ def store_drafts(manager: "MessageManager[Message]", drafts: Sequence[NewMessage
 
 
 def insert_drafts(
-    manager: "MessageManager[Message]", drafts: Sequence[NewMessage], *, now: int
+    manager: MessageManager[Message], drafts: Sequence[NewMessage], *, now: int
 ) -> StoredDrafts:
     """Store the messages in the open transaction, which must be rolled back after an error."""
     by_queue: dict[str, list[NewMessage]] = {}
@@ -116,7 +117,7 @@ def enqueue_many(using: str, queue: str, drafts: Sequence[NewMessage], now: int)
     return rows
 
 
-def results_of(calls: Sequence[Call], messages: "Iterable[Message]") -> list[Any]:
+def results_of(calls: Sequence[Call], messages: Iterable[Message]) -> list[Any]:
     """Return the results of stored calls. After the commit, send signals and run eager calls."""
     manager, backends = message_manager(), _backends_of(calls)
     results: list[Any] = []
@@ -137,7 +138,7 @@ def results_of(calls: Sequence[Call], messages: "Iterable[Message]") -> list[Any
     return results
 
 
-def announce(calls: Sequence[Call], messages: "Iterable[Message]") -> None:
+def announce(calls: Sequence[Call], messages: Iterable[Message]) -> None:
     """Do what results_of() does for new calls, but build only the results that something reads."""
     if any(backend.eager for backend in _backends_of(calls).values()):
         results_of(calls, messages)

@@ -1,11 +1,12 @@
 """The arguments and the options of single calls."""
 
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypedDict
+
+from django.tasks import Task
 
 from ..timing import Duration
 from ..utils.foreign_code import safe_repr
-from .compat import P, R_co, Task
 
 
 class SharedOptions(TypedDict, total=False):
@@ -35,14 +36,14 @@ class CallOptions(SharedOptions, total=False):
 
 if TYPE_CHECKING:
 
-    class TypedTask(Protocol[P, R_co]):
+    class TypedTask[**P = ..., R = Any](Protocol):
         """A task of this package, of Django or of django-tasks, for type checkers."""
 
-        def call(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+        def call(self, /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
 else:
 
-    class TypedTask(Generic[P, R_co]):
+    class TypedTask[**P = ..., R = Any]:
         """A base without slots, so that a task has a `__dict__` for the mocks of its methods."""
 
 
@@ -54,7 +55,7 @@ class Draft:
         self.kwargs = kwargs
 
 
-class Call(Generic[R_co]):
+class Call[R = Any]:
     """A task and the arguments of one call, for enqueue_tasks(): `Call(task, *args, **kwargs)`."""
 
     task: Any
@@ -63,8 +64,8 @@ class Call(Generic[R_co]):
 
     if TYPE_CHECKING:
 
-        def __init__(
-            self, task: TypedTask[P, R_co], /, *args: P.args, **kwargs: P.kwargs
+        def __init__[**P](
+            self, task: TypedTask[P, R], /, *args: P.args, **kwargs: P.kwargs
         ) -> None: ...
 
     else:

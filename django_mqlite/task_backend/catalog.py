@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ..handlers.discovery import task_modules
+from ..handlers.discovery import attribute_of, task_modules
 from ..handlers.known_tasks import Enqueue, KnownTask
 from ..utils.signatures import parameter_lists
 from .compat import InvalidTask
@@ -20,7 +20,8 @@ def known_tasks() -> Iterator[KnownTask]:
 def defined_tasks() -> Iterator[MqliteTask]:
     """Yield the tasks with this backend that the task modules define or import."""
     for module in task_modules():
-        for value in list(vars(module).values()):
+        for name in list(vars(module)):
+            value: Any = attribute_of(module.__name__, name)
             # Not isinstance(), which would evaluate the lazy objects of the module.
             if issubclass(type(value), MqliteTask) and (task := _as_defined(value)):
                 yield task

@@ -53,7 +53,7 @@ def check_backend(backend: Backend) -> list[CheckMessage]:
 def check_installed() -> Iterator[CheckMessage]:
     """Check that the app is installed: the backend alone has no tables.
 
-    Django 6.0 and later run this check only if an installed app imports `django.tasks` at startup.
+    Django runs this check only if an installed app imports `django.tasks` at startup.
     """
     if not apps.is_installed("django_mqlite"):
         yield Error(

@@ -8,16 +8,18 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Any
 
+from django.utils.json import normalize_json
+
 from ..exceptions import MessageTooLarge
 from ..message.body_encoding import body_too_large
 from ..message.strict_json import encode_json
 from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
 from ..utils.expansion import ValueTooLarge, check_size, normalized_parts
-from ..utils.foreign_code import safe_repr, signature_of
-from ..utils.signatures import without_transparent_wrappers
+from ..utils.foreign_code import safe_repr
+from ..utils.signatures import signature_of, without_transparent_wrappers
 from ..utils.validation import suggestion_sentence
 from .calls import CallOptions
-from .compat import AnyTask, normalize_json
+from .compat import AnyTask
 from .values import Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))

@@ -1,22 +1,29 @@
-"""The tasks framework: Django's own since 6.0, the package django-tasks before.
+"""The errors of tasks, and the signals that Django shares with the package django-tasks.
 
-This is the only module that imports either of them. Apps such as Wagtail use django-tasks on
-Django 6 too, so its signals are sent and its exceptions match there as well.
+Apps such as Wagtail import that package, so its signals are sent and its exceptions match too.
+Stored errors name this module, so it cannot move.
 """
 
 import logging
 import sys
-import typing
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-import django
-from django.core.exceptions import ImproperlyConfigured
 from django.dispatch import Signal
+from django.tasks import Task, TaskContext, TaskResult, signals
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 
 from ..exceptions import MqliteError, Reject
 from ..logs import is_logged
-from ..utils.extras import describe_extra
+
+__all__ = ["InvalidTask", "TaskResultDoesNotExist", "TaskResultMismatch"]
+
+if TYPE_CHECKING:
+    AnyTask = Task[..., Any]
+    AnyResult = TaskResult[..., Any]
+    AnyContext = TaskContext[..., Any]
+else:  # only the stubs take type arguments
+    AnyTask, AnyResult, AnyContext = Task, TaskResult, TaskContext
 
 
 class UnknownTask(MqliteError):
@@ -35,54 +42,6 @@ class ReturnValueRefused(Reject, TypeError):
         Reject.__init__(self, "ReturnValueRefused", cause)
 
 
-if TYPE_CHECKING or django.VERSION >= (6, 0):
-    from django.tasks import TaskContext, TaskResult, TaskResultStatus, signals, task, task_backends
-    from django.tasks.backends.base import BaseTaskBackend
-    from django.tasks.backends.immediate import ImmediateBackend
-    from django.tasks.base import TASK_REFRESH_ATTRS, Task, TaskError
-    from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
-    from django.utils.json import normalize_json
-else:
-    try:
-        from django_tasks import (
-            TaskContext,
-            TaskResult,
-            TaskResultStatus,
-            checks,  # noqa: F401 - registers the backends' checks, even if it is not an installed app
-            signals,
-            task,
-            task_backends,
-        )
-        from django_tasks.backends.base import BaseTaskBackend
-        from django_tasks.backends.immediate import ImmediateBackend
-        from django_tasks.base import TASK_REFRESH_ATTRS, Task, TaskError
-        from django_tasks.exceptions import TaskResultDoesNotExist, TaskResultMismatch
-        from django_tasks.utils import normalize_json
-
-        try:
-            from django_tasks.exceptions import InvalidTask
-        except ImportError:  # its name in releases up to 0.12
-            from django_tasks.exceptions import InvalidTaskError as InvalidTask
-    except ModuleNotFoundError as error:
-        raise ImproperlyConfigured(
-            f"Tasks need Django 6.0 or later, or on Django 5.2 {describe_extra('django-tasks')}."
-        ) from error
-
-if TYPE_CHECKING:
-    import typing_extensions
-
-    AnyTask = Task[..., Any]
-    AnyResult = TaskResult[..., Any]
-    AnyContext = TaskContext[..., Any]
-    P = typing_extensions.ParamSpec("P", default=...)
-    R_co = typing_extensions.TypeVar("R_co", default=Any, covariant=True)
-else:  # Django's own classes take no type arguments, and defaults need Python 3.13
-    AnyTask, AnyResult, AnyContext = Task, TaskResult, TaskContext
-    P, R_co = typing.ParamSpec("P"), typing.TypeVar("R_co", covariant=True)
-
-FrameworkInvalidTask = InvalidTask
-
-
 def _also_in_django_tasks(error: type[Exception], *names: str) -> type[Exception]:
     """Return a subclass of the exception that `except` also catches by its django-tasks name."""
     try:
@@ -94,10 +53,18 @@ def _also_in_django_tasks(error: type[Exception], *names: str) -> type[Exception
     return error if len(bases) == 1 else type(error.__name__, bases, {"__module__": __name__})
 
 
-if not TYPE_CHECKING and django.VERSION >= (6, 0):
+if not TYPE_CHECKING:
     InvalidTask = _also_in_django_tasks(InvalidTask, "InvalidTaskError")
     TaskResultDoesNotExist = _also_in_django_tasks(TaskResultDoesNotExist)
     TaskResultMismatch = _also_in_django_tasks(TaskResultMismatch)
+
+
+def importable_path(error_class: str) -> str:
+    """Return the path of a stored error's class. Django has those of a removed django-tasks."""
+    module, _, name = error_class.rpartition(".")
+    if module != "django_tasks.exceptions" or sys.modules.get(module):
+        return error_class
+    return f"django.tasks.exceptions.{name.removesuffix('Error')}"
 
 
 def _signals_named(name: str) -> tuple[Signal, ...]:
@@ -152,31 +119,3 @@ async def asend_signal(name: str, sender: type, result: object) -> None:
     """Call send_signal() from async code."""
     for signal in _signals_named(name):
         await signal.asend_robust(sender, task_result=result)
-
-
-__all__ = [
-    "TASK_REFRESH_ATTRS",
-    "AnyContext",
-    "AnyResult",
-    "AnyTask",
-    "BaseTaskBackend",
-    "FrameworkInvalidTask",
-    "ImmediateBackend",
-    "InvalidTask",
-    "P",
-    "R_co",
-    "Task",
-    "TaskContext",
-    "TaskError",
-    "TaskResult",
-    "TaskResultDoesNotExist",
-    "TaskResultMismatch",
-    "TaskResultStatus",
-    "asend_signal",
-    "is_observed",
-    "normalize_json",
-    "send_signal",
-    "signals",
-    "task",
-    "task_backends",
-]

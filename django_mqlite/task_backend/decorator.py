@@ -7,23 +7,19 @@ from typing import (
     Any,
     Concatenate,
     Literal,
-    ParamSpec,
     Protocol,
-    TypeVar,
     Unpack,
     overload,
 )
 
+from django import tasks
+
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff
 from ..utils.foreign_code import safe_repr
-from . import compat
 from .calls import CallOptions, SharedOptions
 from .options import MqliteTask, add_options
 from .spellings import option_advice
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 FRAMEWORK_OPTIONS = ("priority", "queue_name", "backend", "takes_context")
 
@@ -45,7 +41,7 @@ class DeclaredOptions(SharedOptions, total=False):
 
 if TYPE_CHECKING:
 
-    class ContextTask(MqliteTask[P, R]):
+    class ContextTask[**P, R](MqliteTask[P, R]):
         """A task with `takes_context`. Only a direct call passes the context."""
 
         def call(self, context: Any, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[override]
@@ -54,26 +50,32 @@ if TYPE_CHECKING:
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> MqliteTask[P, R]: ...
+    def __call__[**P, R](
+        self, function: Callable[P, Coroutine[Any, Any, R]], /
+    ) -> MqliteTask[P, R]: ...
     @overload
-    def __call__(self, function: Callable[P, R], /) -> MqliteTask[P, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> MqliteTask[P, R]: ...
 
 
 class _ContextDecorator(Protocol):
     @overload
-    def __call__(
+    def __call__[**P, R](
         self, function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], /
-    ) -> "ContextTask[P, R]": ...
+    ) -> ContextTask[P, R]: ...
     @overload
-    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> "ContextTask[P, R]": ...
+    def __call__[**P, R](
+        self, function: Callable[Concatenate[Any, P], R], /
+    ) -> ContextTask[P, R]: ...
 
 
 @overload
-def task(
+def task[**P, R](
     function: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[DeclaredOptions]
 ) -> MqliteTask[P, R]: ...
 @overload
-def task(function: Callable[P, R], **options: Unpack[DeclaredOptions]) -> MqliteTask[P, R]: ...
+def task[**P, R](
+    function: Callable[P, R], **options: Unpack[DeclaredOptions]
+) -> MqliteTask[P, R]: ...
 @overload
 def task(
     *, takes_context: Literal[False] = False, **options: Unpack[DeclaredOptions]
@@ -97,9 +99,9 @@ def task(function: Any = None, **options: Any) -> Any:
         raise TypeError(f"@task has no option {name!r}{advice}")
     if function is None:
         return partial(task, **options)
-    if isinstance(function, compat.Task) or not callable(function):
+    if isinstance(function, tasks.Task) or not callable(function):
         raise TypeError(f"@task takes a function and keyword options, not {safe_repr(function)}")
     of_framework = {name: options.pop(name) for name in FRAMEWORK_OPTIONS if name in options}
     if options:
         add_options(function, options)
-    return compat.task(**of_framework)(function)
+    return tasks.task(**of_framework)(function)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
-def edited_call(letter: "Message", message: NewMessage, data: Any) -> NewMessage | None:
+def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage | None:
     """Return the message with the body and the keys that enqueue() gives to these arguments.
 
     A key that the task does not derive is kept, such as one that a child has from its run.
@@ -61,7 +61,7 @@ def _arguments(data: Any) -> tuple[list[Any], dict[str, Any]]:
     raise TypeError('The data of a task must be {"args": [...], "kwargs": {...}}.')
 
 
-def _task_of(letter: "Message") -> AnyTask:
+def _task_of(letter: Message) -> AnyTask:
     """Return the task with the options of the call, even if the old body is damaged."""
     letter = copy(letter)
     letter.body = b'{"args": [], "kwargs": {}}'

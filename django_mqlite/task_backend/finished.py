@@ -30,7 +30,7 @@ class NotCompleted(DeadLettered):
     """The error that the framework logs for a task that has failed without raising one."""
 
 
-def send_succeeded(messages: "Sequence[Message]") -> None:
+def send_succeeded(messages: Sequence[Message]) -> None:
     """Send task_finished for these completed messages."""
     if is_observed("task_finished"):
         for message in messages:
@@ -55,7 +55,7 @@ def report_failure(failed: FailedTask) -> bool:
     return False
 
 
-def _letter_of(failed: FailedTask) -> "Message | None":
+def _letter_of(failed: FailedTask) -> Message | None:
     """Return the message as its failure has left it.
 
     It is rebuilt if someone has retried or deleted it since, or if this thread cannot connect.
@@ -65,7 +65,7 @@ def _letter_of(failed: FailedTask) -> "Message | None":
     stored: Message | None = None
     try:
         stored = get_model("Message").objects.using(failed.using).filter(pk=failed.id).first()
-    except (InterfaceError, OperationalError):
+    except InterfaceError, OperationalError:
         if letter is None:
             raise
     is_dead = stored is not None and stored.state == State.DEAD_LETTERED
@@ -88,7 +88,7 @@ def _send_in_thread(send: Callable[[], bool]) -> None:
 
 
 def _send(
-    message: "Message", exception: BaseException | None = None, *, is_expected: bool = False
+    message: Message, exception: BaseException | None = None, *, is_expected: bool = False
 ) -> bool:
     """Send the signal; return False and log why if the task has no TaskResult in this code.
 

@@ -7,11 +7,13 @@ from typing import Any
 
 from django.apps import apps
 from django.db import DEFAULT_DB_ALIAS, transaction
+from django.tasks import Task
+from django.tasks.backends.immediate import ImmediateBackend
 
 from ..queue.support.base import get_model
 from ..transactions import is_beside_default
 from ..transactions.late_lock import atomic_without_lock
-from .compat import AnyTask, ImmediateBackend, Task
+from .compat import AnyTask
 
 
 @cache

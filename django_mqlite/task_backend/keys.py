@@ -26,7 +26,7 @@ from .compat import AnyTask, InvalidTask
 from .value_types import MODEL
 from .values import Conversion, Encoder
 
-Arguments = tuple[Sequence[Any], Mapping[str, Any]]
+type Arguments = tuple[Sequence[Any], Mapping[str, Any]]
 """Values by position and by name."""
 
 FORMAT_ERRORS = (LookupError, AttributeError, TypeError, ValueError)

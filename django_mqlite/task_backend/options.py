@@ -5,9 +5,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import FrozenInstanceError, dataclass, field, fields, replace
 from datetime import datetime, timedelta
 from inspect import ismethod
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeVar, Unpack, cast, get_args
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, Unpack, cast, get_args
 
 from asgiref.sync import sync_to_async
+from django.tasks import Task
 
 from .. import timing
 from ..handlers import ExceptionClasses
@@ -16,24 +17,19 @@ from ..message import TASK
 from ..message.former_names import register_former_paths
 from ..queue.support.base import get_model
 from ..timing import Duration, milliseconds, moment
-from ..utils.first_use import LazyModule
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text
 from .calls import CallOptions, Draft, TypedTask
-from .compat import AnyTask, InvalidTask, P, R_co, Task, TaskResultMismatch
+from .compat import AnyTask, InvalidTask, TaskResultMismatch
 from .immediate import patch_call
 from .results import MqliteTaskResult, astored_result, stored_result
 from .spellings import TASK_METHODS, option_advice, refuses_foreign_options
+lazy from ..queue.support import task_names
 
 if TYPE_CHECKING:
     from ..models import Message
     from ..querysets import MessageQuerySet
-    from ..queue.support import task_names
-else:
-    task_names = LazyModule("django_mqlite.queue.support.task_names")
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _must_be(expected: str, is_valid: Callable[[Any], object]) -> Callable[[Any, str], None]:
@@ -124,7 +120,7 @@ _ATTRIBUTE = "_mqlite_task_options"
 
 
 @refuses_foreign_options("@task_options")
-def task_options(  # noqa: PLR0913 - the options of a task
+def task_options[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a task
     *,
     max_attempts: int | None = None,
     backoff: Backoff | None = None,
@@ -225,7 +221,7 @@ def _register(function: Callable[..., Any], names: Sequence[str]) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
+class MqliteTask[**P = ..., R = Any](TypedTask[P, R], StoredOptions, AnyTask):
     """A Task with the options of task_options(), and a `message_id` that sets the result's id.
 
     The attributes are those that `.using(…)` or Django's own `@task(…)` has set.
@@ -265,20 +261,20 @@ class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
         return replace(self, **_overrides(options))
 
     # Positional-only, so that a task may have an argument named `self`.
-    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R]:
         """Enqueue the task in the caller's transaction and return its TaskResult."""
         backend: Any = self.get_backend()
-        return cast("MqliteTaskResult[R_co]", backend.enqueue(as_of_now(self), args, kwargs))
+        return cast("MqliteTaskResult[R]", backend.enqueue(as_of_now(self), args, kwargs))
 
-    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R_co]:
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> MqliteTaskResult[R]:
         """Call enqueue() from async code."""
         backend: Any = self.get_backend()
-        return cast("MqliteTaskResult[R_co]", await backend.aenqueue(as_of_now(self), args, kwargs))
+        return cast("MqliteTaskResult[R]", await backend.aenqueue(as_of_now(self), args, kwargs))
 
     if TYPE_CHECKING:
 
-        def call(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
-        async def acall(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+        def call(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
+        async def acall(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
     else:  # type checkers keep reporting these mistakes
         do_not_call_in_templates = True
@@ -295,16 +291,16 @@ class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
                 raise AttributeError(f"A Django task has no {name}(): {advice}.")
             return object.__getattribute__(self, name)  # raises the usual error
 
-    def get_result(self, result_id: str) -> MqliteTaskResult[R_co]:
+    def get_result(self, result_id: str) -> MqliteTaskResult[R]:
         """Return the TaskResult of a call. Raises TaskResultDoesNotExist or TaskResultMismatch."""
         return self._own(stored_result(self, result_id))
 
-    async def aget_result(self, result_id: str) -> MqliteTaskResult[R_co]:
+    async def aget_result(self, result_id: str) -> MqliteTaskResult[R]:
         """Call get_result() from async code."""
         return self._own(await astored_result(self, result_id))
 
     @property
-    def calls(self) -> "MessageQuerySet[Message]":
+    def calls(self) -> MessageQuerySet[Message]:
         """A new query set of the task's stored calls, in any state and queue.
 
         It includes those under its former names, and the members of batches and workflows.
@@ -312,12 +308,12 @@ class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
         messages = get_model("Message").objects
         return messages.filter(task_names.of_task(self.module_path), content_type=TASK)
 
-    def _own(self, result: MqliteTaskResult) -> MqliteTaskResult[R_co]:
+    def _own(self, result: MqliteTaskResult) -> MqliteTaskResult[R]:
         if result.task.func != self.func:
             raise TaskResultMismatch(f"Task does not match (received {result.task.module_path!r})")
         return result
 
-    def enqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
+    def enqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R]]:
         """Enqueue one call per Draft, atomically in one statement, and return the TaskResults.
 
         Other backends, for example in tests, enqueue them one by one.
@@ -327,7 +323,7 @@ class MqliteTask(TypedTask[P, R_co], StoredOptions, AnyTask):
             return backend.enqueue_many(self, drafts)  # type: ignore[no-any-return]
         return [backend.enqueue(as_of_now(self), draft.args, draft.kwargs) for draft in drafts]
 
-    async def aenqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R_co]]:
+    async def aenqueue_many(self, drafts: Sequence[Draft]) -> list[MqliteTaskResult[R]]:
         """Call enqueue_many() from async code."""
         return await sync_to_async(self.enqueue_many, thread_sensitive=True)(drafts)
 
@@ -400,7 +396,7 @@ def decode_options(encoded: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in encoded.items() if name in NAMES}
 
 
-def stored_options(message: "Message") -> dict[str, Any]:
+def stored_options(message: Message) -> dict[str, Any]:
     """Return the options that were stored with a call. Raises ValueError if they are not JSON."""
     written = (message.properties or {}).get("options")
     return decode_options(json.loads(written)) if written else {}

@@ -5,11 +5,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, SupportsFloat, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Protocol, Self, SupportsFloat, TypedDict, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
+from django.tasks import task_backends
+from django.tasks.base import TASK_REFRESH_ATTRS
 
 from .. import timing
 from ..extensions.tasks import extension_for
@@ -18,27 +20,15 @@ from ..message.task_properties import WORKFLOW_ROLE
 from ..queue.lookup import message_of_task, own_task
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
-from ..utils.first_use import LazyModule
 from .calls import Call
-from .compat import (
-    TASK_REFRESH_ATTRS,
-    AnyContext,
-    AnyResult,
-    AnyTask,
-    R_co,
-    TaskResultDoesNotExist,
-    task_backends,
-)
+from .compat import AnyContext, AnyResult, AnyTask, TaskResultDoesNotExist
 from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
 from .values import StoredValue
+lazy from ..worker.running import middleware
+lazy from . import waiting
 
 if TYPE_CHECKING:
     from ..models import Message
-    from ..worker.running import middleware
-    from . import waiting
-else:
-    middleware = LazyModule("django_mqlite.worker.running.middleware")
-    waiting = LazyModule("django_mqlite.task_backend.waiting")
 
 
 class BatchLike(Protocol):
@@ -65,7 +55,7 @@ class Progress(TypedDict):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the stub is not frozen
+class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is not frozen
     """A TaskResult with the `progress` that the task has set, and the counts of a `batch`.
 
     `progress` is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
@@ -74,7 +64,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
     progress: Progress | None = None
     batch: BatchLike | Any = None
     _first_queue: str | None = field(default=None, compare=False, repr=False)
-    _finished: "Message | None" = field(default=None, compare=False, repr=False)
+    _finished: Message | None = field(default=None, compare=False, repr=False)
     """The message in a result for task_finished, because its row may be gone."""
 
     if TYPE_CHECKING:  # without django-stubs, type checkers may not know the base class
@@ -95,10 +85,10 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         """Skip the framework's conversion of the arguments, which have been read from JSON."""
 
     @property
-    def return_value(self) -> R_co:
+    def return_value(self) -> R:
         """The value that the task returned. Raises ValueError unless the task has succeeded."""
         value = super(MqliteTaskResult, self).return_value
-        return cast(R_co, value.value if isinstance(value, StoredValue) else value)
+        return cast(R, value.value if isinstance(value, StoredValue) else value)
 
     def refresh(self) -> None:
         """Read the result again."""
@@ -130,7 +120,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
         await self._waiting(timeout).await_finished()
         return self
 
-    def _waiting(self, timeout: timing.Duration | None) -> "waiting.Waiting":
+    def _waiting(self, timeout: timing.Duration | None) -> waiting.Waiting:
         return waiting.Waiting(
             self,
             timeout,
@@ -187,20 +177,20 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
             wrappers.enter()
             yield
 
-    def _lookup(self) -> "Message | None":
+    def _lookup(self) -> Message | None:
         return message_of_task(get_model("Message").objects.database, self.id, self.task.queue_name)
 
-    def _message(self) -> "Message | None":
+    def _message(self) -> Message | None:
         message = self._lookup()
         return message if message and self._is_same_call(_result_of(message)) else None
 
-    def _is_same_call(self, current: "MqliteTaskResult") -> bool:
+    def _is_same_call(self, current: MqliteTaskResult) -> bool:
         """Return False for a call that was enqueued in another queue with the same message_id."""
         own = self._first_queue or self.task.queue_name
         is_same_queue = current.task.queue_name == self.task.queue_name
-        return is_same_queue or current._first_queue in (None, own)  # noqa: SLF001
+        return is_same_queue or current._first_queue in (None, own)
 
-    def _copy(self, current: "MqliteTaskResult") -> None:
+    def _copy(self, current: MqliteTaskResult) -> None:
         """Update this result, including the arguments, which a debounced repeat replaces."""
         if not self._is_same_call(current):
             raise TaskResultDoesNotExist(self.id)
@@ -212,7 +202,7 @@ class MqliteTaskResult(AnyResult, Generic[R_co]):  # type: ignore[misc]  # the s
 class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not frozen
     """A TaskContext with progress, the tick of a schedule, and a request to stop."""
 
-    message: "Message"
+    message: Message
     _batch: BatchLike | None = field(default=None, repr=False, compare=False)
     _queue_limit: int = field(default=0, repr=False, compare=False)
 
@@ -259,7 +249,7 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
         await self.message.aset_progress(fraction, text)
 
 
-def limit_of_queue(message: "Message") -> int:
+def limit_of_queue(message: Message) -> int:
     """Read the `max_attempts` of the message's queue.
 
     The query runs in another thread if the caller is a coroutine, or its connection is unusable.
@@ -295,6 +285,6 @@ def _of_own_queue(task: AnyTask, result: Any) -> MqliteTaskResult:
     return cast(MqliteTaskResult, result)
 
 
-def _result_of(message: "Message") -> MqliteTaskResult:
+def _result_of(message: Message) -> MqliteTaskResult:
     extension: Any = extension_for(TASK)  # the conversion imports this module
     return cast(MqliteTaskResult, extension.readable_result(message))

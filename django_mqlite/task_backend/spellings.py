@@ -2,12 +2,9 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from ..utils.validation import suggestion
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 def _by_name(advice: Mapping[str, str]) -> dict[str, str]:
@@ -96,7 +93,7 @@ def option_advice(name: str, known: Iterable[str]) -> str:
     return f": {OPTIONS[name]}" if name in OPTIONS else suggestion(name, known)
 
 
-def refuses_foreign_options(where: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+def refuses_foreign_options[**P, R](where: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Return a decorator that replaces Python's error for an option of another task queue."""
 
     def decorate(function: Callable[P, R]) -> Callable[P, R]:

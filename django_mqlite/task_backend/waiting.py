@@ -9,6 +9,7 @@ from contextlib import suppress
 import psutil
 from asgiref.sync import sync_to_async
 from django.db import connections
+from django.tasks import TaskResultStatus
 from django.utils.asyncio import async_unsafe
 
 from .. import timing
@@ -24,7 +25,7 @@ from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
 from ..utils.loop_marks import without_mark
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
-from .compat import AnyResult, TaskResultDoesNotExist, TaskResultStatus
+from .compat import AnyResult, TaskResultDoesNotExist
 
 INLINE_PAUSE = 0.02
 """Seconds between two attempts to run a task inline that cannot be delivered yet."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import wraps
 from inspect import Parameter
 from itertools import takewhile
-from typing import Any, ParamSpec
+from typing import Any
 
 from ..conf import get_settings
 from ..extensions.tasks import extension_for, get_known_tasks, type_and_name_of
@@ -20,18 +20,16 @@ from ..utils.foreign_code import safe_repr
 from ..utils.formatting import listed_state_label
 from ..utils.signatures import VARIADIC
 
-P = ParamSpec("P")
-
 MAX_LISTED = 10
 
-ANYTHING: Any = object()
+ANYTHING: Any = sentinel("ANYTHING")
 """The default of an argument that is not compared."""
 
 Key = str | int
 """The name of an argument, or its position if it cannot be passed by name."""
 
 
-def _takes_task_first(assertion: Callable[P, list[Message]]) -> Callable[P, list[Message]]:
+def _takes_task_first[**P](assertion: Callable[P, list[Message]]) -> Callable[P, list[Message]]:
     """Pass a task in the first position as `task`, so that `queue` can still be given by name."""
 
     @wraps(assertion)
@@ -183,7 +181,7 @@ def equals(stored: object, expected: object) -> bool:
         return True
     try:
         return bool(stored == json.loads(encode_json(expected, "data", get_settings().encoder)))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 

@@ -48,7 +48,7 @@ ESCAPE = re.compile(r"\\.", re.DOTALL)
 UNUSUAL_SYNTAX = re.compile(r"\(\?[a-zA-Z]*x|\[[^\]\[]*\[(?!:[a-z]+:\])")
 """The flag for comments, or a set inside a set, which PATTERN_PART would misread."""
 
-Search = Callable[[str], bool]
+type Search = Callable[[str], bool]
 
 _large_patterns: set[str] = set()
 

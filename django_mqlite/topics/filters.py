@@ -125,7 +125,7 @@ def _json_object(message: NewMessage) -> Any:
         return {}
     try:
         document = json.loads(message.body, parse_int=float)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     is_usable = isinstance(document, dict) and not is_deeper_than(document, MAX_JSON_DEPTH)
     return document if is_usable else {}
@@ -152,7 +152,7 @@ def check_filter(expression: str, *, translated: bool = False) -> None:
         )
 
 
-def evaluate(expression: str, variables: "FilterVariables") -> bool:
+def evaluate(expression: str, variables: FilterVariables) -> bool:
     """Return whether the filter matches the message, or raise the error of the expression.
 
     Raises FilterTooCostly if the filter was stopped.

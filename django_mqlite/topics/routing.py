@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from time import thread_time
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -11,7 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..queue.sending.enqueue import instance_of, instance_or_conflict
 from ..queue.sending.enqueue_rows import size_of, store_one, store_one_or_conflict
-from ..queue.support.base import MessageT, checked_connection
+from ..queue.support.base import checked_connection
 from ..queue.support.decorator import operation
 from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
@@ -24,7 +24,8 @@ from .filters import BODY_VARIABLES, FilterVariables, evaluate
 from .match_counts import count_publishes
 from .store import Route, topics_store
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from ..models import Message
 
 logger = get_logger("django_mqlite")
 
@@ -106,13 +107,15 @@ def _matches(route: Route, variables: FilterVariables, failed: set[Route]) -> bo
         return False
 
 
-def publish(using: str, model: type[MessageT], topic: str, message: NewMessage) -> list[MessageT]:
+def publish[MessageT: Message](
+    using: str, model: type[MessageT], topic: str, message: NewMessage
+) -> list[MessageT]:
     (copies,) = _store_copies(using, topic, [message], Publication([message]), store_one)
     notify_after_commit(checked_connection(using))
     return [instance_of(model, using, new, result) for new, result in copies]
 
 
-def publish_many(
+def publish_many[MessageT: Message](
     using: str, model: type[MessageT], topic: str, messages: Sequence[NewMessage], items: object
 ) -> list[list[MessageT | DuplicateConflict]]:
     """Store the copies of the messages. Their `items` may have the results of the filters."""
@@ -123,7 +126,7 @@ def publish_many(
 
 
 @operation(retries=True)
-def _store_copies(
+def _store_copies[T](
     using: str,
     topic: str,
     messages: Sequence[NewMessage],

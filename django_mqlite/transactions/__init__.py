@@ -54,7 +54,7 @@ __all__ = [
     "yield_to_other_writers",
 ]
 
-Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
+type Transaction = AbstractContextManager[tuple[BaseDatabaseWrapper, int]]
 
 
 @cache

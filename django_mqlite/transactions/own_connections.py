@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from django.conf import settings
 from django.db import Error, connections
@@ -15,8 +15,6 @@ from django.db.backends.utils import CursorDebugWrapper, CursorWrapper
 from ..logs import current_message
 from ..store.base.connection_state import state_of
 from ..utils.foreign_code import is_own_wrapper
-
-T = TypeVar("T")
 
 SHORT_LOCK_TIMEOUT = 0.25
 """Seconds that a write waits for a lock if it can be done later."""
@@ -83,17 +81,17 @@ class _OwnWrappers(list[Any]):
         return filter(is_own_wrapper, self[::-1])
 
 
-def past_wrappers(connection: BaseDatabaseWrapper, query: Callable[[], T]) -> T:
+def past_wrappers[T](connection: BaseDatabaseWrapper, query: Callable[[], T]) -> T:
     """Call `query` without the project's execute wrappers, which may forbid unknown statements."""
     return _with_wrappers(connection, _OwnWrappers, query)
 
 
-def through_wrappers(connection: BaseDatabaseWrapper, function: Callable[[], T]) -> T:
+def through_wrappers[T](connection: BaseDatabaseWrapper, function: Callable[[], T]) -> T:
     """Call the project's code with all its execute wrappers, also inside past_wrappers()."""
     return _with_wrappers(connection, list, function)
 
 
-def _with_wrappers(
+def _with_wrappers[T](
     connection: BaseDatabaseWrapper, kind: type[list[Any]], call: Callable[[], T]
 ) -> T:
     wrappers = connection.execute_wrappers

@@ -51,7 +51,7 @@ ATOMIC_END_TIMEOUT = 300
 MAX_WRITE_TIMEOUT = 300
 """Seconds up to which ANSWER_TIMEOUT grows with the size of a write."""
 
-Operation = Generator[Any, Any, Any]
+type Operation = Generator[Any, Any, Any]
 
 
 @contextmanager

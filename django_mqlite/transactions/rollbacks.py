@@ -32,7 +32,7 @@ from .own_connections import past_wrappers, second_connection, short_lock_waits
 
 logger = get_logger("django_mqlite")
 
-Write = Callable[[], object]
+type Write = Callable[[], object]
 
 OUTCOME_TIMEOUT = 30
 """Seconds to wait for the end of a transaction whose connection broke during its commit."""

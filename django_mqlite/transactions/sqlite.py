@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def write_transaction(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+def write_transaction(connection: Connection) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     """Acquire the write lock, then yield the connection and the time."""
     is_outermost = connection.get_autocommit()  # connects, which sets the mode
     mode = connection.transaction_mode
@@ -49,7 +49,7 @@ def write_transaction(connection: "Connection") -> Iterator[tuple[BaseDatabaseWr
 
 
 @contextmanager
-def write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, int]]:
+def write_lock(connection: Connection) -> Iterator[tuple[BaseDatabaseWrapper, int]]:
     """Hold the write lock for one statement, without Django's atomic()."""
     if not connection.get_autocommit():
         if not _holds_write_lock(connection):
@@ -69,7 +69,7 @@ def write_lock(connection: "Connection") -> Iterator[tuple[BaseDatabaseWrapper, 
         raise
 
 
-def _holds_write_lock(connection: "Connection") -> bool:
+def _holds_write_lock(connection: Connection) -> bool:
     """Return whether the caller's transaction began as IMMEDIATE and so holds the write lock.
 
     With autocommit off, the driver begins the transaction, and not as IMMEDIATE.
@@ -83,7 +83,7 @@ MAX_PAUSE = 0.05
 
 
 @contextmanager
-def yield_to_other_writers(connection: "Connection") -> Iterator[None]:
+def yield_to_other_writers(connection: Connection) -> Iterator[None]:
     """Run a batch, then pause as long as it took.
 
     On Django's engine a waiting writer sleeps up to 0.1 s between attempts, and would rarely
@@ -95,14 +95,12 @@ def yield_to_other_writers(connection: "Connection") -> Iterator[None]:
         time.sleep(min(time.monotonic() - started, MAX_PAUSE))
 
 
-def service_connection(
-    connection: "Connection", lock_timeout: float
-) -> AbstractContextManager[None]:
+def service_connection(connection: Connection, lock_timeout: float) -> AbstractContextManager[None]:
     """Change nothing: the wait for the write lock has a timeout, and there is only one clock."""
     return nullcontext()
 
 
-def limited_end(connection: "Connection") -> AbstractContextManager[int]:
+def limited_end(connection: Connection) -> AbstractContextManager[int]:
     """Yield the time. No timeout has to be set, because there is no server that could hang."""
     return nullcontext(timing.now_ms())
 

@@ -1,11 +1,7 @@
 """Exponential backoff: the delay before a retry of a delivery, a query, a request or a start."""
 
-from typing import TypeVar
 
-Number = TypeVar("Number", int, float)
-
-
-def doubled(retries: int, *, first: Number, longest: Number) -> Number:
+def doubled[Number: (int, float)](retries: int, *, first: Number, longest: Number) -> Number:
     """Return the pause after this number of earlier ones: `first`, doubled for each of them.
 
     The exponent is limited, because Python would compute 2**10_000 exactly and slowly.

@@ -34,7 +34,7 @@ COLLECTIONS: tuple[Any, ...] = (
     list, tuple, set, frozenset, deque, UserList, type({}.values()), type({}.items()),
 )  # fmt: skip
 
-PartsOf = Callable[[Any], Iterable[Any]]
+type PartsOf = Callable[[Any], Iterable[Any]]
 
 
 class ValueTooLarge(ValueError):
@@ -61,7 +61,7 @@ def check_size(value: object, name: str, limit: int, parts_of: PartsOf) -> None:
         return
     try:
         size = _least_size(value, limit + MARGIN, parts_of)
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return
     if size > limit + MARGIN:
         raise ValueTooLarge(name, size, limit)
@@ -155,7 +155,7 @@ def normalized_parts(value: object) -> Iterable[Any]:
 
 def json_parts(default: Callable[[Any], Any], value: object) -> Iterable[Any]:
     """Return the parts that a JSONEncoder with this `default()` finds in a value."""
-    if isinstance(value, (tuple, str, dict, list, int, float)):
+    if isinstance(value, (tuple, str, dict, frozendict, list, int, float)):
         return normalized_parts(value)
     return [default(value)]
 
@@ -207,7 +207,7 @@ def _shown_parts(value: Any) -> tuple[int, Iterable[Any]]:
         own = value.exceptions if issubclass(kind, BaseExceptionGroup) else value.args
         files = (value.filename, value.filename2) if issubclass(kind, OSError) else ()
         return ERROR_COST, (*own, *files, vars(value).get("__notes__"))
-    if issubclass(kind, (dict, ChainMap, UserDict, MappingProxyType)):
+    if issubclass(kind, (dict, frozendict, ChainMap, UserDict, MappingProxyType)):
         parts = [*chain.from_iterable(value.items())]
     elif issubclass(kind, COLLECTIONS):
         parts = value

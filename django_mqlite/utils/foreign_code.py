@@ -13,14 +13,12 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from .expansion import expands_as_text
 
-T = TypeVar("T")
 
-
-def call_guarded(function: Callable[[], T], on_error: Callable[[BaseException], T]) -> T:
+def call_guarded[T](function: Callable[[], T], on_error: Callable[[BaseException], T]) -> T:
     """Return the result of `function`, or of `on_error` with the exception that it raised."""
     try:
         return function()
@@ -57,16 +55,6 @@ def safe_repr(value: object) -> str:
         lambda: fallback if expands_as_text(value) else str.__str__(repr(value))[:100],
         lambda error: fallback,
     )
-
-
-def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Return the signature, even if an annotation needs a name that only type checkers import."""
-    options: dict[str, Any] = {}
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format  # noqa: PLC0415
-
-        options["annotation_format"] = Format.FORWARDREF
-    return inspect.signature(function, follow_wrapped=follow_wrapped, **options)
 
 
 def is_interrupt(error: BaseException) -> bool:
@@ -106,7 +94,7 @@ def get_logger(name: str) -> GuardedLogger:
 logger = get_logger("django_mqlite")
 
 
-def own_wrapper(wrapper: T) -> T:
+def own_wrapper[T](wrapper: T) -> T:
     """Mark an execute wrapper that accepts named parameters, and runs inside past_wrappers()."""
     vars(wrapper)["is_mqlite_wrapper"] = True
     return wrapper

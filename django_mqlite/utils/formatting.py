@@ -48,19 +48,19 @@ def state_label(state: str) -> str:
     return str(STATES[State(state)]) if state in STATES else state
 
 
-def attempts_of(message: "Message") -> int:
+def attempts_of(message: Message) -> int:
     """Return the deliveries, without the one that only reported the loss of a Celery task."""
     is_lost = message.content_type == CELERY and message.dead_letter_reason == "WorkerLost"
     return max(1, message.delivery_count - 1) if is_lost else message.delivery_count
 
 
-def is_retrying(message: "Message") -> bool:
+def is_retrying(message: Message) -> bool:
     """Return whether the message waits for a retry. Celery's retry() sends a new message."""
     is_scheduled = message.state == State.SCHEDULED
     return is_scheduled and (message.delivery_count > 0 or message.reply_to == CELERY_RETRY)
 
 
-def listed_state_label(message: "Message") -> str:
+def listed_state_label(message: Message) -> str:
     """Return the state for a list, or that the message waits for a retry or behind another one."""
     if is_retrying(message):
         return _("retrying")
@@ -73,12 +73,12 @@ def listed_state_label(message: "Message") -> str:
     return state_label(message.state)
 
 
-def is_debounced(message: "Message") -> bool:
+def is_debounced(message: Message) -> bool:
     """Return whether the message waits for the end of a burst, so that a repeat replaces it."""
     return bool(message.state == State.SCHEDULED and message.debounce_until and message.unique_key)
 
 
-def debounce_limit(message: "Message") -> datetime | None:
+def debounce_limit(message: Message) -> datetime | None:
     """Return the time until which repeats can postpone a debounced message; None for no limit."""
     until = message.debounce_until
     return until if until and epoch_ms(until) < LAST_VISIBLE_AT else None

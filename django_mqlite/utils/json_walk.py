@@ -5,7 +5,9 @@ from typing import Any
 
 from .foreign_code import safe_repr
 
-CONTAINERS = (dict, list, tuple)
+OBJECTS = (dict, frozendict)
+CONTAINERS = (*OBJECTS, list, tuple)
+"""The types that the module `json` writes as objects, and as objects or arrays."""
 
 
 def walk(value: object, *, once: bool = False) -> Iterator[tuple[Sequence[object], Any]]:
@@ -34,8 +36,8 @@ def walk(value: object, *, once: bool = False) -> Iterator[tuple[Sequence[object
             path.pop()
 
 
-def _items(container: dict[Any, object] | Sequence[object]) -> Iterator[tuple[object, object]]:
-    return iter(container.items()) if isinstance(container, dict) else enumerate(container)
+def _items(container: Any) -> Iterator[tuple[object, object]]:
+    return iter(container.items()) if isinstance(container, OBJECTS) else enumerate(container)
 
 
 def path_text(name: str, path: Sequence[object]) -> str:

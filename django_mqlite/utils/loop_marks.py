@@ -10,12 +10,9 @@ from asyncio import AbstractEventLoop, _get_running_loop, _set_running_loop, cur
 from collections.abc import Callable
 from functools import partial, wraps
 from threading import local
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from django.db import connections
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _OfThread(local):
@@ -56,7 +53,7 @@ def _restore_mark() -> None:
             connections[connection.alias] = connection
 
 
-def call_with_mark(function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+def call_with_mark[T](function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
     """Call a task's code with the mark that earlier code has left, and hide the mark afterwards."""
     _thread.runs_tasks = True
     if _get_running_loop() is not None:  # the caller's own, as in drain() during a browser test
@@ -79,7 +76,7 @@ def mark_prevents_queries() -> bool:
     return current_task(loop) is None and not os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")
 
 
-def without_mark(function: Callable[P, T]) -> Callable[P, T]:
+def without_mark[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Let a function that queries be called by a task that uses Playwright."""
 
     @wraps(function)

@@ -62,7 +62,7 @@ class ProcessIdentity:
         try:
             is_another = abs(system.started_at(self.pid) - self.started_at) > 2
             return is_another or psutil.Process(self.pid).status() == psutil.STATUS_ZOMBIE
-        except (psutil.Error, OSError):  # hidden from this user, or just ended
+        except psutil.Error, OSError:  # hidden from this user, or just ended
             return False
 
 
@@ -115,5 +115,5 @@ def resident_memory(pid: int) -> int:
     """Return the resident bytes of a process; 0 if it has ended."""
     try:
         return int(psutil.Process(pid).memory_info().rss)
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return 0

@@ -1,24 +1,37 @@
-"""The parameters of a function that has decorators.
+"""The signatures and type hints of users' functions, also below decorators.
 
 A wrapper that takes `*args` or `**kwargs` may pass them on, add some or remove some, and nothing
 shows which. So the function below it can name a call's arguments, but cannot prove a call wrong.
 """
 
 import inspect
-from collections.abc import Callable, Iterator, Sequence
+from annotationlib import Format, ForwardRef, call_evaluate_function
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import lru_cache
 from inspect import Parameter
-from typing import Any
+from types import GenericAlias, NoneType, SimpleNamespace
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NewType,
+    TypeAliasType,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 from django.views.decorators.debug import sensitive_variables
 
-from .foreign_code import signature_of
+from .foreign_code import call_guarded
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
-Parameters = dict[str, Parameter]
+type Parameters = dict[str, Parameter]
 
 
 def _example() -> None: ...
@@ -29,11 +42,54 @@ SENSITIVE_WRAPPER = sensitive_variables()(_example).__code__
 
 _TRANSPARENT_WRAPPERS = (
     ContextDecorator()(_example).__code__,  # atomic(), override() and every @contextmanager
-    ContextDecorator()(_async_example).__code__,  # another wrapper since Python 3.15
+    ContextDecorator()(_async_example).__code__,  # their wrapper of an async function
     AsyncContextDecorator()(_async_example).__code__,
     SENSITIVE_WRAPPER,
 )
 """The wrappers that pass on their arguments unchanged. Those of one decorator share their code."""
+
+
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return the signature, even if an annotation needs a name that only type checkers import."""
+    return inspect.signature(  # noqa: TID251
+        function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+    )
+
+
+def resolved_hint(function: Callable[..., Any], parameter: Parameter) -> Any:
+    """Return the hint of a parameter of signature_of(), without aliases, NewType and Annotated.
+
+    A missing hint is Any, and so is each part of one that cannot be evaluated.
+    """
+    if parameter.annotation is Parameter.empty:
+        return Any
+    alone = SimpleNamespace(__annotations__={"hint": parameter.annotation})
+    names = getattr(inspect.unwrap(function), "__globals__", {})
+    return call_guarded(
+        lambda: _resolved(get_type_hints(alone, names, format=Format.FORWARDREF)["hint"], {}),
+        lambda error: Any,
+    )
+
+
+def _resolved(hint: Any, known: Mapping[object, Any]) -> Any:
+    """`known` has the arguments of a generic alias, and Any for each alias that contains `hint`."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if isinstance(alias := origin or hint, TypeAliasType) and alias not in known:
+        values = (_resolved(argument, known) for argument in arguments)
+        inner: dict[Any, Any] = {
+            **known,
+            **dict(zip(alias.__type_params__, values, strict=False)),
+            alias: Any,
+        }
+        return _resolved(call_evaluate_function(alias.evaluate_value, Format.FORWARDREF), inner)
+    if isinstance(alias, TypeAliasType | TypeVar | ForwardRef | str):
+        return known.get(alias, Any)
+    if isinstance(hint, NewType) or origin is Annotated:
+        return _resolved(arguments[0] if origin else hint.__supertype__, known)
+    if origin is Literal or not arguments:
+        return NoneType if hint is None else hint
+    members = tuple(_resolved(argument, known) for argument in arguments)
+    return Union[members] if origin is Union else GenericAlias(origin, members)  # noqa: UP007
 
 
 def without_transparent_wrappers(function: Callable[..., Any]) -> Any:

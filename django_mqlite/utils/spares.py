@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from threading import Condition, RLock, Thread
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 
 class Closable(Protocol):
@@ -16,16 +16,13 @@ class Closable(Protocol):
     def close(self) -> None: ...
 
 
-C = TypeVar("C", bound=Closable)
-
-
-class _Spare(NamedTuple, Generic[C]):
+class _Spare[C: Closable](NamedTuple):
     connection: C
     key: object
     expires_at: float
 
 
-class Spares(Generic[C]):
+class Spares[C: Closable]:
     """Spare connections, oldest first. While there is one, a thread closes those that expire."""
 
     _spares: list[_Spare[C]]

@@ -19,7 +19,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, lru_cache, wraps
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from ..message import MAX_PROPERTIES
 from ..types import NewMessage
@@ -32,10 +32,7 @@ if TYPE_CHECKING:
     from ..models import Message
 
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
-Finish = Callable[[BaseException | None], None]
+type Finish = Callable[[BaseException | None], None]
 
 
 @cache
@@ -74,7 +71,7 @@ def flush_spans() -> None:
         run_guarded(flush)
 
 
-def _tracer() -> "Tracer":
+def _tracer() -> Tracer:
     trace, *_ = _api()
     tracer: Tracer = trace.get_tracer("django_mqlite")
     return tracer
@@ -121,7 +118,7 @@ def _no_context(error: BaseException) -> Any:
     return context.Context()
 
 
-def traced(operation: Callable[P, R]) -> Callable[P, R]:
+def traced[**P, R](operation: Callable[P, R]) -> Callable[P, R]:
     """Run an operation that enqueues or publishes in a span for its queue or topic."""
 
     @wraps(operation)
@@ -144,7 +141,7 @@ def traced(operation: Callable[P, R]) -> Callable[P, R]:
     return call
 
 
-def _start_send(operation: str, destination: object) -> "Span":
+def _start_send(operation: str, destination: object) -> Span:
     trace, *_ = _api()
     name = destination if isinstance(destination, str) else safe_repr(destination)
     attributes = {
@@ -158,7 +155,7 @@ def _start_send(operation: str, destination: object) -> "Span":
     )
 
 
-def _record_message(span: "Span", result: Any) -> None:
+def _record_message(span: Span, result: Any) -> None:
     """Record the id of a message, or the number of many."""
     if isinstance(result, list):
         span.set_attribute("messaging.batch.message_count", len(result))
@@ -177,14 +174,14 @@ def _inject() -> dict[str, str]:
 _NO_SPAN: AbstractContextManager[Finish] = nullcontext(lambda error: None)
 
 
-def delivery_span(message: "Message") -> AbstractContextManager[Finish]:
+def delivery_span(message: Message) -> AbstractContextManager[Finish]:
     """Run the block in a span for a delivery; yield the function that records its error."""
     span = call_guarded(lambda: _start(message), lambda error: None) if has_provider() else None
     return _NO_SPAN if span is None else _current(span)
 
 
 @contextmanager
-def _current(span: "Span") -> Iterator[Finish]:
+def _current(span: Span) -> Iterator[Finish]:
     """Run the block in the span and end it; yield the function that records an error."""
     trace, *_ = _api()
     with trace.use_span(span, record_exception=False, set_status_on_exception=False):
@@ -194,7 +191,7 @@ def _current(span: "Span") -> Iterator[Finish]:
             run_guarded(span.end)
 
 
-def _start(message: "Message") -> "Span":
+def _start(message: Message) -> Span:
     trace, context, _ = _api()
     origin = _origin(message.properties)
     return _tracer().start_span(
@@ -206,7 +203,7 @@ def _start(message: "Message") -> "Span":
     )
 
 
-def _origin(properties: object) -> "SpanContext | None":
+def _origin(properties: object) -> SpanContext | None:
     """Return the context in which the message was enqueued; None if it has none that is valid."""
     if not isinstance(properties, Mapping):
         return None
@@ -218,7 +215,7 @@ def _origin(properties: object) -> "SpanContext | None":
     return origin if origin.is_valid else None
 
 
-def _attributes(message: "Message") -> dict[str, str | int]:
+def _attributes(message: Message) -> dict[str, str | int]:
     attributes: dict[str, str | int | None] = {
         "messaging.system": "django_mqlite",
         "messaging.operation.name": "process",
@@ -234,7 +231,7 @@ def _attributes(message: "Message") -> dict[str, str | int]:
     return {name: value for name, value in attributes.items() if value is not None}
 
 
-def _record(span: "Span", error: BaseException | None) -> None:
+def _record(span: Span, error: BaseException | None) -> None:
     """Record the error of the delivery; a retry that the handler requested is none."""
     if error is None or is_requested(error):
         return

@@ -78,13 +78,13 @@ def encode_text(text: str, name: str) -> bytes:
 def codec_name(name: str) -> str | None:
     """Return the ASCII spelling of an encoding's name, or None if the encoding is unknown.
 
-    Python 3.15 deprecates non-ASCII names, but a stored content type may have `charset=“cp1252”`.
+    Python deprecates non-ASCII names, but a stored content type may have `charset=“cp1252”`.
     Python reads non-ASCII characters as separators, so hyphens select the same codec.
     """
     name = name if name.isascii() else re.sub(r"[^\x00-\x7f]", "-", name).strip("-")
     try:
         "a".encode(name)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return None
     return name
 

@@ -20,33 +20,16 @@ as open, and locking the run first would deadlock. `store/postgresql.py` has the
 commands.
 """
 
-import typing
-
-from ..utils.first_use import export_lazily
 from .exceptions import Cancelled, StepFailed, StepOutcome, WaitTimeout, WorkflowError
 
-if typing.TYPE_CHECKING:
-    from ..task_backend import Call
-    from .batches import Batch, abatch, batch
-    from .events import acancel, asend, cancel, send
-    from .flow import Flow
-    from .recovery.resuming import aresume, resume
-    from .runs import workflow
-    from .steps.waits import Event
-else:
-    # Django imports this package before the apps are ready.
-    export_lazily(
-        __name__,
-        {
-            "django_mqlite.task_backend": "Call",
-            "django_mqlite.workflows.batches": "Batch abatch batch",
-            "django_mqlite.workflows.events": "acancel asend cancel send",
-            "django_mqlite.workflows.flow": "Flow",
-            "django_mqlite.workflows.recovery.resuming": "aresume resume",
-            "django_mqlite.workflows.runs": "workflow",
-            "django_mqlite.workflows.steps.waits": "Event",
-        },
-    )
+# Django imports this package before the apps are ready.
+lazy from ..task_backend import Call
+lazy from .batches import Batch, abatch, batch
+lazy from .events import acancel, asend, cancel, send
+lazy from .flow import Flow
+lazy from .recovery.resuming import aresume, resume
+lazy from .runs import workflow
+lazy from .steps.waits import Event
 
 __all__ = [
     "Batch",

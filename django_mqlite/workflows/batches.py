@@ -16,7 +16,6 @@ from ..queue.sending.enqueue import prepare_destination
 from ..queue.support.decorator import operation
 from ..task_backend import Call, MqliteTaskResult
 from ..task_backend.bulk import checked_calls, results_of, store_drafts
-from ..task_backend.compat import R_co
 from ..task_backend.from_messages import new_result_id, unchecked_task
 from ..task_backend.options import options_of
 from ..task_backend.runner import Role
@@ -107,7 +106,7 @@ def _counted(members: Batch) -> Batch:
     return members
 
 
-def batch(calls: Iterable[Call], *, then: Call[R_co] | None = None) -> MqliteTaskResult[R_co]:
+def batch[R](calls: Iterable[Call], *, then: Call[R] | None = None) -> MqliteTaskResult[R]:
     """Enqueue the calls in the caller's transaction, and run `then` once all of them have ended.
 
     Returns the TaskResult of `then`, whose `batch` has the counts. The callback also runs if there
@@ -128,15 +127,13 @@ def batch(calls: Iterable[Call], *, then: Call[R_co] | None = None) -> MqliteTas
     message = _store(Message.objects.database, draft, members)
     if not message.duplicate:
         members.announce()
-    result: MqliteTaskResult[R_co] = results_of([then], [message])[0]
+    result: MqliteTaskResult[R] = results_of([then], [message])[0]
     if result.batch is None and not message.duplicate:
         object.__setattr__(result, "batch", _counted(Batch(message)))
     return result
 
 
-async def abatch(
-    calls: Iterable[Call], *, then: Call[R_co] | None = None
-) -> MqliteTaskResult[R_co]:
+async def abatch[R](calls: Iterable[Call], *, then: Call[R] | None = None) -> MqliteTaskResult[R]:
     """Run batch() from a coroutine; the arguments, result and errors are the same."""
     return await sync_to_async(batch)(calls, then=then)
 

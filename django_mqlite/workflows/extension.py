@@ -1,18 +1,26 @@
 """The hooks through which the core runs, redrives and explains workflows and batches."""
 
+from collections.abc import Mapping
+
+from ..extensions.app_hooks import WorkflowHooks
 from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import discard_warnings, retry_advice, retry_refusal
 from .recovery import claimed_children, edits, redrives
 from .steps.attempts import serving
-from .sweep import StepsExtension
+from .store import Steps
+from .sweep import sweep
 
 
-class WorkflowsExtension(StepsExtension):
+class WorkflowsExtension(WorkflowHooks):
+    tables: Mapping[str, tuple[str, ...]] = {"mqlite_steps": ("run", "name", "position")}
     has_runs = True
     admin_hooks = "django_mqlite.workflows.display.admin_page.RunAdminHooks"
+    command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
 
+    sweep = staticmethod(sweep)
+    sweep_probe = Steps.ANY_UNSEEN.sql
     wrap_handler = staticmethod(runs.extended)
     discard_stopped = staticmethod(claimed_children.discard_stopped)
     serving = staticmethod(serving)

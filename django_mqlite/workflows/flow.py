@@ -7,12 +7,13 @@ from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from hashlib import sha256
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
+
+from django.tasks import Task
 
 from .. import timing
 from ..task_backend import Call
 from ..task_backend.bulk import checked_calls
-from ..task_backend.compat import Task
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.loop_marks import without_mark
@@ -29,9 +30,6 @@ from .store import Row
 from .validation import as_misuse, checked_events, checked_name
 from .values import outcome_of, value_of
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 class Flow:
     """The steps of one run. `id` is the id of its result, and `context` is its TaskContext.
@@ -47,20 +45,22 @@ class Flow:
         self._journal = replay.journal
         self._attempts = Attempts(context, replay)
 
-    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    def step[**P, R](
+        self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
         """Call the function at least once, and record and return its value.
 
         An exception fails the attempt. After the last attempt, or on Reject, raise StepFailed.
         """
         return self._step(name, function, args, kwargs, atomic=False)  # type: ignore[no-any-return]
 
-    def atomic_step(
+    def atomic_step[**P, R](
         self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Run and record a step in one transaction, so that its writes happen exactly once."""
         return self._step(name, function, args, kwargs, atomic=True)  # type: ignore[no-any-return]
 
-    def call(self, name: str, call: Call[R]) -> R:
+    def call[R](self, name: str, call: Call[R]) -> R:
         """Enqueue a task or a workflow, wait for it, and return its value. Raises StepFailed."""
         return self._gather(name, [call], "flow.call()")[0]  # type: ignore[no-any-return]
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property, partial, wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from django.db import Error, connections
 from django.db.models import QuerySet
@@ -29,9 +29,6 @@ from .replaying.run_state import UNKNOWN_STEP, RunState
 from .steps.inbox import oldest_event, renew_first_events
 from .store import CANCEL, STATE, Row, Steps, steps_of
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class JournalError(MqliteError):
     """The database failed while the steps of a run were read or written."""
@@ -46,13 +43,13 @@ def retrying_database_errors() -> Iterator[None]:
         raise JournalError(f"{type(error).__name__}: {error}") from error
 
 
-def repeatable(
-    method: Callable[Concatenate["Journal", P], T],
-) -> Callable[Concatenate["Journal", P], T]:
+def repeatable[**P, T](
+    method: Callable[Concatenate[Journal, P], T],
+) -> Callable[Concatenate[Journal, P], T]:
     """Retry the method during an outage. It must be safe to repeat even if it has committed."""
 
     @wraps(method)
-    def call(journal: "Journal", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(journal: Journal, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return journal.retrying(partial(method, journal, *args, **kwargs))
 
     return call
@@ -82,7 +79,7 @@ class Journal:
         run = Message.objects.using(self.using).filter(pk=self.run, progress__isnull=False)
         return self.retrying(run.exists)
 
-    def retrying(self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
+    def retrying[T](self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
         """Run the query as `queue.delivery.under_lease.retrying()` does. Raises JournalError."""
         with retrying_database_errors():
             return retrying(self.message, query, find=find)

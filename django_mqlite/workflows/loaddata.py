@@ -43,7 +43,7 @@ class RunLoad(Load):
         self._loaded_ids: set[int] = set()
         self._begun_runs: list[int] = []
 
-    def add_step(self, step: "Step") -> None:
+    def add_step(self, step: Step) -> None:
         """Keep the step for the end of the load."""
         self._loaded_steps[step.run].append(step)
 
@@ -77,7 +77,7 @@ class RunLoad(Load):
                 marked,
             )
 
-    def _store(self, steps: list["Step"]) -> None:
+    def _store(self, steps: list[Step]) -> None:
         # A deleted child may have had a higher id than any message in the fixtures.
         reserve_ids(self.using, max(step.child or 0 for step in steps))
         for step in steps:
@@ -85,7 +85,7 @@ class RunLoad(Load):
                 self._check_child(step, step.child)
             step.save(using=self.using)
 
-    def _check_child(self, step: "Step", id: int) -> None:
+    def _check_child(self, step: Step, id: int) -> None:
         """Count a missing child as deleted, and detach another message that has its id."""
         child = self._messages.filter(pk=id).values_list("reply_to").first()
         if child != (f"{REPLY_TO}{step.run}",):
@@ -114,7 +114,7 @@ class RunLoad(Load):
         return properties if isinstance(properties, dict) else {}
 
 
-def _steps(using: str) -> "QuerySet[Step]":
+def _steps(using: str) -> QuerySet[Step]:
     return QuerySet(apps.get_model("mqlite_workflows", "Step"), using=using)
 
 

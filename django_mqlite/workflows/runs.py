@@ -4,10 +4,11 @@ import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial, wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Unpack, overload
 from uuid import UUID
 
 from django.db import connections
+from django.tasks import Task
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
@@ -19,7 +20,7 @@ from ..queue.delivery.late_returns import accept_late_return
 from ..queue.lookup import message_of_task, own_task
 from ..queue.support.conditions import HasId, among
 from ..task_backend import MqliteTask
-from ..task_backend.compat import InvalidTask, Task
+from ..task_backend.compat import InvalidTask
 from ..task_backend.decorator import DeclaredOptions, task
 from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
@@ -27,7 +28,7 @@ from ..task_backend.runner import HANDLES_TIMEOUTS
 from ..task_facts import is_task
 from ..types import RunProgress
 from ..utils.foreign_code import safe_repr
-from ..utils.signatures import without_transparent_wrappers
+from ..utils.signatures import signature_of, without_transparent_wrappers
 from .batches import as_callback
 from .exceptions import WorkflowError
 from .flow import Flow
@@ -39,12 +40,9 @@ from .steps.child_delivery import as_member, prepare_retry
 from .store import steps_of
 from .validation import require_app
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 @overload
-def workflow(
+def workflow[**P, R](
     function: Callable[Concatenate[Flow, P], R],
     /,
     *,
@@ -52,7 +50,7 @@ def workflow(
     **options: Unpack[DeclaredOptions],
 ) -> MqliteTask[P, R]: ...
 @overload
-def workflow(
+def workflow[**P, R](
     *, compensates: bool = True, **options: Unpack[DeclaredOptions]
 ) -> Callable[[Callable[Concatenate[Flow, P], R]], MqliteTask[P, R]]: ...
 def workflow(function: Any = None, /, *, compensates: bool = True, **options: Any) -> Any:
@@ -79,7 +77,7 @@ def workflow(function: Any = None, /, *, compensates: bool = True, **options: An
         return _deliver(function, context, args, kwargs, compensates=compensates)
 
     # The framework requires the name "context", and calls are checked against this signature.
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     first, *others = signature.parameters.values()
     parameters = [first.replace(name="context"), *others]
     vars(run).update(
@@ -123,7 +121,7 @@ def _defined(run: Callable[..., object], options: dict[str, Any]) -> Any:
 def _check_function(function: Any, options: dict[str, Any]) -> None:
     if isinstance(function, Task) or not inspect.isfunction(function):
         raise TypeError("Write @workflow directly above a function, in place of @task.")
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = list(signature_of(function).parameters.values())
     is_async = inspect.iscoroutinefunction(without_transparent_wrappers(function))
     if is_async or is_generator_function(function):
         problem = "must be a plain function, without async or yield; its children may be async"

@@ -9,7 +9,6 @@ from typing import Any
 
 from django.db import connections
 
-from ..extensions.app_hooks import WorkflowHooks
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.support.decorator import operation
@@ -97,14 +96,3 @@ def discard_unstarted(using: str, run: int, *, limit: int) -> int:
     """Discard children that a cancellation keeps from starting. Requires a write transaction."""
     children = steps_of(connections[using]).lock_unstarted(run, limit=limit)
     return apply_to_ids(using, DISCARD, children)
-
-
-class StepsExtension(WorkflowHooks):
-    """The part of WorkflowsExtension that works without the tasks framework."""
-
-    tables: Mapping[str, tuple[str, ...]] = {"mqlite_steps": ("run", "name", "position")}
-    command_hooks = "django_mqlite.workflows.display.commands.RunCommandHooks"
-    """Without the framework, their import raises an error that names the missing package."""
-
-    sweep = staticmethod(sweep)
-    sweep_probe = Steps.ANY_UNSEEN.sql

@@ -5,9 +5,9 @@ from contextlib import contextmanager
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
+from django.tasks.exceptions import InvalidTask
 
 from ..exceptions import GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused
-from ..task_backend.compat import FrameworkInvalidTask
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text
 from .exceptions import WorkflowError
@@ -20,7 +20,7 @@ MAX_EVENTS = 100
 
 INVALID = (
     *(TypeError, ValueError, OverflowError),
-    *(FrameworkInvalidTask, GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused),
+    *(InvalidTask, GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused),
 )
 """The errors of invalid arguments and calls, which a retry would not cure."""
 

@@ -78,7 +78,7 @@ def are_finished(references: Sequence[str]) -> bool:
 def running_in(pid: int) -> list[RunningTask]:
     """Return the running tasks of the worker with this process id; its name is host:pid:random."""
     held = _order_events().filter(state=State.LOCKED, locked_by__contains=f":{pid}:")
-    handled = Handling.objects.filter(order__reference__in=[m.message_id for m in held])
+    handled = Handling.objects.filter(order__reference__in=[str(m.message_id) for m in held])
     references = {str(ref) for ref in handled.values_list("order__reference", flat=True)}
     return [
         RunningTask(

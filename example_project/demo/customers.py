@@ -47,7 +47,7 @@ class Plan:
     sold_out: int
 
     @classmethod
-    def of(cls, orders: int) -> "Plan":
+    def of(cls, orders: int) -> Plan:
         """Plan a declined card for one order in 50, and one order of a unicorn per 25 others."""
         return cls(orders=orders, poisonous=max(orders // 50, 1), sold_out=max(orders // 25, 1))
 
@@ -80,7 +80,7 @@ class Customers:
     port: int
     answers: list[Answer] = field(default_factory=list)
     unexpected_errors: list[str] = field(default_factory=list)
-    _wishes: "queue.SimpleQueue[Wish]" = field(default_factory=queue.SimpleQueue)
+    _wishes: queue.SimpleQueue[Wish] = field(default_factory=queue.SimpleQueue)
     _threads: list[Thread] = field(default_factory=list)
 
     def start(self, wishes: Iterable[Wish]) -> None:

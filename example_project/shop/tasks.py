@@ -49,7 +49,7 @@ def fulfill(flow: Flow, order_id: int) -> str:
         flow.step("charge", payment.charge, order_id, idempotency_key=key)
         flow.wait("packed", timeout=timedelta(days=2))
         flow.atomic_step("ship", set_status, order_id, Order.Status.SHIPPED)
-    except (StepFailed, WaitTimeout, Cancelled):
+    except StepFailed, WaitTimeout, Cancelled:
         flow.step("refund", refund, order_id)
         return "refunded"
     flow.sleep("pause", timedelta(days=7))

@@ -176,11 +176,16 @@ def test_failed_refresh_tells_an_error_from_silence(page, site, refreshed):
         assert page.get_by_role("link", name="Log in again").is_hidden()
 
 
-def test_pages_work_under_a_strict_content_security_policy(page, site, boss, stopped_clock):
+@pytest.mark.parametrize("only_nonces", [False, True], ids=["self", "nonces"])
+def test_pages_work_under_a_strict_content_security_policy(
+    page, site, boss, stopped_clock, only_nonces
+):
     def strict(route):
         response = route.fetch()
-        policy = {"content-security-policy": "default-src 'self'"}
-        route.fulfill(response=response, headers={**response.headers, **policy})
+        headers = dict(response.headers)
+        nonces = headers.pop("content-security-policy-report-only", "")
+        headers["content-security-policy"] = nonces if only_nonces else "default-src 'self'"
+        route.fulfill(response=response, headers=headers)
 
     refused: list[str] = []
     page.on("console", lambda line: refused.append(line.text) if "ecurity" in line.text else None)
@@ -190,7 +195,8 @@ def test_pages_work_under_a_strict_content_security_policy(page, site, boss, sto
     page.goto(site.url + OVERVIEW)
     with page.expect_response("**/overview/"):
         page.clock.run_for(3_000)
-    page.goto(f"{site.url}{DEAD_LETTERS}{letter.pk}/change/")
+    for path in (DEAD_LETTERS, f"{MESSAGES}enqueue/", f"{DEAD_LETTERS}{letter.pk}/change/"):
+        page.goto(site.url + path)
     page.get_by_role("button", name="Purge").click()
     page.get_by_text("Purge 1 dead letter?").wait_for()
     page.unroute_all(behavior="wait")

@@ -232,10 +232,7 @@ def test_settings_of_another_backend_and_of_beat_take_effect(project):
 
 
 def test_effective_settings_exist():
-    newer = {"task_repr_maxlevels", "task_retry_on_worker_lost", "worker_soft_shutdown_timeout"}
-    newer |= {"worker_log_datefmt", "worker_task_log_datefmt"}
-
-    assert EFFECTIVE - {*NAMES} <= (newer if celery.VERSION < (5, 7) else set())
+    assert EFFECTIVE - {*NAMES} == set()
 
 
 FANOUT = Queue("all", Exchange("all", "fanout"))

@@ -5,7 +5,6 @@ from datetime import UTC, datetime
 from functools import partial
 from unittest import mock
 
-import celery
 import pydantic
 import pytest
 from celery import Task, signals
@@ -217,7 +216,6 @@ class Point(pydantic.BaseModel):
     x: int
 
 
-@pytest.mark.skipif(celery.VERSION < (5, 5), reason="a feature of Celery 5.5")
 def test_pydantic_task_converts_its_argument_and_result(task):
     @task(pydantic=True)
     def move(point: Point) -> Point:
@@ -323,7 +321,7 @@ def test_errback_with_stored_arguments_is_never_sent_after_the_commit(task, fail
     connect(signals.before_task_publish, note)
     drain()
 
-    assert sent_after_commit == ([False] if celery.VERSION >= (5, 7) else [])
+    assert sent_after_commit == [False]
 
 
 def test_received_task_is_logged_with_the_data_of_celery(add, caplog):

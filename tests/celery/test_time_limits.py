@@ -331,7 +331,7 @@ def test_limit_waits_for_the_calls_of_fragile_code(task, patient_watcher, monkey
 
 
 def test_hard_limit_of_the_settings_applies_to_a_task_that_lacks_it(app, task):
-    spin = task(repeat)  # like every task of Celery 5.6, it has not copied the setting
+    spin = task(repeat)  # it has not copied the setting
     app.conf.task_time_limit = SHORT
 
     result = spin.delay()

@@ -4,8 +4,9 @@ import os
 import time
 from pathlib import Path
 
+from django.tasks import task
+
 from django_mqlite import Reject
-from django_mqlite.task_backend.compat import task
 
 DIRECTORY = "MQLITE_TEST_RECORDS"
 

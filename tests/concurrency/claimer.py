@@ -87,7 +87,7 @@ class Claimer:
                 return False
             else:
                 message.abandon(delay=0.02 if way == "abandon later" else 0)
-        except (LockLost, OperationalError):
+        except LockLost, OperationalError:
             self.lease = min(2 * self.lease, 2.0)
             return False
         self.lease = max(self.lease / 2, LEASE)

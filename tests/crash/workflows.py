@@ -1,7 +1,8 @@
 """A workflow with every kind of step, for the workers that test_workflows.py kills."""
 
+from django.tasks import task
+
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, batch, send, workflow
 from tests.support.worker_app.models import Effect
 

@@ -41,6 +41,6 @@ def test_eager_task_updates_its_state_without_a_database(site):
 
 
 def test_queue_has_no_length_before_migrate(deploy):
-    """pretalx reads the length in a system check."""
+    """Applications such as pretalx read the length in a system check."""
     with deploy() as site:
         assert site.evaluate("redis_client().llen('celery')") == 0

@@ -4,7 +4,6 @@ import os
 import signal
 from types import SimpleNamespace
 
-import celery
 import psutil
 import pytest
 
@@ -119,7 +118,7 @@ def test_cold_shutdown_ends_the_running_task(site):
     worker = site.start_worker("-c 1")
     task_id = site.send("hold", "held")
     (event,) = site.wait_for("held")
-    # Celery 5.5 waits forever for a task whose start its main process has not noticed yet.
+    # Celery can wait forever for a task whose start its main process has not noticed yet.
     is_active = f"{task_id!r} in repr(app.control.inspect().active())"
     wait_until(lambda: site.evaluate(is_active), "the worker to list the task")
 
@@ -131,8 +130,7 @@ def test_cold_shutdown_ends_the_running_task(site):
     site.start_worker("-c 1")
     site.drain()
     is_lost = f"'WorkerLostError' in repr(app.AsyncResult({task_id!r}).result)"
-    is_always_reported = celery.VERSION[:2] == (5, 4)
-    expected = is_always_reported or site.differs("A worker dies", redis=False, mqlite=True)
+    expected = site.differs("A worker dies", redis=False, mqlite=True)
     wait_until(lambda: site.evaluate(is_lost) == expected, "the result of the task")
     assert len(site.events("held")) == 1
 

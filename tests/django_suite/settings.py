@@ -6,7 +6,6 @@ The databases are in memory, as Django's are, or files in MQLITE_DJANGO_SUITE_FI
 import os
 from pathlib import Path
 
-import django
 from django.db.backends.sqlite3.base import DatabaseFeatures
 from django.utils.functional import cached_property
 from test_sqlite import *  # noqa: F403 - beside Django's runtests.py
@@ -29,29 +28,19 @@ NOT_FOR_ROOT = {
     "file_uploads.tests.DirectoryCreationTests.test_readonly_root",
     "i18n.test_compilation.PoFileTests.test_no_write_access",
     "template_tests.test_loaders.FileSystemLoaderTests.test_permissions_error",
+    "admin_scripts.tests.StartApp.test_custom_app_directory_creation_error_handling",
+    "mail.test_backends.FileBackendPathLibTests.test_error_if_file_path_is_not_writable",
+    "mail.test_backends.FileBackendTests.test_error_if_file_path_is_not_writable",
 }
-if django.VERSION >= (6, 0):
-    NOT_FOR_ROOT.add(
-        "admin_scripts.tests.StartApp.test_custom_app_directory_creation_error_handling"
-    )
-if django.VERSION >= (6, 1):
-    NOT_FOR_ROOT |= {
-        "mail.test_backends.FileBackendPathLibTests.test_error_if_file_path_is_not_writable",
-        "mail.test_backends.FileBackendTests.test_error_if_file_path_is_not_writable",
-    }
-SKIPPED = {}
-if django.VERSION < (6, 1):
-    SKIPPED["It times the XML parser, without a database, and fails on a busy machine."] = {
-        "serializers.test_deserialization.TestDeserializer.test_crafted_xml_performance"
-    }
-if os.geteuid() == 0:
-    SKIPPED["Root may read and write everything."] = NOT_FOR_ROOT
 SIGNATURES = "backends.sqlite.test_creation.TestDbSignatureTests"
-if django.VERSION >= (6, 1):
+SKIPPED = {
     # Skipped, because it would also close the connection of the tests that come after it.
-    SKIPPED["The engine's processes work on their clone, Django's on a copy of it in memory."] = {
+    "The engine's processes work on their clone, Django's on a copy of it in memory.": {
         f"{SIGNATURES}.test_setup_worker_connection_respects_test_database_name"
     }
+}
+if os.geteuid() == 0:
+    SKIPPED["Root may read and write everything."] = NOT_FOR_ROOT
 
 # Django marks its own tests with these, in every process. An expected failure that passes fails.
 djangos_skips = DatabaseFeatures.django_test_skips.func

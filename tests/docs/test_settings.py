@@ -18,8 +18,9 @@ from tests.support.shop import answers
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE, wait_until
 
-HAS_MAILERS = django.VERSION >= (6, 1)
-OTHER_DJANGO = "before Django 6.1" if HAS_MAILERS else "from Django 6.1 on"
+OTHER_PROJECTS = "without MAILERS"
+"""The mark of a block that does not apply to a new project."""
+
 TEMPLATE = Path(django.__file__).parent / "conf/project_template/project_name/settings.py-tpl"
 NEW_PROJECT = TEMPLATE.read_text(encoding="utf-8")
 QUICK_START = NEW_PROJECT + quick_start.SETTINGS.text
@@ -37,9 +38,9 @@ IN_SENTENCE = re.compile(r"`([A-Z_]{4,}(?:[\[.][^`]+\])? [+|]?= [^`]+)`")
 
 
 def examples_of(page):
-    """Yield the page's settings for this Django, from its blocks and from its sentences."""
+    """Yield the page's settings for a new project, from its blocks and from its sentences."""
     for previous, block in pairwise([None, *blocks_of(page)]):
-        applies = not previous or previous.text != OTHER_DJANGO
+        applies = not previous or previous.text != OTHER_PROJECTS
         if applies and block.language == "python" and IN_BLOCK.search(block.text):
             yield block
     name = page.relative_to(ROOT).as_posix()
@@ -180,8 +181,6 @@ ORDER_TEST = """
 def test_recipe_for_mail_also_runs_the_tasks_of_the_project(subprocesses, tmp_path):
     (setting,) = [b.text for b in EXAMPLES if "django_mqlite.mail.EmailBackend" in b.text]
     recipe = python_block("mail.md", "class WelcomeTests")
-    if not HAS_MAILERS:  # as the block's comment says
-        recipe = re.sub("MAILERS=.*", f"{setting.strip()},", recipe)
 
     with new_project(tmp_path, setting + REAL_BACKEND) as walk:
         walk.append("shop/tests.py", recipe + ORDER_TEST)

@@ -6,9 +6,9 @@ from types import ModuleType
 import pytest
 from celery import Celery
 from django.apps import apps
+from django.tasks import task
 
 from django_mqlite.conf import get_settings
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.pages import blocks_of, mqlite_setting
 from tests.support.source import ROOT

@@ -22,15 +22,12 @@ PAGE = ROOT / "docs/webhooks.md"
 SECRET = "whsec_" + "a" * 32
 SETTINGS = """
 DEBUG, ALLOWED_HOSTS = False, ["127.0.0.1"]
-ADMINS = ["ops@example.com" if "django_tasks" not in INSTALLED_APPS else ("", "ops@example.com")]
+ADMINS = ["ops@example.com"]
 MQLITE["HEALTH_MAX_AGE"] = 3
 MQLITE["QUEUES"]["default"] = {}
 CONSOLE = "django.core.mail.backends.console.EmailBackend"
-if "MAILERS" in globals():
-    MAILERS["default"] = {"BACKEND": "django_mqlite.mail.EmailBackend"}
-    MAILERS["default"]["OPTIONS"] = {"backend": CONSOLE}
-else:
-    EMAIL_BACKEND, MQLITE["MAIL_BACKEND"] = "django_mqlite.mail.EmailBackend", CONSOLE
+MAILERS["default"] = {"BACKEND": "django_mqlite.mail.EmailBackend"}
+MAILERS["default"]["OPTIONS"] = {"backend": CONSOLE}
 """
 PUBLISH = """
 from django.contrib.auth.models import User

@@ -2,7 +2,7 @@
 
 A name in PUBLIC is a promise to users: tests/releases records it, and the changelog must
 announce its removal.
-The page shows no annotations and nothing that Django defines, because both vary by version.
+The page shows no annotations and nothing that Django defines.
 """
 
 import ast
@@ -10,6 +10,7 @@ import enum
 import inspect
 import os
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from importlib import import_module
 from itertools import pairwise
@@ -313,7 +314,9 @@ def fields(value: Any) -> list[str]:
     bases = [
         base for base in reversed(value.__mro__) if base.__module__.startswith("django_mqlite")
     ]
-    names = dict.fromkeys(name for base in bases for name in inspect.get_annotations(base))
+    names = dict.fromkeys(
+        name for base in bases for name in get_annotations(base, format=Format.FORWARDREF)
+    )
     return [name for name in names if not name.startswith("_")]
 
 

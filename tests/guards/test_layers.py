@@ -17,7 +17,6 @@ import pytest
 from django_mqlite.queue.delivery.state import Delivery
 from tests.support.source import PACKAGE, ROOT, store_files, tree_of
 
-MODELS = "django_mqlite.models"
 FORBIDDEN_IN_STORE = {"datetime", "django", "os", "random", "secrets", "time", "uuid"}
 
 
@@ -77,18 +76,6 @@ def test_imports_have_no_cycle(imports):
     assert order.index("django_mqlite.store") < order.index("django_mqlite.admin")
 
 
-def test_models_import_no_feature_even_for_annotations():
-    graph = grimp.build_graph(PACKAGE.name, cache_dir=None)
-    layers = layers_contract()["layers"]
-    above_core = re.findall(r"\w+", " ".join(layers[: layers.index("task_backend")]))
-
-    reached = {name.split(".")[1] for name in graph.find_upstream_modules(MODELS) if "." in name}
-
-    assert "queue" in reached
-    assert "monitoring" in above_core
-    assert reached.intersection(above_core) == set()
-
-
 def test_annotations_do_not_point_upwards(imports):
     contract = layers_contract()
     layers, exceptions = contract["layers"], contract["ignored_imports"]
@@ -124,7 +111,11 @@ def test_docstring_of_a_worker_package_lists_its_files(name):
             "django_mqlite.worker.running.pool",
             "Imports only go downwards",
         ),
-        ("task_backend/backend.py", "django_mqlite.topics.routing", "Imports only go downwards"),
+        (
+            "task_backend/backend.py",
+            "django_mqlite.topics.routing",
+            "The core reaches features only through the managers and hooks",
+        ),
         ("admin/access_keys.py", "django_mqlite.topics.store", "The edges never import a store"),
         ("admin/access_keys.py", "django_mqlite.store", "The edges never import a store"),
         (
@@ -133,13 +124,8 @@ def test_docstring_of_a_worker_package_lists_its_files(name):
             "Imports between the folders of the worker go one way",
         ),
         ("timing.py", "django", "The stores, their foundation and the client do not import Django"),
-        (
-            "models/messages.py",
-            "django_mqlite.queue.delivery.claim",
-            "Startup imports no code for workers and operators",
-        ),
     ],
-    ids=["layers", "features", "store of a feature", "edges", "worker", "without Django", "start"],
+    ids=["layers", "features", "store of a feature", "edges", "worker", "without Django"],
 )
 def test_forbidden_import_breaks_its_contract(subprocesses, tmp_path, module, imported, contract):
     """`make lint` checks the contracts on the package; this test proves that they can fail."""

@@ -98,7 +98,7 @@ def test_every_message_that_was_acknowledged_before_a_stop_is_stored(start, data
             while True:
                 try:
                     acknowledged.extend(sender.send(queue, b"x"))
-                except (httpx.TransportError, AssertionError):
+                except httpx.TransportError, AssertionError:
                     return
                 if len(acknowledged) > 100:
                     enough.set()

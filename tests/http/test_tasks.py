@@ -13,6 +13,7 @@ from unittest.mock import patch
 import httpx
 import pytest
 from django.db import OperationalError, connections
+from django.tasks import signals
 from django.test import RequestFactory
 
 from django_mqlite.http import asgi, views
@@ -23,7 +24,6 @@ from django_mqlite.http.rpcs.services import OWN_SERVICE
 from django_mqlite.message import former_names
 from django_mqlite.models import AccessKey, Message, Queue
 from django_mqlite.queue import waiting
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 from django_mqlite.types import RIGHTS
 from tests.http.in_process import serve_in_process

@@ -12,11 +12,12 @@ from tests.support.workers import IS_POSTGRESQL
 pytestmark = pytest.mark.usefixtures("subprocesses")
 
 FOLDERS = """
-    admin.messages admin.overview admin.queues admin.schedules admin.tasks celery client
-    http mail.sending management monitoring.alerts monitoring.health monitoring.inspection
-    monitoring.statistics monitoring.store operations progress queue.delivery.claim
-    queue.delivery.state queue.upkeep.sweeps schedules.store task_backend.runner testing
-    store.settle topics.store types.outcomes types.reports worker workflows
+    access_keys admin.base admin.messages admin.overview admin.queues admin.schedules admin.tasks
+    celery client http mail.sending management monitoring.alerts monitoring.health
+    monitoring.inspection monitoring.statistics monitoring.store operations progress
+    queue.delivery.claim queue.delivery.leases queue.delivery.settle queue.delivery.state
+    queue.upkeep.sweeps queue.workers schedules.store task_backend.runner testing store.settle
+    topics.store types.outcomes types.reports worker workflows
 """
 NOT_FOR_THE_WEB = {
     *(f"django_mqlite.{name}" for name in FOLDERS.split()),
@@ -106,12 +107,13 @@ def test_preload_imports_every_lazy_module_without_translating(run):
     translated, missing = run("""
 from unittest.mock import patch
 from django.utils.translation import trans_real
-from django_mqlite.utils.first_use import lazy_modules
 from django_mqlite.worker.preload import preload
 
 with patch.object(trans_real.DjangoTranslation, "gettext", side_effect=str) as gettext:
     preload()
-print(([call.args for call in gettext.mock_calls], [*set(lazy_modules) - set(sys.modules)]))
+pending = [name for name in sys.lazy_modules if name.startswith("django_mqlite")]
+pending += {"_colorize"} - set(sys.modules)  # the first traceback would import it
+print(([call.args for call in gettext.mock_calls], pending))
 """)
 
     assert (translated, missing) == ([], [])

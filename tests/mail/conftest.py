@@ -5,7 +5,6 @@ from email import message_from_bytes
 from email.policy import default
 from threading import Thread
 
-import django
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult
 from django.core import mail
@@ -17,7 +16,6 @@ from django_mqlite.mail.sending import servers
 from django_mqlite.message.mail import read_envelope
 from django_mqlite.models import Message, Queue
 
-HAS_MAILERS = django.VERSION >= (6, 1)
 SMTP_BACKEND = "django.core.mail.backends.smtp.EmailBackend"
 SECRET = "reset-4f9a1c"
 ANN, BOB, EVE = "ann@example.com", "bob@example.com", "eve@example.com"
@@ -154,10 +152,8 @@ def server():
 
 
 def smtp_settings(server, backend=MAIL_BACKEND):
-    if HAS_MAILERS:
-        options = {"host": "127.0.0.1", "port": server.port}
-        return {"MAILERS": {"default": {"BACKEND": backend, "OPTIONS": options}}}
-    return {"EMAIL_BACKEND": backend, "EMAIL_HOST": "127.0.0.1", "EMAIL_PORT": server.port}
+    options = {"host": "127.0.0.1", "port": server.port}
+    return {"MAILERS": {"default": {"BACKEND": backend, "OPTIONS": options}}}
 
 
 @pytest.fixture
@@ -174,11 +170,8 @@ def use_backend(queued, settings):
     """Choose the real backend and its options."""
 
     def use(path, **options):
-        if HAS_MAILERS:
-            options = {"backend": path, **options}
-            settings.MAILERS = {"default": {"BACKEND": MAIL_BACKEND, "OPTIONS": options}}
-        else:
-            settings.MQLITE = {"MAIL_BACKEND": path, "MAIL_OPTIONS": options}
+        options = {"backend": path, **options}
+        settings.MAILERS = {"default": {"BACKEND": MAIL_BACKEND, "OPTIONS": options}}
 
     return use
 

@@ -4,7 +4,6 @@ import logging
 from contextlib import contextmanager
 from smtplib import SMTPDataError
 
-import django
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core import mail
@@ -26,7 +25,6 @@ from django_mqlite.testing import drain
 from .conftest import (
     ANN,
     BOB,
-    HAS_MAILERS,
     LOST,
     SECRET,
     SMTP_BACKEND,
@@ -42,7 +40,7 @@ LOCMEM = "django.core.mail.backends.locmem.EmailBackend"
 
 @pytest.fixture(autouse=True)
 def _admins(settings):
-    settings.ADMINS = [BOB] if django.VERSION >= (6, 0) else [("Bob", BOB)]
+    settings.ADMINS = [BOB]
 
 
 @contextmanager
@@ -327,13 +325,11 @@ def test_waiting_mail_is_sent_after_the_backend_is_turned_off(server):
     assert server.recipients == [[ANN]]
 
 
-if HAS_MAILERS:
+def test_each_mailer_has_its_own_real_backend(server, settings):
+    news = {"BACKEND": MAIL_BACKEND, "OPTIONS": {"backend": LOCMEM}}
+    settings.MAILERS = {**settings.MAILERS, "news": news}
+    send(ANN)
+    send(BOB, using="news")
 
-    def test_each_mailer_has_its_own_real_backend(server, settings):
-        news = {"BACKEND": MAIL_BACKEND, "OPTIONS": {"backend": LOCMEM}}
-        settings.MAILERS = {**settings.MAILERS, "news": news}
-        send(ANN)
-        send(BOB, using="news")
-
-        assert len(drain()) == 2
-        assert (server.recipients, mail.outbox[0].to) == ([[ANN]], [BOB])
+    assert len(drain()) == 2
+    assert (server.recipients, mail.outbox[0].to) == ([[ANN]], [BOB])

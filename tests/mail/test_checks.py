@@ -6,7 +6,7 @@ from django.core import checks
 from django_mqlite.extensions.mail import MAIL_BACKEND
 from django_mqlite.mail import EmailBackend
 
-from .conftest import HAS_MAILERS, SMTP_BACKEND
+from .conftest import SMTP_BACKEND
 
 MAILGUN = "anymail.backends.mailgun.EmailBackend"
 
@@ -36,7 +36,7 @@ def test_unusable_real_backend_fails_the_check(use_backend, path):
 def test_smtp_mailer_without_a_host_fails_the_check(use_backend):
     use_backend(SMTP_BACKEND)
 
-    assert ids() == ["mqlite.E025"] * HAS_MAILERS  # EMAIL_HOST has a default
+    assert ids() == ["mqlite.E025"]
 
 
 @pytest.mark.parametrize(
@@ -85,33 +85,31 @@ class Subclass(EmailBackend):
     pass
 
 
-if HAS_MAILERS:
+@pytest.mark.parametrize("path", [MAIL_BACKEND, f"{__name__}.Subclass"])
+@pytest.mark.parametrize("real", [SMTP_BACKEND, "django.core.mail.backends.console.EmailBackend"])
+def test_unknown_option_fails_the_check(queued, settings, path, real):
+    options = {"backend": real, "host": "smtp.example.com", "user": "shop"}
+    settings.MAILERS = {"default": {"BACKEND": path, "OPTIONS": options}}
 
-    @pytest.mark.parametrize("path", [MAIL_BACKEND, f"{__name__}.Subclass"])
-    @pytest.mark.parametrize(
-        "real", [SMTP_BACKEND, "django.core.mail.backends.console.EmailBackend"]
-    )
-    def test_unknown_option_fails_the_check(queued, settings, path, real):
-        options = {"backend": real, "host": "smtp.example.com", "user": "shop"}
-        settings.MAILERS = {"default": {"BACKEND": path, "OPTIONS": options}}
+    assert ids() == ["mqlite.E025"]
 
-        assert ids() == ["mqlite.E025"]
 
-    def test_smtp_option_of_anymail_fails_the_check(use_backend):
-        use_backend(MAILGUN, api_key="key", host="smtp.example.com")
+def test_smtp_option_of_anymail_fails_the_check(use_backend):
+    use_backend(MAILGUN, api_key="key", host="smtp.example.com")
 
-        assert ids() == ["mqlite.E025"]
+    assert ids() == ["mqlite.E025"]
 
-    @pytest.mark.parametrize("name", ["console", "dummy", "filebased", "locmem", "smtp"])
-    @pytest.mark.parametrize("alias", ["default", "preview"])
-    def test_deployment_check_of_django_sees_the_real_backend(settings, name, alias):
-        path = f"django.core.mail.backends.{name}.EmailBackend"
-        options = {"backend": path} | ({"host": "localhost"} if name == "smtp" else {})
-        expected = ["mail.E001"] if alias == "default" and name != "smtp" else []
 
-        for entry in ({"BACKEND": path}, {"BACKEND": MAIL_BACKEND, "OPTIONS": options}):
-            settings.MAILERS = {"default": {}, alias: entry}
-            found = checks.run_checks(tags=["mail"], include_deployment_checks=True)
+@pytest.mark.parametrize("name", ["console", "dummy", "filebased", "locmem", "smtp"])
+@pytest.mark.parametrize("alias", ["default", "preview"])
+def test_deployment_check_of_django_sees_the_real_backend(settings, name, alias):
+    path = f"django.core.mail.backends.{name}.EmailBackend"
+    options = {"backend": path} | ({"host": "localhost"} if name == "smtp" else {})
+    expected = ["mail.E001"] if alias == "default" and name != "smtp" else []
 
-            assert [check.id for check in found] == expected
-            assert checks.run_checks(tags=["mail"]) == []
+    for entry in ({"BACKEND": path}, {"BACKEND": MAIL_BACKEND, "OPTIONS": options}):
+        settings.MAILERS = {"default": {}, alias: entry}
+        found = checks.run_checks(tags=["mail"], include_deployment_checks=True)
+
+        assert [check.id for check in found] == expected
+        assert checks.run_checks(tags=["mail"]) == []

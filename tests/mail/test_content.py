@@ -5,7 +5,6 @@ from email.mime.image import MIMEImage
 from email.mime.multipart import MIMEMultipart
 from email.mime.text import MIMEText
 
-import django
 import pytest
 from anymail.message import attach_inline_image
 from django.core.mail import EmailMessage, EmailMultiAlternatives, send_mass_mail
@@ -41,8 +40,6 @@ def inline_image():
     email = new()
     cid = attach_inline_image(email, BYTES, "größe.png", "png")
     email.attach_alternative(f'<img src="cid:{cid}">{"ü" * 2000}', "text/html")
-    if django.VERSION < (6, 0):
-        email.mixed_subtype = "related"
     return email
 
 

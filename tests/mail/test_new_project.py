@@ -6,7 +6,7 @@ from tests.neighbors.conftest import project  # noqa: F401 - a fixture
 from tests.support.pages import python_block
 from tests.support.waiting import wait_until
 
-from .conftest import ANN, BOB, EVE, HAS_MAILERS, SECRET, smtp_settings
+from .conftest import ANN, BOB, EVE, SECRET, smtp_settings
 
 SEND = f"""
 from django.core.mail import send_mail
@@ -32,7 +32,6 @@ INSTALLED_APPS += ["django_mqlite"]
 MQLITE = {"QUEUES": {"mail": {}}}
 """
 
-BACKEND = '"django_mqlite.mail.EmailBackend"'
 TESTS = f"""
 from django.core import mail
 from django.core.mail import send_mail
@@ -46,9 +45,6 @@ class OutboxTests(TestCase):
 
 {python_block("mail.md", "class WelcomeTests")}
 """
-if not HAS_MAILERS:  # as the page says below the block
-    MAILERS = f'MAILERS={{"default": {{"BACKEND": {BACKEND}}}}}'
-    TESTS = TESTS.replace(MAILERS, f"EMAIL_BACKEND={BACKEND}")
 
 
 @pytest.fixture
@@ -74,6 +70,14 @@ def assert_worker_sends(site, server, *command):
 
 
 def test_runworker_sends_mail(site, server):
+    site.run("manage.py", "migrate")
+
+    assert_worker_sends(site, server, "manage.py", "runworker")
+
+
+def test_runworker_sends_mail_without_mailers(site, server):
+    site.append("mysite/settings.py", f"del MAILERS\nEMAIL_PORT = {server.port}\n")
+    site.append("mysite/settings.py", python_block("mail.md", "EMAIL_BACKEND = "))
     site.run("manage.py", "migrate")
 
     assert_worker_sends(site, server, "manage.py", "runworker")

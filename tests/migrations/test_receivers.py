@@ -5,16 +5,11 @@ import pytest
 from tests.neighbors.conftest import project  # noqa: F401 - a fixture
 
 SETTINGS = """
-import django
-
 SECRET_KEY = "not a secret"
 INSTALLED_APPS = ["accounts", "django_mqlite", "django_mqlite.celery"]
 TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
 MQLITE = {"QUEUES": {"jobs": {}}}
-if django.VERSION >= (6, 1):
-    MAILERS = {"default": {"BACKEND": "django_mqlite.mail.EmailBackend", "OPTIONS": {"host": "-"}}}
-else:
-    EMAIL_BACKEND = "django_mqlite.mail.EmailBackend"
+MAILERS = {"default": {"BACKEND": "django_mqlite.mail.EmailBackend", "OPTIONS": {"host": "-"}}}
 """
 
 SECOND_DATABASE = """

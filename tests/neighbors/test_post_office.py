@@ -1,6 +1,5 @@
 """django-post-office, whose backend stores each mail for later and returns 0."""
 
-import django
 import pytest
 
 from django_mqlite.extensions.mail import MAIL_BACKEND
@@ -10,18 +9,16 @@ pytestmark = pytest.mark.exhaustive
 POST_OFFICE, LOCMEM = "post_office.EmailBackend", "django.core.mail.backends.locmem.EmailBackend"
 SETTINGS = """
 INSTALLED_APPS += ["post_office"]
-DEBUG, ADMINS = False, ["ops@example.com"] if {has_mailers} else [("Ops", "ops@example.com")]
+DEBUG, ADMINS = False, ["ops@example.com"]
 SERVER_EMAIL = DEFAULT_FROM_EMAIL = "shop@example.com"
-MQLITE = {{"QUEUES": {{"jobs": {{}}}}}}
+MQLITE = {"QUEUES": {"jobs": {}}}
 """
-HAS_MAILERS = django.VERSION >= (6, 1)
-DELIVERY = {"DEFAULT_MAILER": "real"} if HAS_MAILERS else {"BACKENDS": {"default": LOCMEM}}
+DELIVERY = {"DEFAULT_MAILER": "real"}
 
 
 def install(project, backend, more=""):
     mailers = {"default": {"BACKEND": backend}, "real": {"BACKEND": LOCMEM}}
-    setting = f"MAILERS = {mailers}" if HAS_MAILERS else f"EMAIL_BACKEND = {backend!r}"
-    project.install_shop(f"{SETTINGS.format(has_mailers=HAS_MAILERS)}{setting}\n{more}\n")
+    project.install_shop(f"{SETTINGS}MAILERS = {mailers}\n{more}\n")
 
 
 def test_lasting_problem_is_mailed_once(project):

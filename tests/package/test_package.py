@@ -106,7 +106,7 @@ def test_wheel_has_the_metadata_of_the_project(wheel):
     assert metadata["Name"] == "django-mqlite"
     assert metadata["Version"] == PYPROJECT["version"] == VERSION
     assert metadata["License-Expression"] == "MIT"
-    assert metadata["Requires-Python"] == ">=3.11"
+    assert metadata["Requires-Python"] == ">=3.15"
     assert metadata["Description-Content-Type"] == "text/markdown"
     assert [line for line in metadata.get_all("Requires-Dist") if "extra ==" not in line] == sorted(
         dependency.lower() for dependency in PYPROJECT["dependencies"]
@@ -150,8 +150,6 @@ def test_requirement_in_the_docs_names_the_wheel(wheel):
 def test_sdist_contains_the_project_and_builds_the_wheel(sdist, wheel, tmp_path):
     with tarfile.open(sdist) as archive:
         names = {member.name for member in archive.getmembers()}
-        # Python 3.11 has filters since 3.11.4, and later versions warn without one.
-        archive.extraction_filter = getattr(tarfile, "data_filter", lambda member, path: member)
         archive.extractall(tmp_path)
 
     rebuilt = build(tmp_path / NAME, "wheel", tmp_path / "wheel")
@@ -159,10 +157,6 @@ def test_sdist_contains_the_project_and_builds_the_wheel(sdist, wheel, tmp_path)
     assert {name.split("/")[1] for name in names} == TOP_LEVEL_OF_SDIST
     assert not [name for name in names if name.endswith((".pyc", ".sqlite3"))]
     assert files_in(rebuilt) == files_in(wheel)
-
-
-EXTRAS = "[sqlite]" if sys.version_info >= (3, 12) else "[sqlite,django-tasks]"
-"""The extras of the Quick start; only Python 3.11 gets Django 5.2."""
 
 
 def environment_with(package: object, directory: Path) -> Path:
@@ -196,7 +190,7 @@ def test_wheel_without_extras_delivers_a_message(wheel, tmp_path, monkeypatch):
 @pytest.mark.exhaustive  # tests/docs follows the tutorial without the wheel
 @pytest.mark.skipif(shutil.which("curl") is None, reason="NOT TESTED: no curl")
 def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
-    bare = environment_with(f"{wheel}{EXTRAS}", tmp_path_factory.mktemp("bare"))
+    bare = environment_with(f"{wheel}[sqlite]", tmp_path_factory.mktemp("bare"))
     walk = Walk(directory=tmp_path, binaries=bare, marks=MARKS)
     file = run(bare / "python", "-c", "import django_mqlite as m; print(m.__file__)", cwd=tmp_path)
     assert Path(file).is_relative_to(bare.parent)
@@ -212,7 +206,7 @@ def test_tutorial_works_with_the_wheel(wheel, tmp_path, tmp_path_factory):
 @pytest.mark.exhaustive  # the nox session `release` runs it
 @pytest.mark.parametrize("kind", ["wheel", "sdist"])
 def test_quick_start_works_outside_the_checkout(request, kind, tmp_path, tmp_path_factory):
-    package = f"{request.getfixturevalue(kind)}{EXTRAS}"
+    package = f"{request.getfixturevalue(kind)}[sqlite]"
     bare = environment_with(package, tmp_path_factory.mktemp("bare"))
 
     with new_project(tmp_path, binaries=bare) as walk:

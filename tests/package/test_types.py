@@ -8,7 +8,6 @@ import sysconfig
 import venv
 from pathlib import Path
 
-import django
 import pytest
 
 from tests.support.source import PACKAGE
@@ -54,10 +53,9 @@ def environment_with(path, packages):
     "packages",
     [
         BARE,
-        pytest.param([*BARE, "django_tasks"], marks=pytest.mark.exhaustive),
         pytest.param([*BARE, "django-stubs", "django_stubs_ext"], marks=pytest.mark.exhaustive),
     ],
-    ids=["Django alone", "django-tasks", "django-stubs"],
+    ids=["Django alone", "django-stubs"],
 )
 def test_checker_reports_exactly_the_wrong_uses_of_tasks(subprocesses, tmp_path, checker, packages):
     source = Path(shutil.copy(USER.with_name("typed_tasks.py"), tmp_path))
@@ -71,7 +69,7 @@ def test_checker_reports_exactly_the_wrong_uses_of_tasks(subprocesses, tmp_path,
     )
 
     reported = set(map(int, re.findall(r"typed_tasks.py:(\d+):[\d -]* error", process.stdout)))
-    knows_django = "django-stubs" in packages or (checker == "pyright" and django.VERSION >= (6, 0))
+    knows_django = "django-stubs" in packages or checker == "pyright"
     marks = ("# wrong", "# misspelled") if knows_django else "# wrong"
     wrong = {number for number, line in enumerate(lines, 1) if line.endswith(marks)}
     assert reported == wrong, process.stdout + process.stderr

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
@@ -16,7 +17,6 @@ from django_mqlite.operations import changes
 from django_mqlite.operations.bulk import select
 from django_mqlite.operations.dead_letters import retrying
 from django_mqlite.operations.reschedule import rescheduling
-from django_mqlite.task_backend.compat import task
 from tests.support.engines import execute
 from tests.support.old_site import OldSite, charge
 from tests.support.operations import overwrite

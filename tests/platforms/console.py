@@ -74,7 +74,7 @@ class Console:
         try:
             code = self.popen.wait(PATIENCE)
             wait_until(lambda: not self.processes(), "all processes to end")
-        except (subprocess.TimeoutExpired, AssertionError):
+        except subprocess.TimeoutExpired, AssertionError:
             left = [process.cmdline() for process in self.processes()]
             raise AssertionError(f"still running: {left}\n{self.output}") from None
         return code

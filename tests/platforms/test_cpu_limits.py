@@ -68,4 +68,4 @@ def test_processes_follow_the_count_that_python_was_given(
 
     defaults = _with_defaults_of_pool({"pool": "processes", "processes": None})
 
-    assert defaults["processes"] == (3 if is_chosen and sys.version_info >= (3, 13) else 1)
+    assert defaults["processes"] == (3 if is_chosen else 1)

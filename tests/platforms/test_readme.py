@@ -54,8 +54,6 @@ def test_quick_start_installs_without_a_compiler_and_runs(shell, tmp_path):
             walk.write(block)
         for call in calls_of(block):
             line = call.command.replace(f"{PACKAGE}[", f"{ROOT.as_posix()}[")
-            if sys.version_info < (3, 12):  # as the README says
-                line = line.replace("[sqlite]", "[sqlite,django-tasks]")
             command, is_text = typed(shell, line)
             if not call.command.endswith("runworker"):
                 environment = {**user_environment(), **variables}

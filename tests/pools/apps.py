@@ -6,8 +6,7 @@ import sys
 from importlib import import_module
 
 from django.apps import AppConfig
-
-from django_mqlite.task_backend.compat import signals
+from django.tasks import signals
 
 
 class PoolsConfig(AppConfig):

@@ -7,11 +7,11 @@ from threading import local
 from celery import Task, signals
 from django.core.mail import get_connection, send_mail
 from django.db import connection, transaction
+from django.tasks import signals as task_signals
 from playwright.sync_api import sync_playwright
 
 from django_mqlite import handler, task
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks
-from django_mqlite.task_backend.compat import signals as task_signals
 from django_mqlite.workflows import workflow
 from tests.celery.workers import project as celery
 from tests.celery.workers.project import note

@@ -254,3 +254,11 @@ def wait_for_a_task():
 
 def import_late():
     __import__("tabnanny")
+
+
+def use_slow_library(then_hang=False):
+    from . import slow_library  # noqa: F401, PLC0415
+
+    if then_hang:
+        loop(None)
+    note("used")

@@ -1,6 +1,7 @@
 """A task that exceeds its timeout is reported on time, and harms no other task."""
 
 import socket
+import time
 from contextlib import closing
 
 import pytest
@@ -10,7 +11,7 @@ from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.monitoring.health import health
 from django_mqlite.store import for_connection
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
-from tests.celery.workers.project import errback, note, notes
+from tests.celery.workers.project import errback, file, note, notes
 from tests.integration.mqlite_command.calls import answer
 from tests.support.waiting import HOUR, PATIENCE, wait_until
 from tests.support.workers import ALIAS
@@ -339,3 +340,55 @@ def test_retry_waits_for_blocked_code_longer_than_one_lease(scene):
     scene.run_quick_task()
 
     assert (scene.runs, len(cancellation_leases())) == (["hanging"], 1)
+
+
+@pytest.mark.rule("14.3")
+@pytest.mark.any_database
+@pytest.mark.parametrize(
+    ("pool", "grace"),
+    [
+        ("processes", 0),
+        ("threads", GRACE),
+        pytest.param("celery threads", 0, marks=pytest.mark.exhaustive),
+    ],
+    indirect=["pool"],
+)
+def test_timeout_during_an_import_spares_the_next_call(pool, database, shared_clock, grace):
+    for queue in ("default", "celery"):
+        database.queue(queue, lock_duration=HOUR, max_attempts=1)
+    worker = pool.start(*["--processes=1"] * (pool.name == "processes"), starts=1)
+    if pool.name.startswith("celery"):
+        project.call_in_celery.apply_async(("use_slow_library", True), time_limit=TIMEOUT)
+    else:
+        project.call_once.enqueue("use_slow_library", True)
+    wait_until(lambda: "importing" in notes(), "the import")
+    shared_clock.advance(TIMEOUT + grace + 0.1)
+    worker.wait_said("longer than")
+    time.sleep(0.3)  # for the interruption, which must have no effect that could be observed
+
+    file("imported").touch()
+    wait_until(DeadLetter.objects.exists, "the timeout")
+    pool.call(project.use_slow_library)
+    wait_until(lambda: "used" in notes() or DeadLetter.objects.count() > 1, "the next call")
+
+    assert notes() == ["importing", "used"]
+
+
+@pytest.mark.rule("14.3")
+@pytest.mark.any_database
+@pools("processes")
+def test_child_whose_import_hangs_is_replaced(pool, database, shared_clock):
+    def has_second_import():
+        shared_clock.advance(0.5)
+        return notes().count("importing") == 2
+
+    database.queue("default", lock_duration=HOUR, max_attempts=1)
+    pool.start("--processes=1", starts=1)
+    project.call_once.enqueue("use_slow_library")
+    pool.call(project.use_slow_library)
+
+    wait_until(has_second_import, "the import in a new child")
+    file("imported").touch()
+
+    wait_until(lambda: "used" in notes(), "the next call")
+    assert DeadLetter.objects.get().error_class == "TimeoutError"

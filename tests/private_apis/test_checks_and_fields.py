@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-import django
 import pytest
 from django.core import management
 from django.db import connection, connections, models
@@ -70,7 +69,6 @@ def test_generated_marks_a_field_that_django_never_writes():
     assert models.GeneratedField.generated is ComputedTextField.generated is True
 
 
-@pytest.mark.skipif(django.VERSION < (6, 0), reason="Django 6.0 added the attribute")
 def test_referenced_fields_is_an_attribute_of_generated_fields():
     assert hasattr(models.GeneratedField, "referenced_fields")
 

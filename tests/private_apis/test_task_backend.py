@@ -5,19 +5,13 @@ from dataclasses import fields, replace
 
 import django_tasks.signals
 import pytest
+from django.tasks import Task, TaskResult, signals, task, task_backends
+from django.tasks.base import TASK_REFRESH_ATTRS
+from django.tasks.exceptions import InvalidTask
+from django.utils.json import normalize_json
 
 from django_mqlite.task_backend import MqliteBackend, MqliteTask
-from django_mqlite.task_backend.compat import (
-    LOGGING_RECEIVERS,
-    TASK_REFRESH_ATTRS,
-    InvalidTask,
-    Task,
-    TaskResult,
-    normalize_json,
-    signals,
-    task,
-    task_backends,
-)
+from django_mqlite.task_backend.compat import LOGGING_RECEIVERS
 
 pytestmark = pytest.mark.sample
 

@@ -1,11 +1,9 @@
 """The private and undocumented APIs that worker/, testing/ and tracing use."""
 
 import asyncio
-import gc
 import inspect
 import multiprocessing.process
 import multiprocessing.resource_tracker
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -61,19 +59,6 @@ def test_caches_keeps_its_clients_as_attributes_of_connections():
 
 
 # worker/surroundings/cleanup.py
-
-
-def test_only_a_frame_that_has_ended_refers_to_its_code():
-    def suspend():
-        yield sys._getframe()
-
-    generator = suspend()
-    frame = next(generator)
-    assert frame.f_code not in gc.get_referents(frame)
-
-    next(generator, None)
-
-    assert frame.f_code in gc.get_referents(frame)
 
 
 def test_wrapper_sets_errors_occurred(wrapper):

@@ -23,7 +23,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from importlib import import_module
-from importlib.util import find_spec
 from pathlib import Path
 from pkgutil import resolve_name
 from tempfile import TemporaryDirectory
@@ -132,7 +131,7 @@ def stored_errors() -> list[str]:
 def exists(path: str) -> bool:
     try:
         resolve_name(path)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 
@@ -348,9 +347,8 @@ def dotted_keys(value: Any, prefix: str = "") -> Iterator[str]:
 def set_up_django(checkout: Path) -> None:
     sys.path.insert(0, str(checkout))
     contrib = [f"django.contrib.{name}" for name in ("admin", "auth", "contenttypes")]
-    backport = [] if find_spec("django.tasks") else ["django_tasks"]
     settings.configure(
-        INSTALLED_APPS=[*contrib, *backport, PACKAGE],
+        INSTALLED_APPS=[*contrib, PACKAGE],
         DATABASES={"default": {"ENGINE": f"{PACKAGE}.sqlite3", "NAME": checkout / "db.sqlite3"}},
         MQLITE={"SCHEDULES": SCHEDULES},
         USE_TZ=True,

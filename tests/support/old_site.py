@@ -13,6 +13,7 @@ from unittest import mock
 from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import connection
+from django.tasks import task
 from django.test import Client, RequestFactory
 
 from django_mqlite import timing
@@ -25,7 +26,6 @@ from django_mqlite.models import AccessKey, Message, Queue, Subscription
 from django_mqlite.monitoring.health import lasting_problems
 from django_mqlite.operations.causes import Cause, Group
 from django_mqlite.queue.lookup import newest_id
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep.reaper import Reaper
 from tests.support.operations import overwrite

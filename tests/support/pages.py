@@ -2,7 +2,6 @@
 
 import re
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support.source import ROOT
@@ -59,15 +58,8 @@ def block_of(page: str, language: str, containing: str = "") -> Block:
 
 
 def python_block(page: str, containing: str) -> str:
-    """Return the only Python block of the page that contains the text, for this Django."""
-    return for_this_django(block_of(page, "python", containing).text)
-
-
-def for_this_django(text: str) -> str:
-    """Change the imports of the Tasks API as the manual says to on Django 5.2."""
-    if find_spec("django.tasks") is None:
-        return text.replace("from django.tasks", "from django_tasks")
-    return text
+    """Return the only Python block of the page that contains the text."""
+    return block_of(page, "python", containing).text
 
 
 def mqlite_setting(page: str, containing: str = "MQLITE") -> dict:

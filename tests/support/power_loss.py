@@ -55,7 +55,7 @@ class TapingVFS(apsw.VFS):
         self.tape = tape
         super().__init__("taping", "")
 
-    def xOpen(self, name: Any, flags: list[int]) -> "TapingFile":  # noqa: N802 - SQLite's name
+    def xOpen(self, name: Any, flags: list[int]) -> TapingFile:  # noqa: N802 - SQLite's name
         return TapingFile(name, flags, self.tape)
 
 

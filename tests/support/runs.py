@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from django.core.management import call_command
+from django.tasks import task
 
 from django_mqlite import Reject
 from django_mqlite.handlers import get_handlers
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.task_backend import Call, task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.worker.inline import worker as inline
 from django_mqlite.workflows import Cancelled, StepFailed, WaitTimeout, workflow
 from django_mqlite.workflows.models import Step
@@ -78,7 +78,7 @@ def saga(middle: Callable[..., Any], *, refund: Any = None, prefix: str = "") ->
         flow.step("charge", note, f"{prefix}charge")
         try:
             return middle(flow)
-        except (StepFailed, WaitTimeout, Cancelled):
+        except StepFailed, WaitTimeout, Cancelled:
             refund(flow) if refund else flow.step("refund", note, f"{prefix}refund")
             raise
 

@@ -4,11 +4,11 @@ import json
 from dataclasses import asdict
 
 from django.db import connection
+from django.tasks import task
 
 from django_mqlite.models import Message, MetaEntry
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.timing import now_ms
 from django_mqlite.types import ScheduleRecord
 

@@ -15,7 +15,7 @@ class ServerProcess(Popen):
 
 
 class Server:
-    def __init__(self, template: "Server | None" = None) -> None:
+    def __init__(self, template: Server | None = None) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="mqlite-sqld-"))
         if template is not None:
             template.kill()

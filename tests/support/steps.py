@@ -8,11 +8,11 @@ from typing import Any
 from unittest import mock
 
 from asgiref.sync import sync_to_async
+from django.tasks import task
 
 from django_mqlite import enqueue, handler, handlers
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import task
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import ProcessResult, run_worker_process
 from django_mqlite.worker.shutdown import Shutdown

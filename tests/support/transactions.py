@@ -51,7 +51,7 @@ def another_writer_gets_in(wrapper: Any = connection) -> bool:
     with closing(connect_driver(wrapper, timeout=0)) as other:
         try:
             lock_tables(other)
-        except (wrapper.Database.OperationalError, ServerUnavailable):
+        except wrapper.Database.OperationalError, ServerUnavailable:
             return False
         other.execute("ROLLBACK")
         return True

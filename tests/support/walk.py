@@ -14,7 +14,7 @@ import sys
 import urllib.request
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import partial
 from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import urlencode, urljoin
@@ -36,16 +36,11 @@ class Walk:
 
     directory: Path
     binaries: Path
-    marks: Mapping[str, Callable[["Walk"], None]] = field(default_factory=dict)
+    marks: Mapping[str, Callable[[Walk], None]] = field(default_factory=dict)
     port: int = field(default_factory=free_port)
     running: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
-    skips: bool = False
-    """True if the next block is for another version of Django."""
 
     def follow(self, block: Block) -> None:
-        if self.skips:
-            self.skips = False
-            return
         match block.language:
             case "python":
                 self.write(block)
@@ -56,12 +51,6 @@ class Walk:
                 self.marks[block.text](self)
             case _:
                 raise AssertionError(f"{block.place}: no rule for a {block.language} block")
-
-    @cached_property
-    def django(self) -> tuple[int, ...]:
-        """The version of Django in the environment."""
-        version = self._run("python -m django --version")[1]
-        return tuple(map(int, version.split(".")[:2]))
 
     def end(self) -> list[int]:
         """Interrupt every process; return the exit codes."""
@@ -171,14 +160,6 @@ def retry_in_the_admin(walk: Walk) -> None:
     browser.send(browser.form("action", "_selected_action"))
 
 
-def before_django_6_1(walk: Walk) -> None:
-    walk.skips = walk.django >= (6, 1)
-
-
-def from_django_6_1_on(walk: Walk) -> None:
-    walk.skips = walk.django < (6, 1)
-
-
 @dataclass(kw_only=True)
 class Form:
     """A form of a page: its fields as a browser would send them."""
@@ -243,7 +224,5 @@ class Browser:
 
 THIS_ENVIRONMENT = Path(sys.executable).parent
 MARKS = {
-    "before Django 6.1": before_django_6_1,
-    "from Django 6.1 on": from_django_6_1_on,
     "retry in the admin": retry_in_the_admin,
 }

@@ -2,7 +2,6 @@
 
 import json
 import os
-from importlib.util import find_spec
 
 from django_mqlite.conf import sqlite_options
 from django_mqlite.logs import MessageFilter
@@ -37,8 +36,6 @@ if "MQLITE_TEST_MOVE_FROM" in os.environ:
 DEBUG = "MQLITE_TEST_DEBUG" in os.environ
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]
-if find_spec("django.tasks") is None:
-    INSTALLED_APPS += ["django_tasks"]
 SECRET_KEY = os.environ.get("MQLITE_TEST_SECRET_KEY", "not a secret")
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W035"]  # single tests import further handlers
 if ENGINE in ("postgresql", "libsql"):

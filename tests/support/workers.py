@@ -80,7 +80,7 @@ class Worker:
                 working.append(psutil.Process(int(pid)))
         return working
 
-    def wait_ready(self, starts: int = 1) -> "Worker":
+    def wait_ready(self, starts: int = 1) -> Worker:
         """Wait until it, or so many processes of it, can claim."""
         wait_until(
             lambda: self.output.count(" serves ") >= starts or self._ended(), "the worker to start"

@@ -14,7 +14,9 @@ from django.contrib.auth.models import Group
 
 from django_mqlite.exceptions import MessageTooLarge, PriorityRefused
 from django_mqlite.message import MAX_PROPERTIES, decode, encode, new_message
+from django_mqlite.message.strict_json import encode_json
 from django_mqlite.models import Dedup, MetaEntry, ReceiveAttempt, SettlementReceipt
+from django_mqlite.utils.expansion import ValueTooLarge, expands_as_text
 
 LIMIT = 1_000
 NAN, INFINITY = float("nan"), float("inf")
@@ -307,12 +309,10 @@ def test_circular_data_with_many_paths_is_refused_quickly():
         encode(parent)
 
 
-# From Python 3.14 on, only the size of the stack limits the depth of JSON.
-@pytest.mark.parametrize("depth", [10_000, 100_000] if sys.version_info < (3, 14) else [100_000])
 @pytest.mark.parametrize("shape", ["list", "dict"])
-def test_data_nested_too_deeply_is_refused(depth, shape):
+def test_data_nested_too_deeply_is_refused(shape):
     data = 0
-    for _ in range(depth):
+    for _ in range(100_000):  # only the size of the stack limits the depth of JSON
         data = [data] if shape == "list" else {"a": data}
 
     with pytest.raises(ValueError, match="data is nested too deeply"):
@@ -422,3 +422,15 @@ def test_internal_rows_are_named_by_their_keys():
     rows = [MetaEntry(key="home"), Dedup(key="order"), ReceiveAttempt(attempt_id="a"), receipt]
 
     assert list(map(str, rows)) == ["home", "order", "a", "defer #7"]
+
+
+def test_frozendict_is_checked_like_a_dict():
+    huge = frozendict()
+    for _ in range(40):
+        huge = frozendict(left=huge, right=huge)
+
+    with pytest.raises(TypeError, match=r"data\['a'\] has the key 1"):
+        encode_json(frozendict(a=frozendict({1: 2})), "data")
+    with pytest.raises(ValueTooLarge):
+        encode_json(huge, "data")
+    assert expands_as_text(huge)

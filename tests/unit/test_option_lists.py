@@ -5,6 +5,7 @@ import re
 from dataclasses import fields
 from typing import Annotated, get_args, get_origin
 
+from django.tasks import Task
 from django.utils import translation
 
 from django_mqlite import message, recurrence
@@ -14,7 +15,6 @@ from django_mqlite.http.rpcs.send import OutgoingMessage
 from django_mqlite.message import OPTIONS, MessageOptions
 from django_mqlite.task_backend import MqliteTask, task_options
 from django_mqlite.task_backend.calls import CallOptions
-from django_mqlite.task_backend.compat import Task
 from django_mqlite.task_backend.decorator import FRAMEWORK_OPTIONS, DeclaredOptions
 from django_mqlite.task_backend.options import DURATIONS, NAMES, TYPES, TaskOptions
 from django_mqlite.timing import Duration

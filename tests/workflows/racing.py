@@ -8,11 +8,11 @@ from typing import Any
 
 from django.contrib.auth.models import Group
 from django.db import connection
+from django.tasks import task
 
 from django_mqlite import Reject
 from django_mqlite.models import Message
 from django_mqlite.store.base.statement import Statement
-from django_mqlite.task_backend.compat import task
 from django_mqlite.utils.foreign_code import own_wrapper
 from django_mqlite.worker.inline.worker import deliver
 from django_mqlite.workflows import Call, workflow

@@ -3,8 +3,9 @@
 from collections import defaultdict
 from datetime import date
 
+from django.tasks import task
+
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, Cancelled, StepFailed, WaitTimeout, cancel, workflow
 
 UNDONE = (StepFailed, WaitTimeout, Cancelled)

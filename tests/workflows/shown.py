@@ -2,9 +2,10 @@
 
 from datetime import timedelta
 
+from django.tasks import task
+
 from django_mqlite import Reject
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, StepFailed, workflow
 

@@ -9,6 +9,7 @@ import httpx
 import pytest
 from django.contrib.auth.models import Group
 from django.db import transaction
+from django.tasks import signals, task
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -19,7 +20,6 @@ from django_mqlite.handlers import periodic as declared
 from django_mqlite.http.rpcs.services import OWN_SERVICE
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.testing import drain
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
@@ -262,11 +262,8 @@ def test_trace_links_a_child_to_its_run_and_has_no_error(monkeypatch):
     assert all(span.status.is_unset and not span.events for span in spans)
 
 
-FRAMEWORK = signals.__name__.rpartition(".")[0]
-
-
 def test_immediate_backend_fails_a_run_with_the_cure(settings):
-    set_backend(settings, BACKEND=f"{FRAMEWORK}.backends.immediate.ImmediateBackend")
+    set_backend(settings, BACKEND="django.tasks.backends.immediate.ImmediateBackend")
 
     result = relay.enqueue(1)
 
@@ -274,7 +271,7 @@ def test_immediate_backend_fails_a_run_with_the_cure(settings):
 
 
 def test_dummy_backend_records_a_run_and_refuses_a_batch(settings):
-    set_backend(settings, BACKEND=f"{FRAMEWORK}.backends.dummy.DummyBackend")
+    set_backend(settings, BACKEND="django.tasks.backends.dummy.DummyBackend")
 
     run = relay.enqueue(1)
 

@@ -3,10 +3,10 @@
 from datetime import timedelta
 
 import pytest
+from django.tasks import task
 
 from django_mqlite import Reject
 from django_mqlite.models import DeadLetter
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import (
     Call,
@@ -49,7 +49,7 @@ def fulfill(flow, order_id):
     try:
         parcel = flow.wait("packed", timeout=timedelta(days=2))
         flow.call("ship", Call(ship, parcel))
-    except (StepFailed, WaitTimeout, Cancelled):
+    except StepFailed, WaitTimeout, Cancelled:
         flow.step("refund", note, "refund")
         raise
     flow.sleep("pause", timedelta(days=7))

@@ -8,12 +8,12 @@ from threading import Event
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection, transaction
+from django.tasks import task
 from django.test import TestCase, TransactionTestCase
 
 from django_mqlite import Reject
 from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend import eager
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import FakeClock, assert_enqueued, drain
 from django_mqlite.workflows import Call, Cancelled, StepFailed, batch, cancel, send, workflow
 from tests.support.waiting import PATIENCE

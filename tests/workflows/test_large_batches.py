@@ -3,12 +3,12 @@
 import pytest
 from django.db import connection, transaction
 from django.db.models.signals import post_init
+from django.tasks import signals, task
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft
 from django_mqlite.models import Message
 from django_mqlite.task_backend import enqueue_tasks
-from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.workflows import Call, batch, workflow
 
 pytestmark = pytest.mark.django_db(transaction=True)

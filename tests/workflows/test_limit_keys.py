@@ -3,11 +3,11 @@
 from unittest.mock import Mock
 
 import pytest
+from django.tasks import task
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.sending import enqueue_rows
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import Call, batch, journal, send, workflow
 

@@ -13,10 +13,10 @@ from django.apps import apps
 from django.contrib.auth.models import Group
 from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite.models import Message
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import InvalidTask, Task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import (
     Call,
@@ -282,8 +282,10 @@ def test_task_that_became_a_workflow_takes_events():
 
 
 def test_task_of_another_backend_cannot_be_a_member(settings):
-    path = "django.tasks" if Task.__module__.startswith("django.") else "django_tasks"
-    settings.TASKS = {**settings.TASKS, "other": {"BACKEND": f"{path}.backends.dummy.DummyBackend"}}
+    settings.TASKS = {
+        **settings.TASKS,
+        "other": {"BACKEND": "django.tasks.backends.dummy.DummyBackend"},
+    }
 
     with pytest.raises(TypeError, match=r"needs tasks of MqliteBackend.*call drain\(\)"):
         batch([noted(1, backend="other")])

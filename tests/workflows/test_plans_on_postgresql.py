@@ -5,11 +5,11 @@ from functools import partial
 
 import pytest
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite import Reject
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.lookup import message_of_task
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.inline.worker import claim
 from django_mqlite.workflows import Call, Cancelled, batch, cancel, send, workflow

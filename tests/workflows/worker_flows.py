@@ -6,8 +6,9 @@ import sys
 import time
 from pathlib import Path
 
+from django.tasks import task
+
 from django_mqlite import Reject
-from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, StepFailed, workflow
 from django_mqlite.workflows.steps.attempts import is_worker_stopping
 from tests.support.waiting import HOUR, wait_until

@@ -30,7 +30,7 @@ from ..marks import state_word
 from ..words import Plural, has_task_words, ngettext_lazy
 from .action_forms import ActionForm, RedriveForm, RescheduleForm
 
-Options = Mapping[str, Any]
+type Options = Mapping[str, Any]
 """The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
 `delay` the seconds until the first message is due when a rate is set."""
 
@@ -68,7 +68,7 @@ class Action:
         """The states in which the action is possible."""
         return self.operation({}).states
 
-    def worded(self, message: Message | None = None) -> "Action":
+    def worded(self, message: Message | None = None) -> Action:
         """Return the action in the words of the project, or of the message."""
         return FOR_TASKS.get(self, self) if has_task_words(message) else self
 

@@ -36,7 +36,7 @@ class Attempt(NamedTuple):
     text: str = ""
     traceback: str = ""
 
-    def repeats(self, other: "Attempt") -> bool:
+    def repeats(self, other: Attempt) -> bool:
         """Return whether this is the next attempt, with the same error. Not all attempts count."""
         steps = (1,) if other.level == ALARM else (0, 1)
         return self.error == other.error and self.number - other.number in steps

@@ -91,7 +91,7 @@ class MessageColumns(MessagePage):
         return call_of(message)
 
     @admin.display(description=_("state"))
-    def listed_state(self, message: "ListedMessage") -> str:
+    def listed_state(self, message: ListedMessage) -> str:
         phrase = phrase_of(message, message.max_delivery_count or message.queue_attempts)
         if message.state == State.DEAD_LETTERED:
             phrase = joined(phrase, _failure_name(message))
@@ -101,7 +101,7 @@ class MessageColumns(MessagePage):
         return format_html("{} <span>{}</span>", state_mark(message), phrase)
 
     @admin.display(description=_("error"))
-    def error(self, letter: "ListedMessage") -> str:
+    def error(self, letter: ListedMessage) -> str:
         name, text = error_of(letter)
         text = gettext("its code is still running") if letter.stopping_call else text
         if _has_own_error(letter) and letter.dead_letter_reason not in (*BY_ERROR, name):
@@ -122,7 +122,7 @@ class MessageColumns(MessagePage):
         return age(message.finished_at)
 
 
-def error_of(letter: "ListedMessage") -> tuple[str, str | None]:
+def error_of(letter: ListedMessage) -> tuple[str, str | None]:
     """Return the class and the text of the last error, or else the reason and its description."""
     text = (not _has_own_error(letter) and letter.dead_letter_description) or letter.last_error_text
     shown = content_of(letter).error(text) if text and text != letter.dead_letter_reason else None

@@ -111,7 +111,7 @@ def initial_body(message: Message) -> dict[str, str] | None:
             return {"format": "json", "body": text}
         if is_text(message.content_type):
             return {"format": "text", "body": message.data}
-    except (LookupError, TypeError, ValueError, RecursionError):
+    except LookupError, TypeError, ValueError, RecursionError:
         pass
     return None
 

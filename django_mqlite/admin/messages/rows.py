@@ -206,7 +206,7 @@ def _time_row(field: EpochMillisecondsField) -> Callable[..., str]:
     return shown_time
 
 
-def _text_row(field: "TextField[Any, Any]") -> Callable[..., str]:
+def _text_row(field: TextField[Any, Any]) -> Callable[..., str]:
     @admin.display(description=field.verbose_name)
     def shown_text(model_admin: MessageRows, message: Message) -> str:
         return displayable(getattr(message, field.name) or "")

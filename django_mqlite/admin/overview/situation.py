@@ -53,7 +53,7 @@ class Situation:
     now: int
 
     @classmethod
-    def read(cls, names: Collection[str], *, restricted: bool) -> "Situation":
+    def read(cls, names: Collection[str], *, restricted: bool) -> Situation:
         """Return the situation of these queues.
 
         `restricted`: show nothing of other queues, and only the workers that serve one of these.

@@ -39,7 +39,8 @@ class DurationField(forms.Field):
 
     def __init__(self, *, min_value: float = 0, **options: Any) -> None:
         options.pop("max_value", None)  # milliseconds() has the same maximum
-        super().__init__(**options | {"widget": forms.TextInput})
+        options["widget"] = forms.TextInput
+        super().__init__(**options)
         self.help_text = format_lazy("{} {}", DURATION_HELP, self.help_text)
         self.minimum = round(min_value * 1000)
 

@@ -7,7 +7,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from inspect import Parameter
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Any, Literal, Union, get_args, get_origin
 from uuid import UUID
 
@@ -50,7 +50,7 @@ class JSONArgument(forms.CharField):
         """Give a part the type that its own field would give it. A key of an object is text."""
         kind = get_origin(hint) or hint
         try:
-            if self.typed and kind in (set, frozenset, tuple):
+            if self.typed and kind in (set, frozenset, tuple, frozendict):
                 return kind(value)
             is_plain = kind is Literal or (kind in SCALARS and type(value) in SCALARS[kind])
             field = None if is_plain else _field_of_type(hint, typed=self.typed)
@@ -133,7 +133,7 @@ def shown_default(name: str, default: object) -> str:
 
 def _json_help(hint: Any) -> LazyText:
     kind = get_origin(hint) or hint
-    if kind in (dict, Mapping):
+    if kind in (dict, frozendict, Mapping):
         return _('A JSON object, such as {"days": 7}.')
     if kind in ARRAYS:
         return _("A JSON array, such as [42].")
@@ -142,7 +142,7 @@ def _json_help(hint: Any) -> LazyText:
 
 def _without_none(hint: Any) -> tuple[Any, bool]:
     """Return X and True for `X | None`. A union of several other types is Any."""
-    if get_origin(hint) not in (Union, UnionType):
+    if get_origin(hint) is not Union:
         return hint, False
     others = [member for member in get_args(hint) if member is not NoneType]
     return others[0] if len(others) == 1 else Any, NoneType in get_args(hint)
@@ -151,7 +151,6 @@ def _without_none(hint: Any) -> tuple[Any, bool]:
 def _field_of_type(hint: Any, *, typed: bool) -> forms.Field | None:
     if get_origin(hint) is Literal:
         return ChoiceArgument({repr(value): value for value in get_args(hint)})
-    hint = getattr(hint, "__supertype__", hint)  # of a NewType
     if not isinstance(hint, type):
         return None
     if make := PLAIN_FIELDS.get(hint) or (TYPED_FIELDS.get(hint) if typed else None):

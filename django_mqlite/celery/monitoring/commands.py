@@ -90,7 +90,7 @@ def _is_custom(method: str) -> bool:
     return method in custom_commands() or any(method in part["commands"] for part in parts)
 
 
-def _replies(command: dict[str, Any], answer: Callable[["Inspection"], Any]) -> list[Any]:
+def _replies(command: dict[str, Any], answer: Callable[[Inspection], Any]) -> list[Any]:
     if not command.get("ticket"):
         return []
     return read(lambda: [{node.name: answer(node)} for node in _recipients(command)])
@@ -103,7 +103,7 @@ def _post(command: dict[str, Any], rows: Records) -> None:
             rows.put("command", f"{part['key']} {time.time_ns()} {uuid4().hex}", call, KEEP_MS)
 
 
-def _recipients(command: dict[str, Any]) -> list["Inspection"]:
+def _recipients(command: dict[str, Any]) -> list[Inspection]:
     nodes, listed = [], set[str]()
     for name, parts in live_nodes().items():
         nodes.append(Inspection(name, parts, queues_of(parts) - listed))

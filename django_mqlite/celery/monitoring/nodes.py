@@ -47,12 +47,12 @@ POLL_INTERVAL = 2.0
 MAX_WAIT = 5.0
 """Seconds that a worker's start and its exit wait for its children, and for a write of the row."""
 
-Description = dict[str, Any]
+type Description = dict[str, Any]
 
-_in_process: list["Node"] = []
+_in_process: list[Node] = []
 
 
-def this_node() -> "Node | None":
+def this_node() -> Node | None:
     """Return the node to which this process belongs."""
     return _in_process[-1] if _in_process else None
 

@@ -208,7 +208,7 @@ def _send_body(
     try:
         try:
             body.delay(_header_results(parts, shape, backend))
-        except (ChordError, Error):
+        except ChordError, Error:
             raise
         except MessageTooLarge as error:  # the dead letter keeps the results for a redrive
             raise Reject("MessageTooLarge", str(error)) from error

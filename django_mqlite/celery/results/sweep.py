@@ -45,7 +45,7 @@ from .other_backends import is_external, record
 
 logger = get_logger("django_mqlite.worker")
 
-Facts = Mapping[str, str]
+type Facts = Mapping[str, str]
 """The contents of an end record, which are also the properties of its report."""
 
 REVOCATIONS = {"Discarded": "revoked", "Deleted": "revoked", "TTLExpired": "expired"}
@@ -224,8 +224,7 @@ def _is_stored(task: Any, request: Any, facts: Facts) -> bool:
     """Apply ignore_result as Celery does: not to revoke(), and not to an unknown task."""
     if task is None or facts["role"] == envelope.JOIN or facts["reason"] == "Discarded":
         return True
-    of_call = getattr(trace, "get_actual_ignore_result", None)  # older versions ask only the task
-    is_ignored = of_call(task, request) if of_call else task.ignore_result
+    is_ignored = trace.get_actual_ignore_result(task, request)
     return bool(task.store_errors_even_if_ignored or not is_ignored)
 
 

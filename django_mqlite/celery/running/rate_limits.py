@@ -28,7 +28,7 @@ def is_postponed(run: TaskRun) -> bool:
         return False
     try:
         per_second = float(rate(task.rate_limit))
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         problem = f'{task.rate_limit!r} is not a valid rate_limit: use "10/s", "10/m" or "10/h"'
         raise Reject("InvalidRateLimit", problem) from None
     if per_second <= 0:

@@ -34,7 +34,7 @@ def _limit_ms(name: str, sent_ms: int | None, message: Message, task: Any) -> in
         return sent_ms
     worker = celery_worker()
     seconds = getattr(task, name) or getattr(worker, name, None)
-    # Before Celery 5.7, a task has not copied the setting. Its worker has, and reading it is slow.
+    # A task lacks a setting that was made after its binding. Its worker has it, and is faster.
     if not seconds and (worker is None or worker.app is not task.app):
         seconds = getattr(task.app.conf, f"task_{name}")
     return limit_ms(seconds, name) if seconds else None

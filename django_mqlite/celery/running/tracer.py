@@ -14,7 +14,7 @@ from celery.app import trace
 from celery.app.task import Context, Task
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Retry, TaskPredicate
-from celery.utils.functional import arity_greater, maybe_list
+from celery.utils.functional import maybe_list
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from celery.worker import strategy
 from celery.worker.request import Request
@@ -143,7 +143,6 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
             run.is_in_body, run.is_collecting = False, True
             if run.live_states is not None:
                 run.live_states.close()
-        run.links = list(task.request.chain or ())
         if iscoroutine(result):
             result.close()
             raise NotSupported(
@@ -280,7 +279,6 @@ def mark_as_failure(
         call()
         return
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
-    request.chain = run.links or request.chain
     write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
     if _is_in_throws(run.task, exc):
         run.outcome = Completion()  # an expected error needs no operator
@@ -322,6 +320,4 @@ def _is_inline(errback: Any, backend: Any) -> bool:
     header = getattr(backend.app.tasks.get(errback["task"]), "__header__", None)
     if header is None or isinstance(header, partial):
         return False
-    if hasattr(backend, "_errback_arity_greater"):  # Celery 5.7 leaves out the stored arguments
-        return bool(backend._errback_arity_greater(backend.app.signature(errback), 1))  # noqa: SLF001
-    return bool(arity_greater(header, 1))
+    return bool(backend._errback_arity_greater(backend.app.signature(errback), 1))  # noqa: SLF001

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from functools import partial, wraps
 from typing import Any
 
-from celery import VERSION, group
+from celery import group
 from celery.utils.functional import _regen
 from django.db import connections, router
 
@@ -102,10 +102,6 @@ def send_groups_together() -> None:
 
     @wraps(apply_tasks)
     def apply_together(self: Any, *args: Any, **options: Any) -> Any:
-        if VERSION[:2] < (5, 6):
-            # If the group replaces a chord's member, these versions give all its tasks that
-            # member's position, so that no result backend can order their results.
-            options.pop("group_index", None)
         results = apply_tasks(self, *args, **options)
         is_lazy = isinstance(self.tasks, _regen)  # a generator may block, even on its own tasks
         if is_lazy or _current.get() is not None or not is_broker_of(self.app):

@@ -18,7 +18,7 @@ from ...types import Completion, NewMessage
 from ..callers import replace_dropped_connection
 from ..store import ChordPart, add_parts
 
-Write = Callable[[], object]
+type Write = Callable[[], object]
 
 MAX_WRITES = 16
 """Maximum writes of a continuation. A worker's main loop stores its successors one by one."""

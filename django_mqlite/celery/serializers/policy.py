@@ -42,7 +42,7 @@ def _empty_call(serializer: str) -> object:
         return json.loads(serialization.dumps(((), {}, {}), serializer)[2])
     except KombuError:  # it only decodes, or it is only for results
         return []
-    except (TypeError, ValueError):  # it compresses, encrypts or signs
+    except TypeError, ValueError:  # it compresses, encrypts or signs
         return None
 
 

@@ -17,7 +17,7 @@ from ...message.opaque import OPAQUE
 from ...utils.error_text import text_of
 from .policy import JSON, OPT_IN, follows_accept_content, is_listed, missing_consent, writes_json
 
-Opaque = dict[str, Any]
+type Opaque = dict[str, Any]
 
 RESULT_PREFIX = f'{{"{OPAQUE}":'
 

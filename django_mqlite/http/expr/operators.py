@@ -56,7 +56,7 @@ class Translation(NamedTuple):
     """False if the text needs parentheses as an operand."""
     literal: str | int | None = None
     """The value of a literal text or whole number."""
-    terms: tuple[str, tuple["Translation", ...]] = ("", ())
+    terms: tuple[str, tuple[Translation, ...]] = ("", ())
     """The operator and the terms of a chain of `and` or `or`."""
 
     @property

@@ -3,9 +3,11 @@
 To add one, write it in the module of its subject, and describe new fields in `openapi.FIELDS`.
 """
 
-# Importing a module registers its RPCs.
+from ...utils.imports import resolve_imports
 from . import dead_letters, leases, messages, queues, receive, send, settle, status, tasks, topics  # noqa: F401
 from .services import ADMIN_SERVICE, QUEUE_SERVICE, RPCS
+
+resolve_imports(__name__)  # importing a module registers its RPCs
 
 RECEIVE = RPCS[QUEUE_SERVICE + "Receive"]
 

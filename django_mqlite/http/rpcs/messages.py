@@ -17,7 +17,7 @@ from ..limits import MAX_ANSWER_BYTES, count_fitting
 from ..rights import check_stored_tasks, check_tasks, has_hidden_tasks
 from ..wire import Integer, OkResponse, Request, Response
 from .context import Context, check_not_negative, queue_of
-from .receive import M, MessagesResponse, milliseconds_of, to_wire
+from .receive import MessagesResponse, milliseconds_of, to_wire
 from .services import ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
 
 MAX_PEEKED = 1_000
@@ -51,7 +51,7 @@ def peek(request: PeekRequest, context: Context) -> MessagesResponse:
     return MessagesResponse(messages=[_peeked(m, wire.Message) for m in messages[:count]])
 
 
-def _peeked(message: Message, kind: type[M], **facts: Any) -> M:
+def _peeked[M: wire.Message](message: Message, kind: type[M], **facts: Any) -> M:
     """Return a message as it is without its lock token, as an object of this kind."""
     return to_wire(
         message,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from datetime import datetime
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db.models import TextField
 from django.db.models.functions import Cast, Coalesce, Length
@@ -31,8 +31,6 @@ RECEIVE_AND_DELETE = 1
 TEXTS = (
     "message_id", "correlation_id", "reply_to", "group_id", "limit_key", "content_type", "subject",
 )  # fmt: skip
-
-M = TypeVar("M", bound=wire.Message)
 
 
 class ReceiveRequest(Request):
@@ -128,7 +126,7 @@ def _received(message: Message) -> wire.Message:
     return to_wire(message, wire.Message, lock_token=message.claimed_token or "")
 
 
-def to_wire(message: Message, kind: type[M], **facts: Any) -> M:
+def to_wire[M: wire.Message](message: Message, kind: type[M], **facts: Any) -> M:
     """Return the message as a struct of this kind, with the fields that every response has."""
     return kind(
         seq_number=message.pk,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import NoneType
-from typing import Any, Literal, TypeVar, get_type_hints
+from typing import Any, Literal, get_type_hints
 
 from ...types import Right
 from ...utils.tracing import within_trace
@@ -30,8 +30,6 @@ ORDERS = {"queue": "orders"}
 
 ThreadGroup = Literal["write", "read", "slow"]
 """Short writes share commits. Reads have their own threads, and so has work that may take long."""
-
-Function = TypeVar("Function", bound=Callable[[Any, Context], Response])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +74,7 @@ RPCS: dict[str, Rpc] = {}
 """Every procedure of the broker by its path."""
 
 
-def rpc(
+def rpc[Function: Callable[[Any, Context], Response]](
     path: str,
     right: Right,
     *,

@@ -128,7 +128,7 @@ def test_filter(request: TestFilterRequest, context: Context) -> TestFilterRespo
         return TestFilterResponse(valid=True, ran=False, matched=False)
     try:
         matched = evaluate(filter, _sample_variables(request.message))
-    except (ImproperlyConfigured, MessageTooLarge):
+    except ImproperlyConfigured, MessageTooLarge:
         raise
     except Exception as error:  # noqa: BLE001 - whatever an expression raises is the answer
         return TestFilterResponse(valid=True, error=str(error), ran=True, matched=False)

@@ -68,7 +68,7 @@ def _body_document(message: Message) -> dict[str, Any]:
     try:
         data = message.data
         encode_json(data, "data")  # json.loads() accepts NaN, which is not JSON
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return {"data": None, "body_base64": b64encode(message.body).decode()}
     return {"data": data, "body_base64": None}
 
@@ -91,7 +91,7 @@ LATER_REASONS = (*GENERAL_REASONS, "Discarded", "TTLExpired")
 """Reasons that do not come from a Reject, even if that is the last error."""
 
 
-Value = Callable[[Message], object]
+type Value = Callable[[Message], object]
 """Return a value of a message for a table; long texts are shortened."""
 
 

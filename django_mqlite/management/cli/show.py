@@ -201,7 +201,7 @@ def _body_text(message: Message) -> Iterator[str]:
     try:
         data = masked_mail(body) if message.content_type == MAIL else message.data
         text = data if isinstance(data, str) else _pretty(shown_envelope(message) or data)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         text = body[: MAX_BODY // 3].hex(" ")
     cut = f", truncated to {MAX_BODY:,} characters" if len(text) > MAX_BODY else ""
     yield from _block(f"body, {len(body):,} bytes{cut}", text[:MAX_BODY])

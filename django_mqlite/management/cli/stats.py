@@ -48,7 +48,9 @@ def _stats(options: Options, output: Output) -> None:
         keys = [_busiest_keys(queue, manager.database) for queue in queues]
         names = [queue.stats.queue for queue in queues]
         known = trends(manager.database, names)
-        document = {"queues": list(map(_queue_document, queues, keys, map(known.get, names)))}
+        document = {
+            "queues": list(map(_queue_document, queues, keys, map(known.get, names), strict=True))
+        }
         if output.as_json and options["watch"]:
             output.line(document, "")
         else:

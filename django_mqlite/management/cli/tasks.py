@@ -38,7 +38,7 @@ COLUMNS: tuple[Column | str, ...] = (
     "task", Column("runs", is_kept=True), "failed attempts", "run", "run p95", "wait", "wait p95",
     "last run", "running", "queued", text_column("jump"), text_column("last error"),
 )  # fmt: skip
-Error = tuple[str | None, str | None]
+type Error = tuple[str | None, str | None]
 """The class and the text of a stored error."""
 
 

@@ -42,7 +42,7 @@ class SubcommandParser(CommandParser):
     def __init__(self, **options: Any) -> None:
         self.argument_names: dict[str, str] = {}
         super().__init__(**options)
-        # Python 3.14 suggests the most similar word, even `delete` or `revoke`.
+        # argparse would suggest the most similar word, even `delete` or `revoke`.
         self.suggest_on_error = False
         refuse_abbreviations(self)
 

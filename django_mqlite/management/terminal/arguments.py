@@ -23,7 +23,7 @@ from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 
 from .output import Output
 
-Options = Mapping[str, Any]
+type Options = Mapping[str, Any]
 """The parsed command line."""
 
 

@@ -24,7 +24,7 @@ CLOSED_PIPE = 141
 class Stderr(OutputWrapper):
     """The stderr of a command. A warning that cannot be written does not end the command."""
 
-    def write(self, *args: Any, **options: Any) -> None:
+    def write(self, *args: Any, **options: Any) -> None:  # type: ignore[override]  # as in Django
         with suppress(OSError):
             super().write(*args, **options)
 

@@ -163,7 +163,7 @@ def _records(first: Column, others: Sequence[Column], width: int) -> list[str]:
     return _render(Group(*lines), width)
 
 
-def _render(content: "RenderableType", width: int) -> list[str]:
+def _render(content: RenderableType, width: int) -> list[str]:
     """Return the lines. Django's style has decided on colors, so the environment has no effect."""
     from rich.console import Console
 

@@ -149,7 +149,7 @@ def _parsed(text: str | None) -> tuple[int, dict[str, Tally]]:
     try:
         until, tallies = json.loads(text or "")
         return int(until), {key: Tally(*map(int, tally)) for key, tally in tallies.items()}
-    except (AttributeError, OverflowError, TypeError, ValueError):
+    except AttributeError, OverflowError, TypeError, ValueError:
         return 0, {}
 
 

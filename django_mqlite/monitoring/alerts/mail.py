@@ -5,7 +5,6 @@ from concurrent.futures import Future
 from threading import Event
 from typing import Any
 
-import django
 from django.conf import settings
 from django.core import mail
 from django.utils.log import AdminEmailHandler
@@ -87,11 +86,6 @@ class StrictSender(AdminEmailHandler):
         else:
             self.mqlite_outcome.set_result(None)
 
-    if django.VERSION < (6, 1):
-
-        def connection(self) -> Any:
-            return mail.get_connection(self.email_backend)
-
 
 def mail_admins(handler: Any, subject: str, text: str, html: str | None) -> None:
     """Send the same mail as Django's function of this name, which ignores the backend's answer.
@@ -109,10 +103,6 @@ def mail_admins(handler: Any, subject: str, text: str, html: str | None) -> None
 
 
 def _backend_of(handler: Any) -> Any:
-    if django.VERSION < (6, 1):
-        backend = handler.connection()
-        backend.fail_silently = False  # a subclass may have created it
-        return backend
     if handler.email_backend:
         return import_string(handler.email_backend)()
     return vars(mail)["mailers"][handler.using or "default"]

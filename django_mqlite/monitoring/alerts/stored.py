@@ -138,5 +138,5 @@ def _parsed(text: str | None) -> dict[str, Alert]:
             )
             for key, row in json.loads(text or "{}").items()
         }
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return {}

@@ -4,7 +4,6 @@ import logging
 from collections.abc import Iterator
 from contextlib import suppress
 
-import django
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error, connections, router
@@ -111,8 +110,6 @@ def no_alert_mail(survey: Survey) -> Iterator[Symptom]:
     text, logger = "Alerts will not be mailed, because", logging.getLogger("django_mqlite.health")
     if not settings.ADMINS:
         yield Symptom(f"{text} ADMINS is empty.", "In production, set ADMINS and SERVER_EMAIL.")
-    if django.VERSION < (6,) and any(isinstance(admin, str) for admin in settings.ADMINS):
-        yield Symptom(f"{text} ADMINS has a bare address.", "Django 5.2 needs (name, address).")
     levels = [handler.level for handler in mail_handlers(logger.name)]
     has_handler = min(levels) <= logging.ERROR if levels else mail_handlers("django")
     if not has_handler or logger.getEffectiveLevel() > logging.ERROR:

@@ -167,7 +167,7 @@ def _last_failed(
     for text, call in sorted(failed.items()):
         try:
             tick = epoch_ms(datetime.fromisoformat(text))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             continue
         streak = [*streak, call] if tick == expected else [call]
         expected = schedule.ticks.after(tick)

@@ -19,7 +19,7 @@ from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
 from ...queue.selection.documents import any_of
 from ...queue.selection.texts import Containing
-from ...queue.support.base import M, checked_connection, from_rows, get_model, require_queue
+from ...queue.support.base import checked_connection, from_rows, get_model, require_queue
 from ...queue.support.conditions import without_index
 from ...queue.support.message_ids import sequence_number
 from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING, state_name
@@ -104,7 +104,9 @@ class LastErrorText(Func):
         return self.as_sql(compiler, connection, template=template, **context)
 
 
-def browse(using: str, model: type[M], queue: str, *, state: str | None, **bounds: int) -> list[M]:
+def browse[M: models.Model](
+    using: str, model: type[M], queue: str, *, state: str | None, **bounds: int
+) -> list[M]:
     connection = checked_connection(using)
     rows = find_store(connection).browse(queue, state=_optional_state(state), **bounds)
     if not rows:
@@ -300,7 +302,7 @@ def heads_of(using: str, ids: Iterable[int]) -> dict[int, int]:
 
 def arrivals(
     using: str, after: int, *, queue: str | None = None, limit: int = 100
-) -> list["Message"]:
+) -> list[Message]:
     """Return the first messages with ids above `after`, sorted. Raises QueueNotFound."""
     queue = optional_text(queue, "queue")
     limit = checked_integer(limit, "limit")

@@ -87,8 +87,8 @@ def page_of(parts: Iterable[QuerySet[Any]], *, limit: int, after: str | None) ->
 
 def attach_waits(
     using: str,
-    messages: "Iterable[Message]",
-    quote: "Callable[[Message, str], str]" = lambda message, name: name,
+    messages: Iterable[Message],
+    quote: Callable[[Message, str], str] = lambda message, name: name,
 ) -> None:
     """Set `run_wait` on the runs among these messages that wait, with at most one query.
 
@@ -105,14 +105,14 @@ def attach_waits(
             suspended[id].run_wait = wait
 
 
-def attach_stopping(using: str, messages: "Iterable[Message]") -> None:
+def attach_stopping(using: str, messages: Iterable[Message]) -> None:
     """Set `stopping_call` to the call whose code has to stop before a message starts or ends."""
     suspects = {message.pk: message for message in messages if _may_await_code(message)}
     for id, lease in awaited_cancellations(using, suspects).items():
         suspects[id].stopping_call = lease.id
 
 
-def _may_await_code(message: "Message") -> bool:
+def _may_await_code(message: Message) -> bool:
     if message.state in (State.ACTIVE, State.SCHEDULED):
         return (message.error_class, message.line, message.unique_key) != (None, None, None)
     return message.dead_letter_reason == "Discarded" or message.error_class == "TimeoutError"

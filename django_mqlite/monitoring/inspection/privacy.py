@@ -7,6 +7,7 @@ has it as a literal, as in `flow.sleep("pause", 60)`.
 
 import ast
 import inspect
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -24,7 +25,9 @@ from ...message import CELERY, TASK
 from ...message.former_names import all_paths
 from ...queue.support.task_names import function_of
 from ...utils.formatting import TASK_TYPES
-from ...utils.signatures import SENSITIVE_WRAPPER
+from ...utils.outlines import source_of
+from ...utils.signatures import SENSITIVE_WRAPPER, signature_of
+from ...utils.validation import is_dotted_path
 from ..statistics.task_stats import defined_tasks
 
 OWN_REASONS = frozenset({
@@ -90,7 +93,7 @@ def _literals(module: ModuleType) -> frozenset[str]:
     """Return only reasons and names, because another literal may be the value of an argument."""
     try:
         tree = ast.parse(inspect.getsource(module))
-    except (OSError, SyntaxError, TypeError):
+    except OSError, SyntaxError, TypeError:
         return frozenset()
     calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
     values = (value for call in calls for value in _naming_arguments(call))
@@ -131,13 +134,24 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
 
     `kwargs` stands for a marked `**` parameter, because the body has those arguments under it.
     """
-    function = function_of(task or "", content_type) if content_type in TASK_TYPES else None
-    if not (function and (marks := list(_marks(function)))):
+    if not task or content_type not in TASK_TYPES:
         return set()
-    parameters = inspect.signature(function).parameters
+    if not (function := function_of(task, content_type)):
+        module = task.rpartition(".")[0]  # if it is broken or excluded, the marks are unknown
+        return (
+            {"args", "kwargs"} if module not in sys.modules and _may_have_marks(module) else set()
+        )
+    if not (marks := list(_marks(function))):
+        return set()
+    parameters = signature_of(function).parameters
     names = {name for mark in marks for name in mark or parameters}
     has_rest = any(p.kind == p.VAR_KEYWORD and p.name in names for p in parameters.values())
     return names | {"kwargs"} if has_rest else names
+
+
+@lru_cache(maxsize=256)
+def _may_have_marks(module: str) -> bool:
+    return is_dotted_path(module) and "sensitive_variables" in source_of(module)
 
 
 def sensitive_tasks(queue: str | None = None) -> Iterator[tuple[str, set[str]]]:

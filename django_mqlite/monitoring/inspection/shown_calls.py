@@ -31,12 +31,12 @@ PYTHON_SYNTAX = re.compile(r"[=(),'\\]|True|False|None")
 """The parts of a shown call that its stored JSON may lack."""
 
 
-def is_call(message: "Message") -> bool:
+def is_call(message: Message) -> bool:
     """Return whether the message is a call of a Django task or a Celery task."""
     return message.content_type in (TASK, CELERY) and bool(message.subject)
 
 
-def load_small_calls(using: str, messages: "Iterable[Message]") -> None:
+def load_small_calls(using: str, messages: Iterable[Message]) -> None:
     """Read the deferred bodies of the small calls among these messages, with one query."""
     calls = {m.pk: m for m in messages if is_call(m) and "body" not in vars(m)}
     is_small = LessThanOrEqual(Length("body"), MAX_LISTED_BYTES)
@@ -55,12 +55,12 @@ def calls_showing(using: str, ids: Sequence[int], text: str) -> list[int]:
     return [c.pk for c in calls if has_small_body(c) and text in format_call(c, bytes(c.body))]
 
 
-def has_small_body(message: "Message") -> bool:
+def has_small_body(message: Message) -> bool:
     """Return whether the body has been read, and is small enough for a list."""
     return "body" in vars(message) and len(message.body) <= MAX_LISTED_BYTES
 
 
-def format_call(message: "Message", shown_body: str | bytes | None) -> str:
+def format_call(message: Message, shown_body: str | bytes | None) -> str:
     """Return the call with the arguments of `shown_body`; "…" replaces them if it is no call."""
     task = message.subject or ""
     try:
@@ -70,7 +70,7 @@ def format_call(message: "Message", shown_body: str | bytes | None) -> str:
             arguments = opaque_arguments(call)
         else:
             arguments = _json_arguments(call, task, message.content_type)
-    except (AttributeError, LookupError, RecursionError, TypeError, ValueError):
+    except AttributeError, LookupError, RecursionError, TypeError, ValueError:
         arguments = "…"
     return f"{task.rpartition('.')[2]}({arguments})"
 
@@ -112,7 +112,7 @@ def _prefixes(parameters: list[Parameter], count: int) -> list[str]:
     return names if len(names) == count else [""] * count
 
 
-def load_envelopes(using: str, messages: "Iterable[Message]") -> None:
+def load_envelopes(using: str, messages: Iterable[Message]) -> None:
     """Set the body of each mail among these messages to its envelope, with at most one query."""
     if mails := {message.pk: message for message in messages if message.content_type == MAIL}:
         envelopes = find_store(connections[using]).envelopes(list(mails))

@@ -42,7 +42,7 @@ def outcome_of(state: str) -> str:
 CLASSES_PER_DOUBLING = 4
 """A duration is known to about 9 %, which is enough for a median."""
 
-Histogram = Sequence[int]
+type Histogram = Sequence[int]
 """The number of durations in each class."""
 
 

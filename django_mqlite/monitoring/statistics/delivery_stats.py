@@ -180,7 +180,7 @@ def parse_counters(text: str | None) -> Counters:
             for name, queues in parse_object(text).items()
             if name in SERIES
         }
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         return {}
 
 

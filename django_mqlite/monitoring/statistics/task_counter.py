@@ -39,15 +39,15 @@ REPLACEABLE_AFTER_MS = 86_400_000
 ROWS_PER_WRITE = 32
 """Keeps the transaction short. The other tasks are first in the next write."""
 
-Key = tuple[str, str]
+type Key = tuple[str, str]
 """A task and a queue."""
 
 OTHER: Key = (OTHER_TASKS, "")
 
-Ended = tuple[int, int, str, int, int]
+type Ended = tuple[int, int, str, int, int]
 """The fields of an EndedAttempt, with the message's state instead of the outcome."""
 
-Similar = tuple[int, str, int, int]
+type Similar = tuple[int, str, int, int]
 """The second, the state, and the classes of wait and run time that runs share."""
 
 UNTIMED = -1

@@ -198,7 +198,7 @@ def from_json(text: str | None) -> TaskCounts:
             wait=Durations(wait_classes, wait_ms),
             run=Durations(run_classes, run_ms),
         )
-    except (LookupError, RecursionError, TypeError, ValueError):
+    except LookupError, RecursionError, TypeError, ValueError:
         return TaskCounts()
 
 

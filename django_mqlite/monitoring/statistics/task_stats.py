@@ -42,7 +42,7 @@ class TaskStats:
         return self.counts.last_runs[0].ended_at if self.counts.last_runs else 0
 
 
-Includes = Callable[[str, str], bool]
+type Includes = Callable[[str, str], bool]
 """Receives a task and a queue, and returns False to leave out their runs."""
 
 
@@ -137,7 +137,7 @@ def defined_tasks() -> dict[str, KnownTask]:
     """Return the tasks that this process knows; none if their modules cannot be imported."""
     try:
         return get_known_tasks()
-    except (ImproperlyConfigured, MqliteError):
+    except ImproperlyConfigured, MqliteError:
         return {}  # the system checks report errors in the project's code
 
 

@@ -41,7 +41,7 @@ DEAD_LETTERS = f"""{OF_QUEUE.format("dead_lettered")}
 FAILING_STATES = ("active", "locked", "scheduled")
 
 
-ErrorFact = Callable[[int, str], str]
+type ErrorFact = Callable[[int, str], str]
 """A function that returns the SQL for a key of the first (0) or last (-1) stored error."""
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...store.base.statement import Connection, Statement
 
-Row = tuple[Any, ...]
+type Row = tuple[Any, ...]
 
 KEYS = {
     "mqlite_queues": ("name",),

@@ -89,7 +89,7 @@ def _is_copy(row: MessageRow | _Candidate, lease: CancellationLease) -> bool:
         return False
     try:
         failures = stored_failures(json.loads(row.errors))
-    except (ValueError, RecursionError):  # the claim dead-letters it as unreadable
+    except ValueError, RecursionError:  # the claim dead-letters it as unreadable
         return False
     ending = {"worker": lease.worker, "failed_at": lease.discarded_at}
     return any(ending.items() <= failure.items() for failure in failures)

@@ -40,7 +40,7 @@ class ClaimOptions(NamedTuple):
     ends_at_large: bool = False
 
 
-Take = Callable[..., list[MessageRow]]
+type Take = Callable[..., list[MessageRow]]
 """A function that claims at most `limit` messages in one statement; a large one is the last."""
 
 

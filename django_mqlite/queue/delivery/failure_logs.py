@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 logger = get_logger("django_mqlite")
 
 
-def traceback_for_log(message: "Message", error: ErrorDetails | None) -> str:
+def traceback_for_log(message: Message, error: ErrorDetails | None) -> str:
     """Return the traceback as a log may show it, or "".
 
     That of a mail has only its frames, because the texts of its errors often quote an address.
@@ -34,7 +34,7 @@ def traceback_for_log(message: "Message", error: ErrorDetails | None) -> str:
     return escaped_traceback(["Traceback (most recent call last):\n", *frames, f"{error.short}\n"])
 
 
-def traceback_if_new(message: "Message", error: ErrorDetails | None, *, counts: bool) -> str:
+def traceback_if_new(message: Message, error: ErrorDetails | None, *, counts: bool) -> str:
     """Return the traceback for a first attempt, or for the first error of its class.
 
     A redrive and each step of a workflow start again with the first attempt.

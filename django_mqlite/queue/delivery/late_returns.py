@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 logger = get_logger("django_mqlite.tasks")
 
 
-def accept_late_return(message: "Message") -> bool:
+def accept_late_return(message: Message) -> bool:
     """Let the return of a function count even after the timeout; return False if it cannot.
 
     A function that the timeout has disturbed may return with its work half done: it has seen

@@ -51,7 +51,7 @@ def refuse_iterator(values: object, name: str) -> None:
 
 
 def renew_many(
-    using: str, messages: Sequence["Message"], lock_duration: Duration | None, **options: Any
+    using: str, messages: Sequence[Message], lock_duration: Duration | None, **options: Any
 ) -> list[bool]:
     check_messages(using, messages)
     leases = [lease for message in messages if (lease := message.lease)]
@@ -97,7 +97,7 @@ def renew_leases(
     return until | renew(others) if others else until
 
 
-def release(using: str, model: type["Message"], id: int | str, *, seen: str, reason: str) -> bool:
+def release(using: str, model: type[Message], id: int | str, *, seen: str, reason: str) -> bool:
     number = sequence_number(checked_connection(using), id, UNFINISHED)
     reason = checked_text(reason, "reason")
     if not isinstance(seen, str):
@@ -114,7 +114,7 @@ def release(using: str, model: type["Message"], id: int | str, *, seen: str, rea
     return bool(released)
 
 
-def check_messages(using: str, messages: Sequence["Message"]) -> None:
+def check_messages(using: str, messages: Sequence[Message]) -> None:
     model, databases = get_model("Message"), (None, using)
     if not isinstance(messages, Sequence) or not all(
         isinstance(message, model) for message in messages
@@ -159,7 +159,7 @@ def check_outcome(outcome: object) -> None:
     if isinstance(outcome, Completion) and outcome.result is not None:
         try:
             json.loads(outcome.result)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise ValueError("outcome.result must be None or a JSON text") from None
 
 

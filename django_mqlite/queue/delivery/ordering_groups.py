@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from ...models import Message
 
 
-def end_without_waiting(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
+def end_without_waiting(connection: BaseDatabaseWrapper, message: Message, *, now: int) -> None:
     """Prepare the completion or rejection of the message, so that it does not wait for its group.
 
     The caller may hold a row of the project that the holder of the group waits for, which would be

@@ -78,7 +78,7 @@ def as_number(value: Any) -> float:
         return math.nan
 
 
-def set_progress(using: str, message: "Message", fraction: float, text: str) -> bool:
+def set_progress(using: str, message: Message, fraction: float, text: str) -> bool:
     """Store the progress of a claimed message; return False if its lease is lost.
 
     On PostgreSQL it is not part of the caller's transaction, which would hold the row, so that
@@ -100,7 +100,7 @@ def set_progress(using: str, message: "Message", fraction: float, text: str) -> 
         return _write(connection, message, lease, (fraction, text), now=now)
 
 
-def write_newest_progress(using: str, messages: Sequence["Message"]) -> None:
+def write_newest_progress(using: str, messages: Sequence[Message]) -> None:
     """Write the progress that has not been written yet; skip rows that are in use."""
     unwritten = {m.lease: m for m in messages if m.lease and m.delivery.progress.unwritten}
     if not unwritten:
@@ -112,7 +112,7 @@ def write_newest_progress(using: str, messages: Sequence["Message"]) -> None:
                 _write(connection, message, lease, newest, now=now)
 
 
-def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *, now: int) -> None:
+def keep_newest_progress(connection: BaseDatabaseWrapper, message: Message, *, now: int) -> None:
     """Write the unwritten progress of a message that this transaction has just settled."""
     if (progress := message.delivery.progress.unwritten) is None:
         return
@@ -124,7 +124,7 @@ def keep_newest_progress(connection: BaseDatabaseWrapper, message: "Message", *,
 
 def _write(
     connection: BaseDatabaseWrapper,
-    message: "Message",
+    message: Message,
     lease: Lease,
     progress: tuple[float, str],
     *,

@@ -83,7 +83,7 @@ def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> b
     return complete_and_claim(connection, [settlement], nothing, ScanPositions()) is not None
 
 
-def mark_successors(claimed: Sequence["Message"], settlements: Sequence[Settlement]) -> None:
+def mark_successors(claimed: Sequence[Message], settlements: Sequence[Settlement]) -> None:
     """Mark the messages that one round trip has both stored and claimed."""
     if bodies := {new.body for new in successors_of(s.outcome for s in settlements)}:
         for message in claimed:
@@ -141,6 +141,6 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
     return completions
 
 
-def _set_states(messages: Sequence["Message"], states: Sequence[str]) -> None:
+def _set_states(messages: Sequence[Message], states: Sequence[str]) -> None:
     for message, state in zip(messages, states, strict=True):
         message.state = state

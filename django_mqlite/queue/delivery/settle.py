@@ -49,7 +49,7 @@ from .state import Delivery
 if TYPE_CHECKING:
     from ...models import Message
 
-ContextValues = Mapping[ContextVar[Any], object]
+type ContextValues = Mapping[ContextVar[Any], object]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,7 +77,7 @@ class WriteResult(NamedTuple):
 class Settlement:
     """A delivery and its outcome."""
 
-    message: "Message"
+    message: Message
     outcome: Outcome
     error: BaseException | str | None = None
     details: ErrorDetails | None = None
@@ -147,7 +147,7 @@ class LeasedMessage:
         return self.lease.queue
 
 
-def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -> list["Message"]:
+def _leased_messages(connection: BaseDatabaseWrapper, leases: Sequence[Lease]) -> list[Message]:
     """Return the messages of the leases; of a lease that was settled or lost, only the lease."""
     rows = for_connection(connection).leases.held(leases)
     messages = []
@@ -269,13 +269,13 @@ def _complete(
     return results
 
 
-def _is_unreported(message: "Message") -> bool:
+def _is_unreported(message: Message) -> bool:
     """Return whether a worker repeats a completion because the reply to the first one was lost."""
     return message.delivery.claim.is_in_worker and message.state == State.LOCKED
 
 
 def report_completed(
-    connection: BaseDatabaseWrapper, messages: Iterable["Message"], *, now: int
+    connection: BaseDatabaseWrapper, messages: Iterable[Message], *, now: int
 ) -> None:
     """Update the instances of completed messages, and send their signals after the commit."""
     using, state, finished_at = connection.alias, State.COMPLETED, moment(now)
@@ -347,9 +347,7 @@ def _settle_one(
     return True
 
 
-def _unclaim(
-    connection: BaseDatabaseWrapper, message: "Message", lease: Lease, *, now: int
-) -> bool:
+def _unclaim(connection: BaseDatabaseWrapper, message: Message, lease: Lease, *, now: int) -> bool:
     if is_held := for_connection(connection).settle.unclaim(lease, now=now):
         message.state = State.ACTIVE
         notify_after_commit(connection)
@@ -376,7 +374,7 @@ def send_dead_lettered(
     )
 
 
-def _rebuild_letter(settlement: Settlement) -> "Message":
+def _rebuild_letter(settlement: Settlement) -> Message:
     """Return a copy of the claimed message, with the error that its settle has stored."""
     letter = copy(settlement.message)
     if error := _error_document(settlement, epoch_ms(letter.finished_at)):
@@ -438,7 +436,7 @@ def _description(settlement: Settlement) -> str:
 @operation(retries=True, deletes=True)
 def settle_message(
     using: str,
-    message: "Message",
+    message: Message,
     outcome: Outcome,
     *,
     error: BaseException | str | None = None,
@@ -474,7 +472,7 @@ def settle_each(using: str, deliveries: Sequence[tuple[Lease, Outcome, str | Non
         return settle(connection, settlements, now=now)
 
 
-def complete_many(using: str, messages: Sequence["Message"]) -> list[bool]:
+def complete_many(using: str, messages: Sequence[Message]) -> list[bool]:
     check_messages(using, messages)
     completion = Completion()
     settlements = [Settlement(message, completion) for message in messages]

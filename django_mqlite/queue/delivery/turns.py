@@ -17,7 +17,7 @@ from ...transactions.notifier import notify_after_commit
 MAX_EMPTY_ROUNDS = 10
 """A claim ends after this many rounds that only admit or reserve, so that others can write."""
 
-TakeChosen = Callable[..., list[MessageRow]]
+type TakeChosen = Callable[..., list[MessageRow]]
 """A function that locks or deletes the messages with the given ids, at the time `now`."""
 
 

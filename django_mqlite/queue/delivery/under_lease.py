@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
@@ -48,8 +48,6 @@ if TYPE_CHECKING:
 
 logger = get_logger("django_mqlite.worker")
 
-T = TypeVar("T")
-V = TypeVar("V")
 
 FIRST_PAUSE, MAX_PAUSE = 0.01, 1.0
 """Seconds between two attempts."""
@@ -59,8 +57,8 @@ MAX_ATTEMPTS_WITHOUT_FILES = 60
 
 
 @without_mark
-def retrying(
-    message: "Message",
+def retrying[T](
+    message: Message,
     query: Callable[[], T],
     *,
     find: Callable[[], T | None] | None = None,
@@ -106,8 +104,8 @@ def _is_in_transaction(using: str) -> bool:
     return connection.in_atomic_block or is_manual
 
 
-def _repeat(
-    message: "Message", using: str, query: Callable[[], T], find: Callable[[], T | None] | None
+def _repeat[T](
+    message: Message, using: str, query: Callable[[], T], find: Callable[[], T | None] | None
 ) -> T:
     retries = without_files = 0
     while True:
@@ -127,14 +125,14 @@ def _repeat(
         retries += 1
 
 
-def _find_committed(message: "Message", find: Callable[[], T | None]) -> T | None:
+def _find_committed[T](message: Message, find: Callable[[], T | None]) -> T | None:
     """Lock the message first, because the server may still be running the earlier attempt."""
     with write_transaction(str(message._state.db)) as (connection, _):
         for_connection(connection).settle.lock_messages([message.pk])
         return find()
 
 
-def report_progress(message: "Message", fraction: float, text: str) -> bool:
+def report_progress(message: Message, fraction: float, text: str) -> bool:
     """Store the progress; return False if the lease is lost.
 
     If that fails, the handler goes on, and a worker's renewer or the settle writes it later.
@@ -155,7 +153,7 @@ def report_progress(message: "Message", fraction: float, text: str) -> bool:
         return True
 
 
-def may_be_released(message: "Message") -> bool:
+def may_be_released(message: Message) -> bool:
     """Return whether a worker's lease has expired, for example while its process was frozen."""
     delivery = message.delivery
     return delivery.claim.is_in_worker and (
@@ -163,28 +161,28 @@ def may_be_released(message: "Message") -> bool:
     )
 
 
-def confirm_lease(message: "Message") -> None:
+def confirm_lease(message: Message) -> None:
     """Renew the lease. Raises LockLost, because another worker may have finished the message."""
     messages = get_model("Message").objects.db_manager(message._state.db)
     if retrying(message, partial(messages.renew_many, [message], wait=False)) != [True]:
         raise LockLost(message.queue, message.pk, "renew")
 
 
-def holds_lease(message: "Message") -> bool:
+def holds_lease(message: Message) -> bool:
     """Query whether the message still has the lease that this instance was claimed under."""
     store = for_connection(connections[str(message._state.db)])
     return store.leases.held_lease(message.pk) == message.lease
 
 
-def has_other_messages(message: "Message") -> bool:
+def has_other_messages(message: Message) -> bool:
     """Query whether other messages of this one's queue are waiting or running."""
     queues = for_connection(connections[str(message._state.db)]).queues
     return retrying(message, partial(queues.has_others, message.queue, message.pk))
 
 
 @without_mark
-def run_atomically(
-    message: "Message",
+def run_atomically[V, T](
+    message: Message,
     function: Callable[[], V],
     record: Callable[[V, int], T],
     *,
@@ -237,7 +235,7 @@ def run_atomically(
     return result
 
 
-def _begin_on_default(message: "Message", stack: ExitStack) -> None:
+def _begin_on_default(message: Message, stack: ExitStack) -> None:
     """Connect before the queue is locked, because that may have to wait for an outage to end."""
 
     def begin() -> None:

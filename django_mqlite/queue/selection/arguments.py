@@ -21,10 +21,10 @@ from ...utils.signatures import POSITIONAL, VARIADIC
 from ..support.task_names import IS_TASK, check_names, parameters_of, selected_task
 from .documents import Condition, If, InDocument, any_of, as_jsonb, body_contains, readable
 
-Place = tuple[str] | tuple[str, int | str]
+type Place = tuple[str] | tuple[str, int | str]
 """A part of a call, such as ("args", 0) or ("kwargs", "customer_id")."""
 
-Tasks = Iterable[tuple[str, str]]
+type Tasks = Iterable[tuple[str, str]]
 """The path and the content type of each task."""
 
 # A call with typed arguments is the `value` of its document.

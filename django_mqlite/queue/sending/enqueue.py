@@ -20,13 +20,11 @@ from ...transactions.migrate_runs import migrate_phase, refuse_real_database
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import NewMessage
-from ...utils.first_use import LazyModule
 from ...utils.foreign_code import get_logger, safe_repr
 from ...utils.tracing import current_trace, with_trace
 from ...utils.validation import suggestion
 from ..support.base import (
     DatabaseManager,
-    MessageT,
     checked_connection,
     duplicate_of,
     from_rows,
@@ -40,14 +38,10 @@ from .enqueue_rows import (
     store_many,
     store_unless_duplicate,
 )
+lazy from .. import queues, workers
 
 if TYPE_CHECKING:
-    from .. import queues, workers
-    from ..support import message_ids
-else:
-    queues = LazyModule("django_mqlite.queue.queues")
-    workers = LazyModule("django_mqlite.queue.workers")
-    message_ids = LazyModule("django_mqlite.queue.support.message_ids")
+    from ...models import Message
 
 logger = get_logger("django_mqlite")
 
@@ -58,7 +52,9 @@ _checked_at: dict[tuple[str, str], int] = {}
 
 
 @operation(retries=True)
-def store_message(using: str, model: type[MessageT], new: NewMessage) -> MessageT:
+def store_message[MessageT: Message](
+    using: str, model: type[MessageT], new: NewMessage
+) -> MessageT:
     """Store a message that is already encoded, because encoding may consume an iterator."""
     stored: Stored | Duplicate | None
     size = size_of(new)
@@ -84,7 +80,7 @@ def _store_many(
         return store_many(connection, queue, messages, now=now)
 
 
-def enqueue_many(
+def enqueue_many[MessageT: Message](
     using: str, model: type[MessageT], queue: str, messages: Sequence[NewMessage]
 ) -> list[MessageT | DuplicateConflict]:
     pairs = zip(messages, _store_many(using, queue, messages), strict=True)
@@ -92,7 +88,7 @@ def enqueue_many(
     return [instance_or_conflict(model, using, new, stored) for new, stored in pairs]
 
 
-def instance_or_conflict(
+def instance_or_conflict[MessageT: Message](
     model: type[MessageT],
     using: str,
     new: NewMessage,
@@ -103,7 +99,7 @@ def instance_or_conflict(
     return instance_of(model, using, new, stored)
 
 
-def instance_of(
+def instance_of[MessageT: Message](
     model: type[MessageT], using: str, new: NewMessage, stored: Stored | Duplicate
 ) -> MessageT:
     """Return the instance of a message that was just stored, or of the one that it duplicates."""

@@ -16,8 +16,8 @@ REMEMBERED_MS = 24 * 3_600_000
 
 @operation(retries=True)
 def enqueue_once(
-    using: str, queue: str, enqueue: Callable[[], "Message"], *, key: str, data_sha256: str
-) -> "Message | int":
+    using: str, queue: str, enqueue: Callable[[], Message], *, key: str, data_sha256: str
+) -> Message | int:
     """Call `enqueue` and return its message; for a known key, return the first message's id.
 
     Raises QueueNotFound, and DuplicateConflict if the key was used with different data.

@@ -4,18 +4,17 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from django.db.models import F, Lookup, Q, QuerySet
+from django.db.models import F, Lookup, Model, Q, QuerySet
 
 from ... import timing
 from ...store import for_connection
 from ...timing import Duration, milliseconds, moment
-from .base import M
 
 NO_INDEX = Q(pk__lt=F("pk"))
 """A condition that is never true. No index can serve another one that is joined to it by OR."""
 
 
-def without_index(matching: QuerySet[M]) -> QuerySet[M]:
+def without_index[M: Model](matching: QuerySet[M]) -> QuerySet[M]:
     """Return the same messages, unordered, so that only a later filter can choose the index."""
     nothing: QuerySet[M] = QuerySet(matching.model).filter(NO_INDEX)
     if matching.query.distinct:  # Django combines only query sets that agree on this
@@ -28,7 +27,7 @@ def without_index(matching: QuerySet[M]) -> QuerySet[M]:
 class HasId(Lookup):
     """The same as `pk__in`, with one parameter: Django takes 3 ms to compile 1,000 of them.
 
-    Django 6.1 would compare a Func with True, which hides the primary key from SQLite.
+    Django would compare a Func with True, which hides the primary key from SQLite.
     """
 
     prepare_rhs = False
@@ -43,7 +42,7 @@ class HasId(Lookup):
         return f"{sql} {words}", (lookup.array(self.rhs),)
 
 
-def among(matching: QuerySet[M], ids: Iterable[int]) -> QuerySet[M]:
+def among[M: Model](matching: QuerySet[M], ids: Iterable[int]) -> QuerySet[M]:
     """Return those of the messages that have these ids, looked up by their primary key."""
     return without_index(matching).filter(HasId(ids))
 

@@ -1,15 +1,13 @@
 """Guards against ORM calls that would bypass the operations. Each error names the one to use."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from django.db import OperationalError, connections, models
 
 from ...fields import IndexedQuerySet
 from ...store.base.statement import with_any_text
 from ...types import QueueConfig
-
-M = TypeVar("M", bound=models.Model)
 
 CREATED_BY: Mapping[str, str] = {
     "AccessKey": "AccessKey.objects.create_key()",
@@ -83,7 +81,7 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
 """The operations that change a column, by model and column. Other columns can be updated freely."""
 
 
-class GuardedQuerySet(IndexedQuerySet[M]):
+class GuardedQuerySet[M: models.Model](IndexedQuerySet[M]):
     """A query set that raises TypeError on creating rows or updating guarded columns."""
 
     def _fetch_all(self) -> None:

@@ -3,7 +3,6 @@
 A name is compared with the stored subjects and the tasks of the task modules; it is never imported.
 """
 
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from inspect import Parameter
@@ -19,13 +18,13 @@ from django.db.models.sql.where import WhereNode
 from ...exceptions import MqliteError
 from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import extension_for, get_known_tasks, task_content_types, type_and_name_of
-from ...handlers.discovery import task_modules
+from ...handlers.discovery import attribute_of, import_task_module, task_modules
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths, current_path
 from ...store import for_connection
 from ...types import State
-from ...utils.foreign_code import safe_repr, signature_of
-from ...utils.signatures import has_room_for, parameter_lists
+from ...utils.foreign_code import safe_repr
+from ...utils.signatures import has_room_for, parameter_lists, signature_of
 from ...utils.validation import checked_text, is_dotted_path, suggestion, suggestion_sentence
 from .base import get_model
 
@@ -37,7 +36,7 @@ IS_TASK = models.Q(content_type__in=(TASK, CELERY))
 
 
 class AnyTask(Protocol):
-    """A Task of either tasks framework."""
+    """A Task of Django or of django-tasks."""
 
     @property
     def module_path(self) -> str: ...
@@ -193,16 +192,17 @@ def function_of(name: str, content_type: str | None) -> Callable[..., Any] | Non
     if content_type != CELERY:
         return getattr(_django_task(name), "func", None)
     with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
+        import_task_module(name)
         return celery_hooks().function_named(name)
     return None
 
 
 def _django_task(name: str) -> Any:
-    """The name comes from a message, so it must not choose a module to import."""
     task_modules()
     for path in (name, current_path(name)):
+        import_task_module(path)
         module, _dot, attribute = path.rpartition(".")
-        task = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
+        task = attribute_of(module, attribute)
         if hasattr(task, "func") and hasattr(task, "takes_context"):
             return task
     return None

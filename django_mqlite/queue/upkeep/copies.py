@@ -215,7 +215,7 @@ class FingerprintLoad(Load):
         self._has_work = False
         self._own: Fingerprint | None = None
 
-    def add_message(self, message: "Message") -> None:
+    def add_message(self, message: Message) -> None:
         self._has_work |= message.state in UNFINISHED
 
     def add_entry(self, key: str) -> None:

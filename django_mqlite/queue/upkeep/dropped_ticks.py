@@ -64,7 +64,7 @@ def dropped_ticks(using: str) -> dict[str, Drops]:
         return {
             name: row for name, row in drops.items() if timing.now_ms() - row.last[-1] < KEPT_MS
         }
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return {}
 
 

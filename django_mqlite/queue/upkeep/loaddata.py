@@ -83,7 +83,7 @@ class Load(ABC):
         return load if load._has_table else None
 
     @abstractmethod
-    def add_message(self, message: "Message") -> None:
+    def add_message(self, message: Message) -> None:
         """Note a message that is about to be saved."""
 
     @abstractmethod

@@ -16,7 +16,7 @@ from .dead_letter_limits import Retention
 
 logger = get_logger("django_mqlite")
 
-Change = Callable[[Sequence[int]], Any]
+type Change = Callable[[Sequence[int]], Any]
 
 
 def prune_completed(using: str, *, limit: int) -> int:

@@ -28,7 +28,7 @@ logger = get_logger("django_mqlite")
 DROPPED = "schedule %s: tick #%d was dropped, because it expired before a worker started it"
 
 
-Keep = Callable[[list[LateLease]], list[LateLease]]
+type Keep = Callable[[list[LateLease]], list[LateLease]]
 """A function that chooses the workers' expired leases that must not be released yet."""
 
 

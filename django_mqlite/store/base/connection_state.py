@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 from weakref import WeakSet
 
-Execute = Callable[[str, dict[str, Any]], tuple[list[Any], int]]
+type Execute = Callable[[str, dict[str, Any]], tuple[list[Any], int]]
 """A function that executes a statement, and returns its rows and its row count."""
 
 

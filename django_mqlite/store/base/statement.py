@@ -5,12 +5,10 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from ...utils.foreign_code import is_own_wrapper
 from .connection_state import state_of
-
-R = TypeVar("R")
 
 
 class Connection(Protocol):
@@ -42,7 +40,7 @@ def decode_text(raw: bytes) -> str:
         return NotUtf8(raw.decode(errors="replace"))
 
 
-def with_any_text(connection: Connection, read: Callable[..., R], *arguments: object) -> R:
+def with_any_text[R](connection: Connection, read: Callable[..., R], *arguments: object) -> R:
     """Call `read` while SQLite's open connection uses decode_text(), and return its result.
 
     The project's own queries keep their speed and their errors, and its own text_factory is not

@@ -55,7 +55,7 @@ PARAMETERS = {
 """The driver's names for the keys of MQLITE["LISTEN"]."""
 
 
-def notify(connection: "DatabaseWrapper") -> None:
+def notify(connection: DatabaseWrapper) -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
         with contextlib.suppress(Error):
@@ -68,19 +68,19 @@ AWAITED_FOR = 10.0
 _awaited_until: dict[str, float] = {}
 
 
-def announce_waiting(connection: "DatabaseWrapper") -> None:
+def announce_waiting(connection: DatabaseWrapper) -> None:
     """Notify the workers that this process waits for results."""
     if get_settings().listen:
         with contextlib.suppress(Error):
             past_wrappers(connection, partial(ANNOUNCE_WAITING.run, connection))
 
 
-def is_awaited(connection: "DatabaseWrapper") -> bool:
+def is_awaited(connection: DatabaseWrapper) -> bool:
     """Return whether a listener of this process has received an announcement recently."""
     return time.monotonic() < _awaited_until.get(connection.alias, 0)
 
 
-def notify_results(connection: "DatabaseWrapper") -> None:
+def notify_results(connection: DatabaseWrapper) -> None:
     """Notify the processes that wait for results."""
     with contextlib.suppress(Error):
         past_wrappers(connection, partial(NOTIFY_RESULTS.run, connection))
@@ -101,7 +101,7 @@ class Listener:
     pooler, a listener stays idle, because other clients would inherit its LISTEN and its lock.
     """
 
-    def __init__(self, connection: "DatabaseWrapper", *, results: bool = False) -> None:
+    def __init__(self, connection: DatabaseWrapper, *, results: bool = False) -> None:
         self._alias = connection.alias
         self._can_mute = self._is_muted = self._awaits_answer = False
         self._busy_since, self._switched_at = math.inf, -math.inf
@@ -177,7 +177,7 @@ class Listener:
         self._connection.close()
 
 
-def _connect(connection: "DatabaseWrapper", parameters: dict[str, Any]) -> Any:
+def _connect(connection: DatabaseWrapper, parameters: dict[str, Any]) -> Any:
     driver = connection.Database.connect(**{**parameters, "autocommit": True})
     # A pooler without a free session holds the first statement.
     vendor_module("postgresql").limit_silence(driver)
@@ -200,7 +200,7 @@ def _keeps_session(driver: Any, connect: Callable[[], Any]) -> bool:
         return all((session_id(client) == own) == (client is driver) for client in clients)
 
 
-def open_notifier(connection: "DatabaseWrapper", *, results: bool = False) -> Listener | None:
+def open_notifier(connection: DatabaseWrapper, *, results: bool = False) -> Listener | None:
     """Return a listener, or None if it is turned off or cannot connect."""
     if not get_settings().listen:
         return None

@@ -43,7 +43,7 @@ class Start(NamedTuple):
     """
 
     message: dict[str, Any]
-    claim: "ClaimState"
+    claim: ClaimState
     clock_offset_ms: int
     start_by: float
 
@@ -139,7 +139,7 @@ class Ended(NamedTuple):
     is_requested: bool
     ended_ms: int | None
     state: str
-    summary: "Summary"
+    summary: Summary
     wants_answer: bool
 
 

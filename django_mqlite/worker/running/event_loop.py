@@ -28,7 +28,7 @@ CANCEL_TIMEOUT = 1.0
 BLOCKED_AFTER = 5.0
 """Seconds without a callback after which the loop counts as blocked."""
 
-OnFinished = Callable[[DeliveryResult], None]
+type OnFinished = Callable[[DeliveryResult], None]
 
 
 class EventLoop:
@@ -158,7 +158,7 @@ class EventLoop:
             self._cancel_reasons.setdefault(id(message), reason)
             task.cancel()
 
-    def _end(self, message: Message, task: "asyncio.Task[DeliveryResult]") -> DeliveryResult:
+    def _end(self, message: Message, task: asyncio.Task[DeliveryResult]) -> DeliveryResult:
         """Return the result of the finished task, which may have been cancelled before it ran."""
         del self._tasks[id(message)]
         reason = self._cancel_reasons.pop(id(message), None)

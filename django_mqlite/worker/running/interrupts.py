@@ -18,6 +18,7 @@ from typing import NoReturn
 from django.db import OperationalError
 
 from ...queue.delivery.state import Delivery, Phase
+from ...utils.imports import is_importing
 from ...utils.platforms import system
 
 FRAGILE_MODULES = frozenset({
@@ -105,7 +106,7 @@ def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
     while code.interruption is error and delivery.phase is Phase.RUNNING and code.thread:
         with delivery.guard:
             activity = code.activity
-            if activity is None or not activity.is_querying:
+            if activity is None or not activity.is_querying or code.is_importing:
                 is_waiting = _is_in_subprocess(delivery)
                 if _try_to_raise(delivery) and is_waiting and activity is not None:
                     activity.kill_processes()
@@ -145,7 +146,7 @@ def _frame_of(delivery: Delivery) -> FrameType | None:
 def _is_safe(frame: FrameType) -> bool:
     name, module = frame.f_code.co_name, _module(frame)
     is_lock = name in LOCK_METHODS and module.partition(".")[0] in sys.stdlib_module_names
-    if name in BLOCK_METHODS or is_lock or _is_fragile(module):
+    if name in BLOCK_METHODS or is_lock or _is_fragile(module) or is_importing(frame):
         return False
     return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
 

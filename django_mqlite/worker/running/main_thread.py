@@ -8,14 +8,12 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from functools import cache
 from threading import Thread
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from django.db import connections
 
 from ...utils.platforms import system
 from .interrupts import use_signal
-
-T = TypeVar("T")
 
 RESTORED = (signal.SIGTERM, *system.CONSOLE_SIGNALS, *system.TASK_SIGNALS)
 
@@ -31,7 +29,7 @@ class Workable(Protocol):
     def close(self) -> None: ...
 
 
-def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T], None]) -> T:
+def swap_threads[T](consume: Callable[[], T], pool: Workable, exit_now: Callable[[T], None]) -> T:
     """Run the pool's handlers here and `consume` in a new thread; return its result.
 
     If a handler is still running then, this thread cannot return, so `exit_now` gets the result.
@@ -60,7 +58,7 @@ def swap_threads(consume: Callable[[], T], pool: Workable, exit_now: Callable[[T
     return result.result()
 
 
-def restoring_signals(deliver: Callable[[T], None]) -> Callable[[T], None]:
+def restoring_signals[T](deliver: Callable[[T], None]) -> Callable[[T], None]:
     """Wrap `deliver` so that it restores the signal handlers and the wakeup descriptor afterwards.
 
     A handler in the main thread can change them; asyncio, for example, removes the descriptor. The

@@ -145,7 +145,6 @@ class Pool(ABC):
         self._running: dict[int, Message] = {}
         self._finished: deque[Settlement | Unfinished] = deque()
         self._is_gathering = False
-        # Not a SimpleQueue: on Python 3.11, its get() with a short timeout can block forever.
         self._all_finished = Event()
 
     @property

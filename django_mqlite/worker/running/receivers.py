@@ -19,7 +19,7 @@ from ...utils.foreign_code import call_briefly
 from ..surroundings.handler_connections import handler_thread
 from .result import is_settled
 
-Caller = Callable[[Callable[[], object]], None]
+type Caller = Callable[[Callable[[], object]], None]
 
 
 def may_have_receivers(settlement: Settlement) -> bool:

@@ -12,7 +12,7 @@ from contextvars import Context, ContextVar, copy_context
 from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from threading import Lock, Thread
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import psutil
 from django.db import Error, connections
@@ -27,10 +27,12 @@ from .sqlite_calls import calls_of
 
 logger = get_logger("django_mqlite.worker")
 
-T = TypeVar("T")
 
 REPEAT_AFTER = 1.0
 """Seconds between two interruptions of a call, which may start another query or subprocess."""
+
+IMPORT_INTERVAL = 0.05
+"""Seconds between two checks for the end of an import, which is never interrupted."""
 
 CANCEL_METHODS = ("cancel_safe", "cancel", "interrupt")
 """The methods with which psycopg, other drivers and SQLite cancel a query from another thread."""
@@ -98,7 +100,7 @@ class Activity:
         if (database := self._querying) is not None:
             cancel_query(database.connection)
 
-    def call(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+    def call[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
         """Call the function; interrupt() can cancel its queries."""
         key = object()
         self._calls[key] = connections.all()
@@ -133,6 +135,9 @@ class Activity:
 
     def _interrupt(self, calls: list[object]) -> None:
         while any(key in self._calls for key in calls):
+            if self.delivery.code.is_importing:
+                time.sleep(IMPORT_INTERVAL)
+                continue
             self.kill_processes()
             with self._guard:
                 for key in calls:
@@ -186,7 +191,7 @@ def _warn_about_cancel_key() -> None:
 current_activity: ContextVar[Activity | None] = ContextVar("mqlite_activity", default=None)
 
 
-def interruptible(function: Callable[..., T]) -> Callable[..., T]:
+def interruptible[T](function: Callable[..., T]) -> Callable[..., T]:
     """Return the function for another thread, as a part of the current delivery's activity."""
     activity = current_activity.get()
     return function if activity is None else partial(activity.call, function)

@@ -28,7 +28,7 @@ class _Clients:
         self._scope: _Scope | None = None
         self._used_at = 0.0
 
-    def use(self, scope: "_Scope") -> SimpleNamespace:
+    def use(self, scope: _Scope) -> SimpleNamespace:
         """Return the clients. Close them first if an earlier delivery may have left them broken."""
         last, self._scope, now = self._scope, scope, time.monotonic()
         if last and last is not scope and (last.has_failed or now - self._used_at >= STALE_AFTER):
@@ -60,7 +60,7 @@ class _Loan:
     tasks: WeakSet[asyncio.Task[Any]] = field(default_factory=WeakSet)
 
 
-_scope: ContextVar["_Scope"] = ContextVar("mqlite_cache_scope")
+_scope: ContextVar[_Scope] = ContextVar("mqlite_cache_scope")
 _loan: ContextVar[_Loan] = ContextVar("mqlite_cache_loan")
 
 

@@ -4,7 +4,6 @@ Open transactions are rolled back, and SQLite's half-read cursors are closed. If
 undone the handler's own settle, the worker settles the message as if there had been none.
 """
 
-import gc
 import threading
 import time
 import traceback
@@ -72,14 +71,12 @@ def clear_frame_locals(error: BaseException | None) -> None:
 
 
 def _clear(frame: FrameType) -> bool:
-    """Clear the frame if it has ended; return whether it has.
-
-    An error that several deliveries raise has frames of coroutines that are still running, and
-    Python before 3.13 would end them. Only a frame that has ended refers to its code object.
-    """
-    if has_ended := frame.f_code in gc.get_referents(frame):
+    """Clear the frame if it has ended; return whether it has."""
+    try:
         frame.clear()
-    return has_ended
+    except RuntimeError:  # an error that several deliveries raise has frames that still run
+        return False
+    return True
 
 
 def sync_state_from_database(message: Message) -> None:

@@ -10,15 +10,13 @@ from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
 from copy import copy
 from threading import local
-from typing import Any, TypeVar
+from typing import Any
 
 from django import urls
 from django.utils import timezone, translation
 
 from ...utils.sentry import start_sentry_trace
 from .cache_clients import CacheClients
-
-T = TypeVar("T")
 
 
 def isolated_context() -> Context:
@@ -30,10 +28,7 @@ def mutable_values(*containers: type) -> dict[ContextVar[Any], Any]:
     """Return a snapshot of the current context's values that code changes in place."""
     kinds = (decimal.Context, getattr(sys.modules.get("sentry_sdk"), "Scope", None), *containers)
     return {
-        variable: copy(value)
-        for variable, value in copy_context().items()
-        # Older versions of asgiref keep each Local in a dict, including that of the cache clients.
-        if type(value) in kinds and variable.name != "asgiref.local"
+        variable: copy(value) for variable, value in copy_context().items() if type(value) in kinds
     }
 
 
@@ -67,7 +62,7 @@ class Surroundings:
         """Pass the current context's cache clients on to a later delivery."""
         self._caches.leave(has_failed=has_failed)
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call the function in a new context."""
         context = self.new_context()
         try:

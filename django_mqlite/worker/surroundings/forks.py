@@ -9,15 +9,13 @@ import asyncio
 import os
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from ...types import HandlerResult
 from .activity import interruptible, track
 
-T = TypeVar("T")
 
-
-def end_forked_children(function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+def end_forked_children[T](function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     """Call the function; end any process that it forks and that returns from it."""
     pid = os.getpid()
     try:
@@ -48,7 +46,7 @@ def _exit_if_forked(pid: int, result: object) -> None:
     os._exit(0)
 
 
-class ForkGuard(Coroutine[Any, Any, T]):
+class ForkGuard[T](Coroutine[Any, Any, T]):
     """A coroutine that runs another one and ends any process that it forks.
 
     The forked process ends when the coroutine returns, raises or waits in it. Waiting would return
@@ -73,7 +71,7 @@ class ForkGuard(Coroutine[Any, Any, T]):
     def close(self) -> None:
         self._step(self._coroutine.close)
 
-    def __await__(self) -> "ForkGuard[T]":
+    def __await__(self) -> ForkGuard[T]:
         return self
 
     __iter__ = __await__
@@ -116,7 +114,7 @@ async def _keep_threads(timeout: float | None = None) -> None:  # noqa: ASYNC109
 
 def _guarded_task(
     loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
-) -> "asyncio.Task[Any]":
+) -> asyncio.Task[Any]:
     guarded = ForkGuard(coroutine) if asyncio.iscoroutine(coroutine) else coroutine
     task = asyncio.Task(guarded, loop=loop, **options)
     track(task)
@@ -126,7 +124,7 @@ def _guarded_task(
 class _GuardedThreads(ThreadPoolExecutor):
     """The threads of asyncio.to_thread(), in which a forked process would wait forever."""
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> "Future[T]":
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         call = super().submit(end_forked_children, interruptible(fn), *args, **kwargs)
         track(call)
         return call

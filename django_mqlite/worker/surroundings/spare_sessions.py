@@ -107,7 +107,7 @@ class WatchedCursor:
     No reset removes a setting such as `app.tenant`: the next handler would read '' instead of NULL.
     """
 
-    connection: "Connection"
+    connection: Connection
 
     def execute(self, query: Any, *args: Any, **options: Any) -> Any:
         return self._watch(super().execute, query, *args, **options)  # type: ignore[misc]
@@ -122,7 +122,7 @@ class WatchedCursor:
         try:
             return execute(query, *args, **options)
         # Django keeps its connection after these too
-        except (psycopg.DataError, psycopg.IntegrityError):
+        except psycopg.DataError, psycopg.IntegrityError:
             raise
         except BaseException:
             self.connection.end_reuse()

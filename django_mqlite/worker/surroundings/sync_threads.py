@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -25,8 +25,6 @@ from .context import Surroundings
 from .forks import end_forked_children
 from .handler_connections import handler_thread
 
-T = TypeVar("T")
-
 
 class DeliveryContexts(Surroundings):
     """The worker's surroundings, and its idle threads for synchronous calls."""
@@ -39,11 +37,11 @@ class DeliveryContexts(Surroundings):
         super().__init__()
         self._threads = SyncThreads(on_thread_died, using)
 
-    def enter(self, message: Message) -> "DeliveryThread":
+    def enter(self, message: Message) -> DeliveryThread:
         """Prepare the current context for a delivery; return the thread for synchronous calls."""
         current_message.set(CurrentMessage.of(message))
         own_thread = DeliveryThread(self._threads, message.delivery)
-        # asgiref 3.9 has no public way to choose the executor; see tests/private_apis.
+        # Not `executor=`, which refuses calls after its block has ended; see tests/private_apis.
         context = ThreadSensitiveContext()
         SyncToAsync.thread_sensitive_context.set(context)
         SyncToAsync.context_to_thread_executor[context] = own_thread
@@ -62,14 +60,14 @@ class SyncThreads:
         self._using = using
         self._idle: list[SyncThread] = []
 
-    def take(self) -> "SyncThread":
+    def take(self) -> SyncThread:
         """Return the most recently used thread, or a new one."""
         try:
             return self._idle.pop()
         except IndexError:
             return SyncThread(self._on_died, self._using)
 
-    def put_back(self, thread: "SyncThread") -> None:
+    def put_back(self, thread: SyncThread) -> None:
         """Keep the thread for another delivery."""
         self._idle.append(thread)
 
@@ -112,7 +110,7 @@ class SyncThread:
         self._thread.start()
         self.ident = self._thread.ident
 
-    def submit(self, function: Callable[[], T]) -> futures.Future[T]:
+    def submit[T](self, function: Callable[[], T]) -> futures.Future[T]:
         """Make the call after all earlier ones."""
         call = _Call(function)
         self._inbox.put(call)
@@ -137,7 +135,7 @@ class SyncThread:
             raise
 
 
-def _first_call(call: Callable[[], T]) -> T:
+def _first_call[T](call: Callable[[], T]) -> T:
     """Make a delivery's first call, without the connections that went stale in the idle thread."""
     close_old_connections()
     return call()
@@ -157,7 +155,7 @@ class DeliveryThread(futures.Executor):
         """True if the delivery has made a synchronous call."""
         return self._thread is not None
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
         """Run a synchronous call, after all earlier ones."""
         with self._guard:
             call = partial(end_forked_children, interruptible(fn), *args, **kwargs)
@@ -166,7 +164,7 @@ class DeliveryThread(futures.Executor):
                 self._delivery.code.use_sync_thread(self._thread.ident)
             return self._thread.submit(call)
 
-    def end(self, clean_up: Callable[[], T]) -> futures.Future[T]:
+    def end[T](self, clean_up: Callable[[], T]) -> futures.Future[T]:
         """Run `clean_up` after the last call, then release the thread to other deliveries.
 
         Tasks that outlive their delivery make their calls in another thread.

@@ -45,7 +45,7 @@ from .watchdogs import watched
 BATCH = 250
 """Maximum rows of a batch, so that no other writer waits long."""
 
-Sweep = Callable[..., int]
+type Sweep = Callable[..., int]
 
 IDLE_AFTER = 17.0
 """Seconds without activity until checks are postponed. Each of them runs once in that time."""

@@ -56,7 +56,7 @@ def make_names_absolute() -> None:
 
 
 def _watch(
-    files: "DatabaseFiles | None",
+    files: DatabaseFiles | None,
     is_orphan: Callable[[], bool],
     finished: Event,
     shutdown: Shutdown,

@@ -37,7 +37,7 @@ MAX_EXAMINED = 100
 
 MAX_ADVISED = 20
 
-Owner = tuple[int, str | None]
+type Owner = tuple[int, str | None]
 """A run and the name of a step with failed children, or None for the run itself."""
 
 

@@ -18,7 +18,7 @@ from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
 from ..values import unstored_cause, unstored_class
 
-Quote = Callable[[str], str]
+type Quote = Callable[[str], str]
 """A function that shows or hides the name of a step or an event."""
 
 FIRST_CHILDREN = 5

@@ -43,7 +43,7 @@ def _rows(using: str, read: Callable[[Any], Iterable[Any]]) -> list[Any]:
     """Return no rows until `migrate` has created the table, so that `doctor` can report that."""
     try:
         return list(read(connections[using]))
-    except (OperationalError, ProgrammingError):
+    except OperationalError, ProgrammingError:
         if missing_app_table(connections[using]) is None:
             raise
         return []

@@ -212,7 +212,7 @@ class Replay:
             step = self._checked_step(name, kind)
             self._running = name
             yield step
-        except (Suspension, DeliveryAborted, EndOfLookAhead):
+        except Suspension, DeliveryAborted, EndOfLookAhead:
             raise
         except BaseException as error:  # noqa: BLE001 - run() raises it
             raise self.abort(error) from None

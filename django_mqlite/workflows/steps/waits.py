@@ -13,7 +13,7 @@ from ..journal import Journal, repeatable
 from ..store import EVENT, Row
 from .inbox import mark_read, oldest_event
 
-Deadline = Callable[[int], int]
+type Deadline = Callable[[int], int]
 """A function from the present to the deadline, which is 0 for none."""
 
 

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import IntegrityError, connection, transaction
+from django.tasks import task
 from django.test.utils import CaptureQueriesContext
 from django.utils.translation import gettext_lazy
 
 from django_mqlite import LockLost, handler, handlers
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from tests.support.engines import execute

@@ -3,12 +3,12 @@
 import pytest
 from django.core.exceptions import FieldError
 from django.db.models import Count, Exists, F, OuterRef, Q, Subquery
+from django.tasks import TaskResultStatus
 
 from django_mqlite import enqueue
 from django_mqlite.message import CELERY_RETRY
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.support.states import stored_states
-from django_mqlite.task_backend.compat import TaskResultStatus
 from tests.support.operations import dead_letter, deferred, enqueue_and_claim, overwrite
 from tests.workflows.shown import order, started
 

@@ -7,6 +7,8 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError
 from django.db import connection
+from django.tasks import signals, task
+from django.tasks.backends.base import BaseTaskBackend
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import ScheduleNotFound, handlers, periodic
@@ -18,7 +20,6 @@ from django_mqlite.models import Message, MetaEntry, Schedule
 from django_mqlite.monitoring.health import health
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import BaseTaskBackend, signals, task
 from django_mqlite.testing import drain
 from tests.integration.mqlite_command.calls import answer, failed, mqlite
 

@@ -2,13 +2,13 @@
 
 import pytest
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue, Schedule
 from django_mqlite.schedules import dispatcher as dispatcher_module
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.transactions import service_connection
 from tests.support.engines import execute
 from tests.support.sessions import Caller

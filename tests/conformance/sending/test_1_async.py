@@ -184,7 +184,7 @@ def test_async_twins_operate_queues_dead_letters_and_keys(queue):
 
 @pytest.mark.parametrize("name", ["aauthenticate", "afind_key"])
 def test_error_report_of_an_async_twin_hides_the_secret(queue, monkeypatch, name):
-    monkeypatch.setattr("django_mqlite.http.access_keys.digest_of", lambda secret: 1 / 0)
+    monkeypatch.setattr("django_mqlite.access_keys.keys.digest_of", lambda secret: 1 / 0)
 
     async def call():
         await getattr(AccessKey.objects, name)("mqk_" + "7" * 64)

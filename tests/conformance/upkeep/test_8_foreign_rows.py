@@ -8,6 +8,8 @@ from itertools import cycle, islice
 import pytest
 from django.core.management import call_command, load_command_class
 from django.db import DataError, IntegrityError, OperationalError, connection, models, transaction
+from django.tasks import task_backends
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.urls import reverse
 
 from django_mqlite import publish
@@ -18,7 +20,6 @@ from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscrip
 from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
 from django_mqlite.queue.workers import register
-from django_mqlite.task_backend.compat import TaskResultDoesNotExist, task_backends
 from django_mqlite.task_facts import NotATask
 from django_mqlite.testing import drain
 from django_mqlite.types import State, WorkerRecord

@@ -1,10 +1,10 @@
 """An edited child keeps its place in its run, or the edit is refused."""
 
 import pytest
+from django.tasks import task
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Call, task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from django_mqlite.workflows import batch
 from tests.integration.admin.pages import page_of

@@ -6,10 +6,10 @@ from dataclasses import fields
 
 import pytest
 from django.contrib.auth.models import Group
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend import MqliteTask, task_options
-from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.task_backend.options import TaskOptions, options_of
 from django_mqlite.testing import drain
 from django_mqlite.workflows import StepFailed, batch, cancel, send, workflow

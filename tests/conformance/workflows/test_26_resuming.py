@@ -202,7 +202,7 @@ def test_run_that_returns_after_its_resumed_refund_has_no_warning():
     def flow_of(flow):
         try:
             flow.wait("packed", 0)
-        except (WaitTimeout, Cancelled):
+        except WaitTimeout, Cancelled:
             refund_or_alert(flow)
         return "refunded"
 
@@ -252,7 +252,7 @@ def test_fallback_with_its_own_refund_is_not_resumed(block):
     def names_cancelled(flow):
         try:
             shipping(flow)
-        except (StepFailed, Cancelled):
+        except StepFailed, Cancelled:
             saga(lambda flow: flow.step("courier", note, "ship"))(flow)
 
     broken.add("ship")

@@ -181,7 +181,7 @@ def test_run_that_is_cancelled_at_an_inserted_wait_compensates():
                 flow.wait(name)
             flow.version("provider", 2)
             flow.wait("go")
-        except (Cancelled, StepFailed):
+        except Cancelled, StepFailed:
             flow.step("release", note, "release")
 
     run = start(partial(code, waits=[]))

@@ -4,10 +4,10 @@ import asyncio
 import os
 
 from celery import Celery
+from django.tasks import task
 
 from django_mqlite import handler
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, workflow
 
 from .actions import perform

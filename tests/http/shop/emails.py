@@ -1,7 +1,8 @@
 """Not a task module: one of its tasks is imported by the app's `tasks`, and one is not."""
 
+from django.tasks import task
+
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 
 
 @task()

@@ -1,7 +1,8 @@
 """The tasks that clients call by name."""
 
+from django.tasks import task
+
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 
 from .emails import send_receipt  # noqa: F401
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NewType, Optional
 from uuid import UUID
 
 from django.contrib.auth.models import Group
+from django.tasks import task
 
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -1,6 +1,7 @@
 """Every link of every page leads to its page, whatever the names and ids contain."""
 
 import re
+from copy import deepcopy
 from html import unescape
 from urllib.parse import parse_qs, urldefrag, urljoin, urlsplit
 
@@ -80,8 +81,19 @@ def links_of(url, html):
             yield re.sub(r"\?_changelist_filters=[^&]*$", "", target)
 
 
-@pytest.mark.usefixtures("planted")
-def test_every_link_leads_to_its_page(admin_client):
+@pytest.fixture
+def nonces(settings):
+    settings.MIDDLEWARE = [
+        *settings.MIDDLEWARE,
+        "django.middleware.csp.ContentSecurityPolicyMiddleware",
+    ]
+    (engine,) = deepcopy(settings.TEMPLATES)
+    engine["OPTIONS"]["context_processors"].append("django.template.context_processors.csp")
+    settings.TEMPLATES = [engine]
+
+
+@pytest.mark.usefixtures("planted", "nonces")
+def test_every_link_leads_to_its_page_and_every_asset_has_a_nonce(admin_client):
     sources, views, broken = {"/admin/": ""}, set(), []
     for url in (pending := list(sources)):
         response = admin_client.get(url)
@@ -92,6 +104,8 @@ def test_every_link_leads_to_its_page(admin_client):
         if response.status_code != 200 or (is_filtered and not (may_be_empty or listed(response))):
             broken.append(f"{url} on {sources[url]}: {response.status_code}")
             continue
+        assets = re.findall(r'<(?:script|style|link [^>]*rel="stylesheet")[^>]*>', response.text)
+        broken += [f"{url}: {tag}" for tag in assets if 'nonce="' not in tag]
         views.add(resolve(urlsplit(url).path).url_name.removeprefix("django_mqlite_"))
         for link in sorted({*links_of(url, response.content.decode())} - sources.keys()):
             sources[link] = url

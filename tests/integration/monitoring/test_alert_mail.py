@@ -5,7 +5,6 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
-import django
 import pytest
 from aiosmtpd.controller import Controller
 from django.core.mail import mail_admins
@@ -32,8 +31,6 @@ class BackgroundHandler(AdminEmailHandler):
 
 class OwnSender(AdminEmailHandler):
     def send_mail(self, *args, **kwargs):
-        if django.VERSION < (6, 1):
-            kwargs["connection"] = self.connection()
         mail_admins(*args, **kwargs)
 
 
@@ -47,10 +44,7 @@ class WithBrokenChat(AdminEmailHandler):
 def inbox(settings, admins, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as probe:
         host, port = probe.getsockname()
-    if django.VERSION >= (6, 1):
-        settings.MAILERS = {"default": {"BACKEND": SMTP, "OPTIONS": {"host": host, "port": port}}}
-    else:
-        settings.EMAIL_BACKEND, settings.EMAIL_HOST, settings.EMAIL_PORT = SMTP, host, port
+    settings.MAILERS = {"default": {"BACKEND": SMTP, "OPTIONS": {"host": host, "port": port}}}
     monkeypatch.setattr(announcer, "FIRST_RETRY_DELAY", 0)
     server = Controller(Inbox(), hostname=host, port=port)
     server.start()

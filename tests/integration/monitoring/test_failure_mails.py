@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 from django.db import OperationalError, connection
+from django.tasks import signals
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite import Reject, enqueue, task
@@ -15,7 +16,6 @@ from django_mqlite.handlers import Handler
 from django_mqlite.monitoring.alerts import failure_mails
 from django_mqlite.monitoring.alerts.failure_mails import FailureMails, give_back, take_due_mails
 from django_mqlite.monitoring.store.health import FAILURE_MAILS, Health, health_store
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep import registry
 from tests.support.operations import claim_one

@@ -3,7 +3,6 @@
 import logging
 from datetime import timedelta
 
-import django
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.log import AdminEmailHandler
@@ -616,9 +615,3 @@ def test_doctor_warns_exactly_if_no_alert_is_mailed(
 
     assert len(mailoutbox) == is_mailed
     assert ("Alerts will not be mailed" in mqlite("doctor", "--quick")) != is_mailed
-
-
-def test_doctor_warns_about_admins_that_this_django_refuses(settings):
-    settings.ADMINS = ["ops@example.com"]
-
-    assert ("bare address" in mqlite("doctor", "--quick")) == (django.VERSION < (6,))

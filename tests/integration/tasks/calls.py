@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
+from django.tasks import TaskContext, task
 
 from django_mqlite import Reject
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import TaskContext, task
 
 seen: list[Any] = []
 """The arguments of calls, in order."""

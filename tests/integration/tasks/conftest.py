@@ -3,10 +3,10 @@
 from functools import partial
 
 import pytest
+from django.tasks import signals
 from django.test import TestCase
 
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 
 from . import calls

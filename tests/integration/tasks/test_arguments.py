@@ -4,7 +4,6 @@ import datetime as dt
 import enum
 import json
 import math
-import sys
 from collections import OrderedDict, defaultdict, deque
 from decimal import Decimal
 from types import MappingProxyType
@@ -16,7 +15,9 @@ from django.contrib.auth.models import Group
 from django.core.files.storage import default_storage
 from django.db import models
 from django.http import QueryDict
+from django.tasks import task, task_backends
 from django.utils.functional import SimpleLazyObject
+from django.utils.json import normalize_json
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext_lazy
 from hypothesis import given
@@ -27,7 +28,6 @@ from django_mqlite.extensions.tasks import get_known_tasks
 from django_mqlite.models import Message
 from django_mqlite.task_backend import catalog
 from django_mqlite.task_backend.codec import encoded_call
-from django_mqlite.task_backend.compat import normalize_json, task, task_backends
 from django_mqlite.task_backend.values import MAX_DEPTH, Conversion, decoded
 
 from . import calls
@@ -206,8 +206,7 @@ def test_unique_format_gives_the_text_of_earlier_releases(tasks_queue, message_o
 
 
 def test_annotation_may_need_a_name_that_only_type_checkers_import(tasks_queue, monkeypatch):
-    hint = "Order" if sys.version_info >= (3, 14) else "'Order'"
-    exec(f"def ship(order: {hint}): ...", names := {"__name__": calls.__name__})
+    exec("def ship(order: Order): ...", names := {"__name__": calls.__name__})
     monkeypatch.setattr(calls, "ship", task()(names["ship"]), raising=False)
     monkeypatch.setattr(catalog, "task_modules", lambda: [calls])
 
@@ -348,7 +347,7 @@ def test_any_value_is_encoded_without_loss_or_refused_by_name(value):
 def test_any_value_is_converted_or_refused_as_by_django(value):
     try:
         expected = normalize_json(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         with pytest.raises(TypeError, match=r"^args\[0\]"):
             encoded(value, strict=False)
     else:

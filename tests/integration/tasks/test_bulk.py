@@ -3,12 +3,13 @@
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection, transaction
+from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import InvalidTask
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import DuplicateConflict, QueueNotFound
 from django_mqlite.models import Message
 from django_mqlite.task_backend import Call, aenqueue_tasks, enqueue_tasks
-from django_mqlite.task_backend.compat import BaseTaskBackend, InvalidTask
 
 from . import calls
 

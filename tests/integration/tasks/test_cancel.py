@@ -5,9 +5,9 @@ from contextlib import suppress
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import transaction
+from django.tasks.exceptions import TaskResultDoesNotExist
 
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.task_backend.compat import TaskResultDoesNotExist
 
 from . import calls
 

@@ -4,11 +4,11 @@ import sys
 from types import ModuleType
 
 import pytest
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.workers import registered_workers
-from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.testing import drain
 from django_mqlite.worker.claiming.startup import NotReady, dormant_queues, served_queues
 from django_mqlite.worker.options import QueueSelection, WorkerOptions

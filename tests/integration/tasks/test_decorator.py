@@ -1,12 +1,13 @@
 """`from django_mqlite import task` defines a Django task with the options of both packages."""
 
 import pytest
+from django.tasks import Task
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 
 import django_mqlite
 from django_mqlite import task
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Call, MqliteTask, MqliteTaskResult, task_options
-from django_mqlite.task_backend.compat import InvalidTask, Task, TaskResultDoesNotExist
 from django_mqlite.testing import drain
 from django_mqlite.workflows import workflow
 

@@ -8,6 +8,8 @@ import pytest
 from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
+from django.tasks import task
+from django.tasks.backends.base import BaseTaskBackend
 
 from django_mqlite import handler, handlers, periodic
 from django_mqlite.exceptions import HandlersNotImported
@@ -18,7 +20,6 @@ from django_mqlite.handlers.periodic import all_schedules
 from django_mqlite.models import Message, Schedule
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.schedules.records import stored_schedules
-from django_mqlite.task_backend.compat import BaseTaskBackend, task
 from django_mqlite.testing import drain
 from tests.support.extensions import without_tasks
 

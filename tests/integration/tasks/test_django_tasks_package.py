@@ -1,13 +1,12 @@
-"""Apps that use the package django-tasks work with the backend, also on Django 6."""
+"""Apps that use the package django-tasks work with the backend."""
 
 import pickle
 
 import django_tasks
 import pytest
 from asgiref.sync import async_to_sync
+from django.tasks.exceptions import TaskException
 from django_tasks import exceptions, signals
-
-from django_mqlite.task_backend import compat
 
 from . import calls
 
@@ -63,6 +62,5 @@ def test_exception_matches_in_the_package_and_the_framework(tasks_queue, set_tas
     with pytest.raises(error) as raised:
         action()
 
-    framework = compat.FrameworkInvalidTask.__base__
-    assert isinstance(raised.value, framework)
+    assert isinstance(raised.value, TaskException)
     assert pickle.loads(pickle.dumps(raised.value)).args == raised.value.args

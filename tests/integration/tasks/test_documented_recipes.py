@@ -11,6 +11,7 @@ from unittest.mock import ANY, Mock
 import pytest
 from django.apps.registry import Apps
 from django.db import connection, models
+from django.tasks import signals
 from django.utils import translation
 
 from django_mqlite import task
@@ -18,7 +19,6 @@ from django_mqlite.conf import get_settings
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep.sweeps import release_worker
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import cancel, send
 from tests.support.operations import dead_letter

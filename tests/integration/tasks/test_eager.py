@@ -12,11 +12,11 @@ from django.contrib.auth.models import Group
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite import Retry
 from django_mqlite.models import Message, Queue
 from django_mqlite.task_backend import Call, Draft, eager, enqueue_tasks
-from django_mqlite.task_backend.compat import task
 from django_mqlite.worker.inline import worker as inline
 from tests.support.waiting import PATIENCE
 

@@ -5,13 +5,13 @@ from functools import wraps
 
 import pytest
 from django.contrib.auth.models import Group
+from django.tasks import task
 
 from django_mqlite import Reject
 from django_mqlite.exceptions import UniqueKeyTaken
 from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.operations import claim_one, overwrite, row_of
 

@@ -2,13 +2,12 @@
 
 import logging
 
-import django
 import pytest
+from django.tasks import task
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite.models import Message
 from django_mqlite.monitoring.alerts.failure_mails import FailureMails
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.expanding import VALUES
 
@@ -34,7 +33,7 @@ def test_return_value_is_refused(set_tasks, name, typed):
 
 
 def test_refusal_is_mailed_to_admins(settings, monkeypatch, mailoutbox):
-    settings.ADMINS = ["ann@example.com" if django.VERSION >= (6, 0) else ("", "ann@example.com")]
+    settings.ADMINS = ["ann@example.com"]
     settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
     monkeypatch.setattr(logging.root, "handlers", [AdminEmailHandler()])
     give.enqueue("list")

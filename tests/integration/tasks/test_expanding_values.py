@@ -4,11 +4,11 @@ import json
 from dataclasses import asdict, make_dataclass
 
 import pytest
+from django.tasks import signals, task
 
 from django_mqlite import MessageTooLarge, enqueue
 from django_mqlite.models import Message, Schedule
 from django_mqlite.task_backend import Call, enqueue_tasks, register_type, value_types
-from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.testing import drain
 from django_mqlite.utils.error_text import describe_error
 from django_mqlite.utils.expansion import MAX_REPEATED

@@ -5,7 +5,6 @@ import re
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
-import django
 import pytest
 from django import forms
 from django.contrib.auth.models import AnonymousUser, User
@@ -176,14 +175,13 @@ def test_project_without_tasks_setting_is_shown_the_setting(site):
     warning, refusal = worker.output.split("CommandError")
     assert "(mqlite.W046) TASKS is not set, so enqueue() runs mysite.tasks.confirm" in warning
     assert BACKEND in refusal
-    immediate = "django_tasks" if django.VERSION < (6, 0) else "django.tasks"
-    choice = {"default": {"BACKEND": f"{immediate}.backends.immediate.ImmediateBackend"}}
+    choice = {"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}
     site.append("mysite/settings.py", f"TASKS = {choice}\n")
     assert "W046" not in site.run("manage.py", "check")
 
 
 @pytest.mark.any_database
-def test_backend_is_checked_without_the_app_django_tasks(site):
+def test_backend_is_checked_once(site):
     site.append("mysite/settings.py", f"{BACKEND}\nTASKS['default']['OPTIONS'] = {{'EGER': 1}}\n")
 
     with site.running("manage.py", "check") as check:

@@ -4,10 +4,10 @@ import logging
 import sys
 
 import pytest
+from django.tasks import signals
 
 from django_mqlite.message import TASK
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.worker.upkeep.registry import release_all
 
 from . import calls
@@ -88,8 +88,8 @@ def test_log_has_the_traceback_of_a_dead_letter_once(
 def test_failure_outside_an_attempt_logs_one_error(
     tasks_queue, caplog, monkeypatch, path, body, logger
 ):
-    if signals.__name__ != "django_tasks.signals":  # other tests also import the backport
-        monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
+    # Other tests also import that package.
+    monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
     message = Message.objects.enqueue(
         "default", body, content_type=TASK, subject=path, max_attempts=1
     )

@@ -2,9 +2,10 @@
 
 import pytest
 from django.contrib.auth.models import Group
+from django.tasks import signals
+from django.tasks.backends.immediate import ImmediateBackend
 
 from django_mqlite import task
-from django_mqlite.task_backend.compat import ImmediateBackend, signals
 
 from . import calls
 

@@ -6,11 +6,12 @@ from datetime import date, timedelta
 import pytest
 from django.contrib.auth.models import Group, User
 from django.db import transaction
+from django.tasks import task
+from django.tasks.exceptions import InvalidTask
 from django.utils import translation
 
 from django_mqlite.models import Message, Queue, Schedule
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
-from django_mqlite.task_backend.compat import InvalidTask, task
 from django_mqlite.testing import assert_enqueued, drain
 
 from . import calls

@@ -5,10 +5,11 @@ from contextlib import suppress
 from datetime import timedelta
 from uuid import UUID
 
-import django
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection, transaction
+from django.tasks import TaskResultStatus, task_backends
+from django.tasks.exceptions import TaskResultDoesNotExist, TaskResultMismatch
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Retry
@@ -16,12 +17,6 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.queue.upkeep.retention import prune_completed
 from django_mqlite.task_backend import MqliteBackend
-from django_mqlite.task_backend.compat import (
-    TaskResultDoesNotExist,
-    TaskResultMismatch,
-    TaskResultStatus,
-    task_backends,
-)
 from django_mqlite.timing import epoch_ms
 from tests.support.operations import claim_one
 
@@ -275,7 +270,6 @@ def test_enqueue_commits_or_rolls_back_with_the_caller(tasks_queue, enqueue):
         calls.note.get_result(rolled_back.id)
 
 
-@pytest.mark.skipif(django.VERSION < (6, 1), reason="tasks can be pickled from Django 6.1 on")
 def test_task_and_result_can_be_pickled(tasks_queue):
     result = calls.twice.using(priority=3).enqueue()
 

@@ -9,10 +9,10 @@ from contextvars import ContextVar
 import pytest
 from django.contrib.auth.models import Group
 from django.db import connection, transaction
+from django.tasks import signals
 
 from django_mqlite import Reject, handlers
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.executor import Executor
 from tests.support import steps

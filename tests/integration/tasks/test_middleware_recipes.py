@@ -8,11 +8,12 @@ from uuid import uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
+from django.tasks import signals
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone, translation
 
 from django_mqlite.middleware import LocaleMiddleware
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import TaskResultDoesNotExist, signals
 from tests.support import steps
 from tests.support.middleware import path_to
 from tests.support.pages import mqlite_setting, python_block

@@ -2,23 +2,17 @@
 
 from datetime import UTC, datetime, timedelta
 
-import django
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection
+from django.tasks import Task, TaskResultStatus, task
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import DuplicateConflict, enqueue
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
-from django_mqlite.task_backend.compat import (
-    InvalidTask,
-    Task,
-    TaskResultDoesNotExist,
-    TaskResultStatus,
-    task,
-)
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import overwrite
@@ -388,12 +382,7 @@ def test_task_options_are_validated_and_stand_below_the_task():
         task_options(max_attempts=0)
 
 
-def test_task_decorator_takes_options_except_on_django_6_0():
-    if django.VERSION[:2] == (6, 0):
-        with pytest.raises(TypeError, match="max_attempts"):
-            task(max_attempts=3)(calls.meaning_of_life.func)
-        return
-
+def test_task_decorator_of_django_takes_options():
     assert task(max_attempts=3)(calls.meaning_of_life.func).max_attempts == 3
     with pytest.raises(InvalidTask, match="max_attempts"):
         task(max_attempts=0)(calls.meaning_of_life.func)

@@ -4,8 +4,8 @@ import asyncio
 from datetime import timedelta
 from itertools import permutations
 
-import django
 import pytest
+from django.tasks import task
 
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
@@ -13,7 +13,6 @@ from django_mqlite.queue.delivery import settle
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
-from django_mqlite.task_backend.compat import task
 from django_mqlite.timing import now_ms
 from django_mqlite.worker.claiming.poison_messages import crashed
 from django_mqlite.worker.running.executor import Executor, timed_out
@@ -33,8 +32,7 @@ ORDERS = [
     (None, None, 2, 2),
 ]
 
-without_options = pytest.mark.skipif(django.VERSION[:2] == (6, 0), reason="@task takes no options")
-DECORATORS = ["task_options", pytest.param("task", marks=without_options)]
+DECORATORS = ["task_options", "task"]
 
 pytestmark = pytest.mark.parametrize(("of_call", "of_task", "of_queue", "expected"), ORDERS)
 

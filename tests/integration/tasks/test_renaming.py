@@ -5,11 +5,12 @@ from importlib import import_module
 from types import ModuleType
 
 import pytest
+from django.tasks import task_backends
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite.message import former_names
 from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.monitoring.health import health
-from django_mqlite.task_backend.compat import InvalidTask, task_backends
 from django_mqlite.testing import drain
 from django_mqlite.workflows import send
 

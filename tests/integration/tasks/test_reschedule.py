@@ -3,13 +3,13 @@
 from datetime import timedelta
 
 import pytest
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite.extensions import extensions
 from django_mqlite.mail.extension import MailExtension
 from django_mqlite.message import FROM_OUTSIDE, ORIGIN, TASK
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.testing import drain
 
 from . import calls

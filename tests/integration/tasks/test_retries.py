@@ -3,12 +3,13 @@
 import pytest
 from django.contrib.auth.models import Group
 from django.db import IntegrityError
+from django.tasks import TaskResultStatus, task
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite import LockLost, Reject, Retry
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.lookup import message_of_task
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus, task
 from django_mqlite.testing import drain
 from django_mqlite.timing import epoch_ms
 from django_mqlite.worker.options import WorkerOptions

@@ -8,13 +8,13 @@ from django.contrib.auth.models import Group
 from django.core.management import call_command
 from django.db import DatabaseError, connections, transaction
 from django.db.utils import load_backend
+from django.tasks.backends.immediate import ImmediateBackend
 
 from django_mqlite import task
 from django_mqlite.handlers import Handler
 from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.state import ClaimState
 from django_mqlite.routers import MqliteOnlyRouter
-from django_mqlite.task_backend.compat import ImmediateBackend
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.running.handler_calls import handle

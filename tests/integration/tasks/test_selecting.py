@@ -10,6 +10,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group, User
 from django.db import connection
+from django.tasks.exceptions import InvalidTask
 from django.template import Context, Engine
 
 from django_mqlite import task
@@ -17,7 +18,6 @@ from django_mqlite.message import TASK
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.selection import results as reading
 from django_mqlite.queue.selection.arguments import with_argument_texts
-from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.workflows import Call, batch, workflow
 from tests.support.engines import execute
 from tests.support.reads import work_of

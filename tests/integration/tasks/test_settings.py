@@ -4,12 +4,12 @@ import subprocess
 import sys
 from datetime import timedelta
 
-import django
 import pytest
 from asgiref.sync import async_to_sync
 from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
+from django.tasks import task_backends
 
 from django_mqlite import handlers
 from django_mqlite.conf import get_settings
@@ -17,9 +17,7 @@ from django_mqlite.extensions.tasks import imported_backends, required_queues
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Queue
 from django_mqlite.task_backend import Draft
-from django_mqlite.task_backend.compat import task_backends
 from django_mqlite.testing import drain
-from django_mqlite.utils.extras import describe_extra
 from django_mqlite.worker.claiming.startup import NotReady, served_queues
 
 from . import calls
@@ -148,7 +146,7 @@ def test_backend_is_loaded_when_the_app_is_ready(run_python):
     assert "application/vnd.django-mqlite.task+json" in process.stdout.split(), process.stderr
 
 
-def test_workflows_app_starts_without_the_framework(run_python):
+def test_workflows_app_starts_without_django_tasks(run_python):
     process = run_python(
         "import sys, django; sys.modules['django_tasks'] = None; from django.conf import settings; "
         "settings.configure(INSTALLED_APPS=['django_mqlite', 'django_mqlite.workflows']); "
@@ -156,34 +154,6 @@ def test_workflows_app_starts_without_the_framework(run_python):
     )
 
     assert process.stdout.split() == ["mqlite_workflows"], process.stderr
-
-
-def test_missing_framework_names_the_package_to_install(run_python):
-    """Django 6.0 and later include the framework and need no package."""
-    process = run_python(
-        "import sys; sys.modules['django_tasks'] = None; "
-        "from django.conf import settings; settings.configure(); "
-        "import django_mqlite.task_backend"
-    )
-
-    if django.VERSION >= (6, 0):
-        assert process.returncode == 0, process.stderr
-    else:
-        assert "ImproperlyConfigured: Tasks need Django 6.0 or later, or" in process.stderr
-        assert describe_extra("django-tasks") in process.stderr
-
-
-@pytest.mark.sqlite_only("uses no database, and the PostgreSQL lane allows no skips")
-@pytest.mark.skipif(django.VERSION >= (6, 0), reason="Django includes the framework")
-def test_django_tasks_may_use_either_name_of_its_error(run_python):
-    process = run_python(
-        "from django.conf import settings; settings.configure(); "
-        "import django_tasks.exceptions as e; e.InvalidTask = e.InvalidTaskError; "
-        "del e.InvalidTaskError; from django_mqlite.task_backend import backend, compat; "
-        "assert compat.InvalidTask is backend.InvalidTask is e.InvalidTask"
-    )
-
-    assert process.returncode == 0, process.stderr
 
 
 def test_backend_can_be_imported_before_the_apps_are_loaded(run_python):

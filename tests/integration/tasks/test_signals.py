@@ -9,13 +9,13 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.db import transaction
+from django.tasks import signals, task
 
 from django_mqlite.exceptions import Discarded
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
-from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.finished import NotCompleted
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.types import Completion, Rejection

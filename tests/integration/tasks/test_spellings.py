@@ -2,7 +2,6 @@
 
 import copy
 import pickle
-from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -106,7 +105,6 @@ def test_result_can_be_copied_and_pickled(tasks_queue):
     result = echo.enqueue(1)
 
     assert copy.copy(result) == copy.deepcopy(result) == result
-    result = replace(result, task=None)  # django-tasks cannot pickle a task
     assert pickle.loads(pickle.dumps(result)) == result
 
 

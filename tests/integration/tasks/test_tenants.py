@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from django.core import checks
 from django.db import connections
+from django.tasks.exceptions import TaskResultDoesNotExist
 
 from django_mqlite import Reject, enqueue, enqueue_many
 from django_mqlite.conf import TENANT_MIDDLEWARE, get_settings
@@ -15,7 +16,6 @@ from django_mqlite.message.mail import MAIL
 from django_mqlite.middleware import TenantMiddleware
 from django_mqlite.models import Message, Queue
 from django_mqlite.progress.reports import _find_call
-from django_mqlite.task_backend.compat import TaskResultDoesNotExist
 from django_mqlite.workflows.runs import _message_of
 from tests.support.middleware import middleware, path_to
 

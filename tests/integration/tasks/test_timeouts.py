@@ -5,6 +5,7 @@ import logging
 from datetime import timedelta
 
 import pytest
+from django.tasks.exceptions import InvalidTask
 from django.utils.log import AdminEmailHandler
 
 from django_mqlite import enqueue
@@ -13,7 +14,6 @@ from django_mqlite.message import timeout_ms_of
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.state.timer import Timer
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import InvalidTask
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.utils.tracebacks import Place
 from tests.support.operations import overwrite

@@ -8,7 +8,6 @@ import pytest
 from django_mqlite import task
 from django_mqlite.models import Message
 from django_mqlite.task_backend import runner
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.testing import drain
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -16,8 +15,8 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def _one_framework(monkeypatch):
-    if signals.__name__ != "django_tasks.signals":  # other tests also import the backport
-        monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
+    # Other tests also import that package.
+    monkeypatch.delitem(sys.modules, "django_tasks.signals", raising=False)
 
 
 def look_up():

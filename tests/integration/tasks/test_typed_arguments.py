@@ -16,6 +16,7 @@ from django.contrib.auth.models import Group, Permission, User
 from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, connections, models
+from django.tasks import task
 from django.utils.functional import SimpleLazyObject
 from hypothesis import given
 from hypothesis import strategies as st
@@ -30,7 +31,6 @@ from django_mqlite.task_backend import (
     task_options,
     value_types,
 )
-from django_mqlite.task_backend.compat import task
 from django_mqlite.task_backend.values import Conversion, Encoder, decoded
 from django_mqlite.task_facts import task_facts
 from django_mqlite.testing import assert_enqueued
@@ -97,6 +97,7 @@ VALUES = {
     "bytes": [b"\xff\x00", b"text", b""],
     "sets": [set(), {DAY}, frozenset({(1, frozenset({DAY}))})],
     "tuple": (1, (DAY,), ()),
+    "frozendict": [frozendict(a=DAY), {frozendict({DAY: (1,)})}, {frozendict(a=frozendict()): 1}],
     "enums": [Order.Status.PAID, Access.READ | Access.WRITE, Holiday.NEW_YEAR],
     "keys": {DAY: {(1, 2): DAY}, DAY.isoformat(): 1, Order.Status.PAID: 2},
     "like a document": {TYPES: [[[], "date", None]], "value": "2026-01-31"},
@@ -114,6 +115,26 @@ def test_value_reaches_the_task_and_comes_back_unchanged(finish, name):
     assert repr(calls.seen) == repr([((value,), {"key": value})])
     assert repr([enqueued.args, enqueued.kwargs]) == repr([[value], {"key": value}])
     assert repr([result.args, result.return_value]) == repr([[value], value])
+
+
+@pytest.mark.parametrize(
+    ("value", "typed"),
+    [
+        ({frozendict(a=1): 1}, False),
+        ({frozendict(a=1)}, False),
+        ({range(2)}, True),
+        ({(range(2),): 1}, True),
+        ({frozendict(a=range(2))}, True),
+    ],
+    ids=repr,
+)
+def test_key_or_item_that_would_be_unhashable_is_refused(tasks_queue, set_tasks, value, typed):
+    set_tasks(OPTIONS={"TYPED_ARGUMENTS": typed})
+
+    with pytest.raises(TypeError, match=r"args\[0\]"):
+        calls.note.enqueue(value)
+
+    assert not Message.objects.exists()
 
 
 def test_result_like_a_document_is_not_decoded_without_the_option(finish, set_tasks):
@@ -134,7 +155,11 @@ HASHABLE = st.recursive(
     | st.datetimes(timezones=st.sampled_from([None, dt.UTC]))
     | st.timedeltas()
     | st.decimals(allow_nan=False),
-    lambda inner: st.tuples(inner, inner) | st.frozensets(inner, max_size=3),
+    lambda inner: (
+        st.tuples(inner, inner)
+        | st.frozensets(inner, max_size=3)
+        | st.dictionaries(inner, inner, max_size=1).map(frozendict)
+    ),
     max_leaves=4,
 )
 

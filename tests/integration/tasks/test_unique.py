@@ -2,12 +2,13 @@
 
 import pytest
 from django.db import transaction
+from django.tasks import TaskResultStatus
+from django.tasks.exceptions import InvalidTask
 
 from django_mqlite import Draft as MessageDraft
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import Draft, task_options
-from django_mqlite.task_backend.compat import InvalidTask, TaskResultStatus
 from django_mqlite.task_facts import NotATask
 
 from . import calls

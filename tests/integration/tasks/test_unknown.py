@@ -7,6 +7,8 @@ from importlib import import_module
 from types import ModuleType
 
 import pytest
+from django.tasks import task, task_backends
+from django.tasks.exceptions import TaskResultMismatch
 
 from django_mqlite.extensions import extensions
 from django_mqlite.handlers.retries import MAX_POSTPONEMENTS
@@ -14,7 +16,6 @@ from django_mqlite.message import TASK
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.task_backend import UnknownTask, task_options
-from django_mqlite.task_backend.compat import TaskResultMismatch, signals, task, task_backends
 from django_mqlite.task_backend.from_messages import lacks_task, registered_task
 from django_mqlite.testing import drain
 from tests.support.operations import claim_one
@@ -26,7 +27,7 @@ from . import calls
 pytestmark = pytest.mark.django_db
 
 HERE = "tests.integration.tasks"
-DUMMY = signals.__name__.replace(".signals", ".backends.dummy.DummyBackend")
+DUMMY = "django.tasks.backends.dummy.DummyBackend"
 BACKEND = task_backends["default"]
 
 

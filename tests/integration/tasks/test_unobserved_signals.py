@@ -9,13 +9,13 @@ from logging.handlers import BufferingHandler
 import pytest
 from django.db import transaction
 from django.dispatch import Signal
+from django.tasks import signals, task
 from django_tasks import signals as package_signals
 
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.task_backend import results
-from django_mqlite.task_backend.compat import signals, task
 from django_mqlite.task_backend.runner import handler_of
 
 from . import calls
@@ -34,7 +34,7 @@ def consume(items):
 
 @pytest.fixture
 def log_like_django(monkeypatch):
-    """Give the framework's loggers the level and the handlers that Django 6 does by default.
+    """Give the framework's loggers the level and the handlers that Django does by default.
 
     A test calls it, because pytest adds its own handlers after the fixtures.
     """

@@ -1,8 +1,7 @@
 """A backend remembers valid tasks only until a setting changes."""
 
 import pytest
-
-from django_mqlite.task_backend.compat import InvalidTask
+from django.tasks.exceptions import InvalidTask
 
 from . import calls
 

@@ -6,11 +6,11 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import transaction
+from django.tasks.exceptions import TaskResultDoesNotExist
 
 from django_mqlite.exceptions import TransactionRefused
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.task_backend import waiting
-from django_mqlite.task_backend.compat import TaskResultDoesNotExist
 
 from . import calls
 

@@ -6,9 +6,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from django.tasks import TaskResultStatus
 from django.test import override_settings
 
-from django_mqlite.task_backend.compat import TaskResultStatus
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS
 from tests.support.forks import start_module
 from tests.support.waiting import HOUR, PATIENCE, wait_until

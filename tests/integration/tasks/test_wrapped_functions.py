@@ -13,6 +13,8 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.db import transaction
+from django.tasks import task as task_of_django
+from django.tasks.exceptions import InvalidTask
 from django.utils import translation
 from django.views.decorators.debug import sensitive_variables
 
@@ -21,8 +23,7 @@ from django_mqlite.admin.messages.masking import MASK, KeyMask
 from django_mqlite.admin.tasks.form import RunForm
 from django_mqlite.handlers.periodic import declared_schedules
 from django_mqlite.models import Message
-from django_mqlite.task_backend import Draft, catalog, compat, task_options
-from django_mqlite.task_backend.compat import InvalidTask
+from django_mqlite.task_backend import Draft, catalog, task_options
 from django_mqlite.workflows import workflow
 
 from .calls import with_shared_keys
@@ -70,7 +71,7 @@ def stacked(function):
 
 
 def djangos_task(**options):
-    return lambda function: compat.task(task_options(**options)(function))
+    return lambda function: task_of_django(task_options(**options)(function))
 
 
 CHECKED = [
@@ -290,7 +291,7 @@ class Shop:
     def ship(self, order_id): ...
 
     @staticmethod
-    @compat.task
+    @task_of_django
     def close(): ...
 
     def open(self): ...

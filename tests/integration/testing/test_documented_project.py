@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.pages import for_this_django
 from tests.support.source import ROOT
 from tests.support.waiting import PATIENCE
 
@@ -41,7 +40,7 @@ def documented() -> dict[str, str]:
     text = "\n".join((ROOT / "docs" / page).read_text(encoding="utf-8") for page in pages)
     files: dict[str, str] = {}
     for name, source in FILE.findall(text):
-        files[name] = files.get(name, "") + for_this_django(source)
+        files[name] = files.get(name, "") + source
     return files
 
 

@@ -7,12 +7,12 @@ from functools import partial
 import pytest
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connection, transaction
+from django.tasks import task
 from django.test import TestCase
 from django.utils import timezone, translation
 
 from django_mqlite import enqueue, handler
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.support.steps import FLAVOURS, enqueue_flavour
 

@@ -19,14 +19,14 @@ class Record:
     state: str = "open"
     value: Any = None
     due: int | None = None
-    outcomes: "dict[Node, StepOutcome | None]" = field(default_factory=dict)
-    reasons: "dict[Node, str | None]" = field(default_factory=dict)
-    last_errors: "dict[Node, str | None]" = field(default_factory=dict)
-    marks: "dict[Node, str]" = field(default_factory=dict)
+    outcomes: dict[Node, StepOutcome | None] = field(default_factory=dict)
+    reasons: dict[Node, str | None] = field(default_factory=dict)
+    last_errors: dict[Node, str | None] = field(default_factory=dict)
+    marks: dict[Node, str] = field(default_factory=dict)
     """The children at which the run has stopped: "halfway" or "in doubt"."""
     is_redriven: bool = False
 
-    def is_in_doubt(self, child: "Node") -> bool:
+    def is_in_doubt(self, child: Node) -> bool:
         """Return whether a failed child that is not halfway may have had its effect."""
         if child.state == "gone":
             mark = self.marks.get(child)
@@ -37,7 +37,7 @@ class Record:
         return child.was_retried or self.last_errors[child] in INTERRUPTIONS
 
     @property
-    def open_children(self) -> "list[Node]":
+    def open_children(self) -> list[Node]:
         return [child for child, outcome in self.outcomes.items() if outcome is None]
 
 
@@ -46,7 +46,7 @@ class Node:
     """A message. `steps` are in the order in which the run has reached them."""
 
     label: str
-    parent: "Node | None" = None
+    parent: Node | None = None
     step: Record | None = None
     state: str = "active"
     result: str | None = None
@@ -132,7 +132,7 @@ class Node:
         self.was_interrupted |= kind in INTERRUPTIONS
 
     @property
-    def open_children(self) -> "list[Node]":
+    def open_children(self) -> list[Node]:
         return [child for step in self.steps.values() for child in step.open_children]
 
     @property

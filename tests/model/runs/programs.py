@@ -5,15 +5,16 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, NamedTuple
 
+from django.tasks import task
+
 from django_mqlite import Reject
-from django_mqlite.task_backend.compat import task
 from django_mqlite.workflows import Call, Cancelled, StepFailed, WaitTimeout, workflow
 
 
 class Leaf(NamedTuple):
     """A task that adds `siblings` to its batch or gather."""
 
-    siblings: tuple["Spec", ...] = ()
+    siblings: tuple[Spec, ...] = ()
 
 
 class Step(NamedTuple):
@@ -30,7 +31,7 @@ class Program(NamedTuple):
 
 
 class Batch(NamedTuple):
-    members: tuple["Spec", ...]
+    members: tuple[Spec, ...]
 
 
 Spec = Leaf | Program | Batch

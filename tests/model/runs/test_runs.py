@@ -272,6 +272,6 @@ class RunMachine(RuleBasedStateMachine):
 @pytest.mark.parametrize("examples", sizes(SHORT, LONG))
 def test_runs_behave_like_the_model(clock, caplog, examples):
     caplog.set_level("CRITICAL", logger="django_mqlite")  # every failure is logged
-    caplog.set_level("CRITICAL", logger="django_tasks")
+    caplog.set_level("CRITICAL", logger="django.tasks")
     caplog.set_level("CRITICAL", logger="django.tasks")
     run_state_machine_as_test(lambda: RunMachine(clock), settings=settings(max_examples=examples))

@@ -1,9 +1,9 @@
 from celery import shared_task
 from django.contrib.auth.models import Group
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 
 
 def query(sql, *params):

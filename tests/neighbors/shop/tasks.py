@@ -1,9 +1,9 @@
 from django.db import connection
 from django.dispatch import receiver
+from django.tasks import signals, task
 
 from django_mqlite import Reject
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import signals, task
 
 from .models import Order
 

@@ -1,8 +1,7 @@
 """A Django task and a Celery task that call each other."""
 
 from celery import shared_task
-
-from django_mqlite.task_backend.compat import task
+from django.tasks import task
 
 from .tasks import note
 

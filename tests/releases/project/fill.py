@@ -295,26 +295,6 @@ def fill_accounts():
     accounts.synchronize.using(message_id="own key", correlation_id="customer-7").enqueue(7)
 
 
-def fill_mail_of_django_5_2():
-    """Leave a mail with an inline image, and attributes and headers that Django 6 refuses."""
-    from email.mime.image import MIMEImage  # noqa: PLC0415
-
-    from django_mqlite.mail import EmailBackend  # noqa: PLC0415
-
-    headers = {"Bcc": "bob@example.com", "Subject": "Again", "Content-Type": "text/html"}
-    logo = MIMEImage(b"GIF89a\x00\xff", "gif")
-    logo["Content-ID"] = "<logo>"
-    inline = EmailMultiAlternatives("Inline", "Plain", "shop@example.com", ["ann@example.com"])
-    inline.attach_alternative('<img src="cid:logo">', "text/html")
-    inline.attach(logo)
-    inline.mixed_subtype = "related"
-    related = EmailMultiAlternatives("Related", "Plain", "shop@example.com", ["eve@example.com"])
-    related.attach_alternative("<p>HTML</p>", "text/html")
-    related.alternative_subtype = "related"
-    odd = EmailMessage("Headers", "Plain", "shop@example.com", ["zoe@example.com"], headers=headers)
-    EmailBackend(mqlite_queue="mqlite-mail-inline").send_messages([inline, related, odd])
-
-
 def fill_hold():
     """Leave the hold of a discarded call, its follower, and the dead worker's registration."""
     from tests.releases.project.parcels import print_label  # noqa: PLC0415
@@ -341,7 +321,6 @@ with FakeClock():
     fill_run_without_compensation()
     fill_schedule_and_attempt()
     fill_accounts()
-    fill_mail_of_django_5_2()
     fill_doubt_and_alert()
     fill_remaining_recipients()
     fill_kept_mail()

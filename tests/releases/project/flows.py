@@ -3,7 +3,8 @@
 import sys
 from datetime import UTC, datetime
 
-from django_mqlite.task_backend.compat import task
+from django.tasks import task
+
 from django_mqlite.workflows import Call, Cancelled, workflow
 from tests.releases.project.tasks import add
 

@@ -2,12 +2,9 @@
 
 import json
 import os
-from importlib.util import find_spec
 
 DATABASES = {"default": json.loads(os.environ["MQLITE_TEST_PROJECT_DATABASE"])}
 INSTALLED_APPS = ["django_mqlite", "tests.releases.project"]
-if find_spec("django.tasks") is None:
-    INSTALLED_APPS += ["django_tasks"]
 SECRET_KEY = "not a secret"
 SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W008"]  # the machine's SQLite; fsync=off
 USE_TZ = True

@@ -1,6 +1,6 @@
 """A task for each way to end."""
 
-from django_mqlite.task_backend.compat import task
+from django.tasks import task
 
 
 @task

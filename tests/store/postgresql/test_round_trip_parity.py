@@ -123,7 +123,7 @@ def delivered(*outcomes, queue="jobs", **options) -> list[Settlement]:
     """Deliver a message for each outcome, and leave two more in the queue."""
     enqueue_many(queue, range(len(outcomes) + 2), **options)
     messages = Message.objects.claim(queue, limit=len(outcomes), worker="earlier")
-    return list(map(Settlement, messages, outcomes))
+    return list(map(Settlement, messages, outcomes, strict=True))
 
 
 DONE = Completion()

@@ -6,8 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from django.db import transaction
-
-from django_mqlite.task_backend.compat import task
+from django.tasks import task
 
 from .models import Effect
 from .waiting import wait_for

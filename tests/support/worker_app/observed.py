@@ -12,12 +12,12 @@ from pathlib import Path
 from django.db import connection
 from django.db.models.signals import post_init
 from django.dispatch import receiver
+from django.tasks import signals
 
 from django_mqlite import handler
 from django_mqlite.models import Message
 from django_mqlite.signals import message_completed, message_dead_lettered
 from django_mqlite.store.settle.continuations import BatchedWrite, Continuation
-from django_mqlite.task_backend.compat import signals
 from django_mqlite.types import HandlerResult
 from django_mqlite.worker.running.pool import Pool
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import psutil
 from asgiref.sync import sync_to_async
 from django.db import connection, transaction
+from django.tasks import task
 
 from django_mqlite.models import Message
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.compat import task
 
 from . import waiting
 from .waiting import wait_for

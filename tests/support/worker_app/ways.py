@@ -36,14 +36,8 @@ def interrupt() -> int | None:
     process = multiprocessing.Process(target=sleep_after, args=(ready,))
     process.start()
     ready.wait(PATIENCE)
-    # A process that was forked from a thread notices a signal on Python 3.13.0 only if the signal
-    # interrupts a system call, so one that arrives just before time.sleep() has to be sent again.
-    deadline = time.monotonic() + PATIENCE
-    while process.exitcode is None and time.monotonic() < deadline:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(process.pid, signal.SIGINT)
-        exit_code_of(process, seconds=2)
-    return process.exitcode
+    os.kill(process.pid, signal.SIGINT)
+    return exit_code_of(process)
 
 
 def sleep_after(ready: Any) -> None:

@@ -1,14 +1,10 @@
 """The jobs as tasks."""
 
 from django.conf import settings
+from django.tasks import task
 from starts import record_start
 
 from peer_app.models import Customer, Order
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6.0
-    from django_tasks import task
 
 database_task = task
 if settings.APP == "procrastinate.contrib.django":

@@ -57,7 +57,7 @@ class Delivery:
 
     _may_begin: Callable[[], bool] | None = None
 
-    _on_deadline: "Callable[[Delivery], object] | None" = None
+    _on_deadline: Callable[[Delivery], object] | None = None
 
     def __init__(self, token: str | None = None, claimed_at: datetime | None = None) -> None:
         self.claim = ClaimState(token, claimed_at)
@@ -93,7 +93,7 @@ class Delivery:
 
     # The steps, in their order
 
-    def watch_deadline(self, callback: "Callable[[Delivery], object]") -> None:
+    def watch_deadline(self, callback: Callable[[Delivery], object]) -> None:
         """Call back whenever the deadline may have changed, once the delivery has a time limit."""
         self._on_deadline = callback
 
@@ -191,7 +191,8 @@ class Delivery:
         """Raise the exception that is due in the calling thread, if there is one."""
         with self.guard:
             is_here = self.is_interruptible and self.code.thread == get_ident()
-            if is_here and (error := self.code.take_interruption()):
+            is_due = is_here and self.code.interruption and not self.code.is_importing
+            if is_due and (error := self.code.take_interruption()):
                 raise error
 
     def _report_deadline(self) -> None:

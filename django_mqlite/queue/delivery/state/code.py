@@ -1,9 +1,12 @@
 """The place where the code of a delivery runs, and the means to interrupt it."""
 
+import sys
 from collections.abc import Callable
 from threading import get_ident
 from types import CoroutineType
 from typing import Protocol
+
+from ....utils.imports import is_importing
 
 
 class Cancellable(Protocol):
@@ -33,7 +36,7 @@ class RunningCode:
     sync_thread: int | None = None
     """The id of the thread that runs the delivery's calls of sync_to_async()."""
 
-    coroutine: "CoroutineType[object, object, object] | None" = None
+    coroutine: CoroutineType[object, object, object] | None = None
     """The outermost coroutine of an async handler's task, while that runs."""
 
     cancel: Callable[[BaseException], None] | None = None
@@ -53,6 +56,12 @@ class RunningCode:
     def is_disturbed(self) -> bool:
         """True if the code may return with its work half done."""
         return self._is_cut_short or (self.is_stop_requested and self.interruption is None)
+
+    @property
+    def is_importing(self) -> bool:
+        """True while the code imports a module, and so must not be disturbed."""
+        frames = sys._current_frames()  # noqa: SLF001
+        return any(is_importing(frames.get(id or 0)) for id in (self.thread, self.sync_thread))
 
     def use_this_thread(self) -> None:
         self.thread = get_ident()

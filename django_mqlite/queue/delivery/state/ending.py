@@ -8,7 +8,7 @@ from ....types import Completion, Outcome
 if TYPE_CHECKING:
     from ....models import Message
 
-OnCompleted = Callable[[Sequence["Message"]], object]
+type OnCompleted = Callable[[Sequence[Message]], object]
 """A callback for committed completions. One call may cover several messages."""
 
 
@@ -38,7 +38,7 @@ class Ending:
     follow_up: OnCompleted | None = None
     """The package's own work after a completion. It runs in the process that settles."""
 
-    commit_in_batch: Callable[["Message", Completion], bool] | None = None
+    commit_in_batch: Callable[[Message, Completion], bool] | None = None
     """Add a completion to the worker's next batch, wait, and return whether it was committed."""
 
     def postpone(self, delay_ms: int) -> None:
@@ -62,5 +62,5 @@ class Ending:
     def follow_with(self, callback: OnCompleted | None) -> None:
         self.follow_up = callback
 
-    def commit_with(self, commit: Callable[["Message", Completion], bool]) -> None:
+    def commit_with(self, commit: Callable[[Message, Completion], bool]) -> None:
         self.commit_in_batch = commit

@@ -1,13 +1,11 @@
 """The time limits of a delivery, and the time that its code has used."""
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ....timing import monotonic_ms
 from ....utils.error_text import OVERDUE
 from ....utils.tracebacks import Place, traceback_of
-
-E = TypeVar("E", bound=BaseException)
 
 SLOW_QUERY_MS = 100
 """The package's own queries count towards a timeout if they are quicker than this. Otherwise a
@@ -76,7 +74,7 @@ class Timer:
         setattr(error, OVERDUE, True)
         return self.at_deadline(error)
 
-    def at_deadline(self, error: E) -> E:
+    def at_deadline[E: BaseException](self, error: E) -> E:
         """Return the error with a traceback that shows where the code was at the deadline."""
         return error.with_traceback(traceback_of(self.stack or ()))
 

@@ -5,13 +5,13 @@ import re
 
 import pytest
 from django.contrib.admin.models import LogEntry
+from django.tasks import task
 
 from django_mqlite.admin.messages.actions import RETRY
 from django_mqlite.exceptions import Reject
 from django_mqlite.message import CELERY, TASK
 from django_mqlite.message.mail import MAIL
 from django_mqlite.models import DeadLetter, Message
-from django_mqlite.task_backend.compat import task
 from django_mqlite.testing import drain
 from tests.integration.admin.pages import (
     ACROSS,

@@ -17,7 +17,7 @@ from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.admin.queues.model_admin import QueueAdmin
 from django_mqlite.models import Message, Queue
 from django_mqlite.testing import drain
-from tests.integration.admin import runnable
+from tests.integration.admin import aliased, runnable
 from tests.integration.admin.conftest import VIEW
 from tests.integration.admin.pages import hidden_in, page_of, text_of, without_csrf_token
 
@@ -296,3 +296,38 @@ def test_run_that_replaces_a_debounced_call_is_reported_and_logged(runner, monke
     assert "new" in str(message.data)
     assert f"Replaced {message}, which was not due yet." in page
     assert LogEntry.objects.filter(object_id=message.pk).get().is_change()
+
+
+@pytest.fixture
+def _aliases(settings, monkeypatch, _typed_arguments):
+    settings.MQLITE = {"TASK_MODULES": [aliased.__name__]}
+    monkeypatch.setitem(globals(), "MODULE", aliased.__name__)
+
+
+@pytest.mark.usefixtures("_aliases")
+def test_alias_has_the_field_of_its_value(runner):
+    errors = errors_of(runner, "pay", amount="1.10", count="many", limit="1.5", mode="'warp'")
+
+    assert errors.keys() == {"count", "limit", "mode"}
+    received = call_of(runner, "pay", amount="1.10", count="3", mode="'slow'")
+    assert repr(received) == repr((Decimal("1.10"), 3, None, "slow"))
+
+
+@pytest.mark.usefixtures("_aliases")
+def test_aliases_are_resolved_at_any_depth(runner):
+    errors = errors_of(runner, "split", amounts='["x"]', tree='"x"', shares="1", rates='{"a": "x"}')
+
+    assert errors.keys() == {"amounts", "tree", "shares", "rates"}
+    values = {"amounts": '["1.10"]', "tree": "[1, [2]]", "shares": '["1/2"]', "rates": '{"a": 2}'}
+    assert repr(call_of(runner, "split", **values)) == repr(
+        ([Decimal("1.10")], [1, [2]], ["1/2"], frozendict(a=Decimal(2)))
+    )
+
+
+@pytest.mark.usefixtures("_aliases")
+def test_task_with_a_name_for_type_checkers_is_masked(admin_client):
+    aliased.charge.enqueue("4242-4242", "one half")
+
+    page = text_of(admin_client.get(page_of(Message.objects.get())))
+
+    assert ("one half" in page, "4242-4242" in page) == (True, False)

@@ -25,4 +25,4 @@ MQLITE = {
 }
 EMAIL_BACKEND = "django_mqlite.mail.EmailBackend"
 EMAIL_HOST, EMAIL_PORT = "127.0.0.1", int(os.environ["SHOP_SMTP_PORT"])
-ADMINS = ["ops@example.com" if "django_tasks" not in INSTALLED_APPS else ("Ops", "ops@example.com")]
+ADMINS = ["ops@example.com"]

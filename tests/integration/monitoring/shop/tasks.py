@@ -5,10 +5,10 @@ import time
 from pathlib import Path
 
 from django.dispatch import receiver
+from django.tasks import signals
 
 from django_mqlite import Reject, handler, periodic, task
 from django_mqlite.signals import problem_began, problem_ended
-from django_mqlite.task_backend.compat import signals
 
 
 def is_planted(fault):

@@ -132,6 +132,8 @@ def test_stuck_child_that_locks_the_file_does_not_wait_for_its_answers(
 
     database.go_on()
     shared_clock.advance(70)
+    worker.wait_said("it had to interrupt a task")
+    shared_clock.advance(6)
 
     wait_until(lambda: len(database.dead_letters()) == 4, "every message to be settled")
     worker.wait_said("dead letter in", 4)

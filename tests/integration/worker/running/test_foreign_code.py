@@ -254,8 +254,7 @@ async def exit_in_lost_task(error):
     task = asyncio.create_task(exit_at_once(error))
     while not task.done():  # noqa: ASYNC110 - anything else would await it
         await asyncio.sleep(0)
-    # Otherwise, the garbage collector logs the error in a later test. On Python 3.11, that breaks
-    # an ast.parse() that is in progress, because formatting a traceback calls it too.
+    # Otherwise, the garbage collector logs the error in a later test.
     task.exception()
 
 

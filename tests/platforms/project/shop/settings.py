@@ -1,13 +1,10 @@
 import json
-from importlib.util import find_spec
 from pathlib import Path
 
 SECRET_KEY = "not a secret"
 DEBUG = True
 ROOT_URLCONF = "shop.urls"
 INSTALLED_APPS = ["django_mqlite", "django_mqlite.workflows", "django_mqlite.celery", "shop"]
-if find_spec("django.tasks") is None:
-    INSTALLED_APPS += ["django_tasks"]
 DATABASES = {"default": json.loads(Path(__file__).with_name("database.json").read_bytes())}
 TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
 # No test waits for a lease to expire.

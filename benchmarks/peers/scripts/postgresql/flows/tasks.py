@@ -1,14 +1,10 @@
 """The workflows of django-mqlite."""
 
+from django.tasks import task
 from starts import record_start
 
 from django_mqlite.task_backend import Call
 from django_mqlite.workflows import workflow
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6.0
-    from django_tasks import task
 
 
 @task()

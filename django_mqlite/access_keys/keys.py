@@ -1,4 +1,4 @@
-"""Create, check and revoke the access keys of the HTTP broker."""
+"""Create, check and revoke access keys."""
 
 import hmac
 import json
@@ -14,7 +14,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from .. import timing
 from ..exceptions import AccessKeyExists, AccessKeyNotFound
-from ..queue.support.base import DatabaseManager, KeyT
+from ..queue.support.base import DatabaseManager
 from ..timing import Duration, epoch_ms, milliseconds
 from ..transactions import write_transaction
 from ..types import RIGHTS, NewKey
@@ -80,7 +80,7 @@ def create_key(
 
 
 @sensitive_variables()
-def find_key(keys: DatabaseManager[KeyT], secret: str) -> KeyT | None:
+def find_key[KeyT: AccessKey](keys: DatabaseManager[KeyT], secret: str) -> KeyT | None:
     if not isinstance(secret, str):
         raise TypeError(f"secret must be a str, not {type(secret).__name__}")
     if not SECRET.fullmatch(secret):
@@ -93,7 +93,7 @@ def find_key(keys: DatabaseManager[KeyT], secret: str) -> KeyT | None:
     return key
 
 
-def _read(keys: QuerySet[KeyT], digest: str) -> KeyT | None:
+def _read[KeyT: AccessKey](keys: QuerySet[KeyT], digest: str) -> KeyT | None:
     now = timing.now_ms()
     key = keys.filter(digest=digest).first()
     for known, (read_at, _) in _cache.copy().items():  # other threads change it
@@ -104,7 +104,7 @@ def _read(keys: QuerySet[KeyT], digest: str) -> KeyT | None:
     return key
 
 
-def record_use(using: str, key: "AccessKey") -> None:
+def record_use(using: str, key: AccessKey) -> None:
     now = timing.now_ms()
     last = 0 if key.last_used_at is None else epoch_ms(key.last_used_at)
     if now - max(last, _recorded_at.get((using, key.digest), 0)) < USE_INTERVAL_MS:

@@ -1,0 +1,1 @@
+"""The access keys of the HTTP broker."""
