@@ -1,8 +1,8 @@
 PYTHON ?= python3
 # demo, serve, test, rule and coverage take DATABASE=postgresql, and then start a temporary server.
 DATABASE = sqlite
-# test and coverage take AREA=all or a folder of tests such as AREA=celery, TIER=processes, and
-# options for pytest in ARGS.
+# test and coverage take AREA=all, AREA=rest or a folder of tests such as AREA=celery,
+# TIER=processes, and options for pytest in ARGS.
 AREA = core
 TIER = quick
 BIN := .venv/bin
@@ -15,8 +15,11 @@ PYTEST := $(BIN)/python -m pytest
 SELECTION = -q -n 2 --dist loadgroup $(addprefix --tier=,$(TIER)) --area=$(AREA) $(ARGS)
 COVERAGE := $(BIN)/python -m coverage
 MYPY_ON := $(BIN)/mypy --config-file= --strict --follow-imports=silent --cache-dir=/dev/null --platform=
-# pyenv hides the versions of Python that are not selected.
-NOX = PYENV_VERSION=$$(pyenv versions --bare 2>/dev/null | paste -sd: -) $(BIN)/python -m nox
+NOX := $(BIN)/python -m nox
+VERSION := $(shell cat .python-version)
+# Ends make with one sentence, unless the interpreter is new enough.
+REQUIRE = $(1) -c 'import sys; sys.exit(sys.version_info < tuple(map(int, "$(VERSION)".split("."))))' \
+	2>/dev/null || { echo "django-mqlite needs Python $(VERSION) or newer, which $(1) is not: $(2)."; exit 1; }
 
 # The tests start thousands of processes, and each would compile the package again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -105,17 +108,17 @@ clean: ## Remove the virtual environments and every cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-		echo "django-mqlite needs Python 3.11 or newer, and $(PYTHON) is $$($(PYTHON) --version 2>&1)."; \
-		echo "Choose another interpreter: make PYTHON=python3.12"; exit 1; }
+	@$(call REQUIRE,$(PYTHON),name another interpreter with PYTHON=python$(VERSION))
 	@$(PYTHON) -m venv .venv || { rm -rf .venv; exit 1; }
 
 $(DEMO): pyproject.toml | $(BIN)/python
+	@$(call REQUIRE,$(BIN)/python,run make clean first)
 	@echo "Installing the shop into .venv ..."
 	@$(INSTALL) --group demo
 	@touch $@
 
 $(INSTALLED): pyproject.toml | $(BIN)/python
+	@$(call REQUIRE,$(BIN)/python,run make clean first)
 	@echo "Installing the development tools into .venv ..."
 	@$(INSTALL) --group dev
 	@touch $@ $(DEMO)

@@ -1,5 +1,7 @@
 """A durable task and message queue in a Django project's own SQLite or PostgreSQL database."""
 
+import typing
+
 from .exceptions import (
     AccessKeyExists,
     AccessKeyNotFound,
@@ -72,5 +74,7 @@ __all__ = [
     "handler",
     "periodic",
     "publish",
-    "task",
 ]
+
+if typing.TYPE_CHECKING:  # `import *` must not replace the decorator of django.tasks
+    __all__ += ["task"]

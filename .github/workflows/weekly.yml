@@ -17,9 +17,13 @@ jobs:
       sessions: ${{ steps.list.outputs.sessions }}
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - id: list
         run: |
-          sessions=$(pipx run --spec 'nox[uv]' nox --list --json --tags all extra | jq -c 'map(.session)')
+          python -m pip install --quiet "nox[uv]"
+          sessions=$(nox --list --json --tags all extra | jq -c 'map(.session)')
           echo "sessions=$sessions" >> "$GITHUB_OUTPUT"
 
   test-all: # one job for each part, because together they exceed the time limit of a job
@@ -37,10 +41,14 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: mamba-org/setup-micromamba@v3
       - run: sudo apt-get update && sudo apt-get install -y redis-server
-      - run: sudo apt-get install -y --no-install-recommends wine wine64 binutils-mingw-w64-x86-64
+      - run: sudo apt-get install -y --no-install-recommends wine wine64
         if: startsWith(matrix.session, 'wine')
       - run: sudo apt-get install -y --no-install-recommends exim4-daemon-light
         if: startsWith(matrix.session, 'exim')
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15t"
+        if: startsWith(matrix.session, 'free-threaded')
       - run: | # PostGIS for the runner's PostgreSQL, and GDAL for Django
           version=$(find /usr/lib/postgresql -path '*/bin/initdb' | cut -d/ -f5 | sort -n | tail -1)
           sudo apt-get install -y --no-install-recommends "postgresql-$version-postgis-3" gdal-bin

@@ -19,8 +19,6 @@ from . import checked_connection, queried_connection, without_opening_pool
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
 
-OLDEST_SERVER = 14
-
 READ_COMMITTED = "read committed"
 
 POOLER_PORTS = ("6432", "6543")
@@ -139,7 +137,7 @@ def _check_pooler(connection: DatabaseWrapper) -> Iterator[CheckMessage]:
 
 @without_opening_pool()
 def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
-    """Check the version of the server, its isolation level, durability and encoding."""
+    """Check the server's isolation level, durability and encoding."""
     connection = cast("DatabaseWrapper | None", queried_connection(databases, "postgresql"))
     if connection is None:
         return []
@@ -148,7 +146,6 @@ def check_server(databases: Sequence[str] | None = None, **_: Any) -> list[Check
     except OperationalError:
         return []  # check_database reports the error
     return [
-        *_check_version(facts),
         *_check_isolation(connection, facts),
         *_check_durability(connection.alias, facts),
         *_check_encoding(connection),
@@ -183,15 +180,6 @@ def _check_listen_address(connection: DatabaseWrapper) -> Iterator[CheckMessage]
         hint="Correct the address, or set MQLITE['LISTEN'] to False.",
         id="mqlite.W025",
     )
-
-
-def _check_version(facts: ServerFacts) -> Iterator[CheckMessage]:
-    if facts.version_number < OLDEST_SERVER * 10_000:
-        yield Error(
-            f"PostgreSQL {facts.version} is too old: {OLDEST_SERVER} or later is required.",
-            hint=f"Upgrade the server to PostgreSQL {OLDEST_SERVER} or later.",
-            id="mqlite.E015",
-        )
 
 
 def _check_isolation(connection: DatabaseWrapper, facts: ServerFacts) -> Iterator[CheckMessage]:

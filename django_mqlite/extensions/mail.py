@@ -1,7 +1,6 @@
 """The facts about mail that alerts and checks need without importing the mail backend."""
 
 from collections.abc import Mapping
-from importlib import import_module
 from typing import Any
 
 from django.conf import settings
@@ -48,5 +47,4 @@ def has_sent_nothing(backend: object, count: int | None) -> bool:
 def register_mail() -> None:
     """Register the extension if the project uses it, before a test runner changes the settings."""
     if uses_mail():
-        import_module("django_mqlite.mail.checks")  # registers them
         register_extension(import_string("django_mqlite.mail.extension.MailExtension")())

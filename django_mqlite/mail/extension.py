@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
+from importlib import import_module
 
 from ..extensions.base import ShutdownEvents, TaskKind
 from ..handlers import Handler
@@ -9,6 +10,8 @@ from ..message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from ..models import Message
 from .mailers import mail_queues
 lazy from . import sending
+
+import_module(f"{__package__}.checks")  # registers them, even if all imports are lazy
 
 
 class MailExtension(TaskKind):

@@ -19,8 +19,8 @@ from . import write_api
 
 DOCS = ROOT / "docs"
 NAMES = write_api.public_names()
-NEEDS_TASKS = {"task"}
-"""The public names that `import *` leaves out, because they need the tasks framework."""
+NOT_IN_STAR = {"task"}
+"""The public names that `import *` leaves out, because they would replace Django's."""
 WITHOUT_PROMISE = {
     "Message": "claimed_at claimed_token delete delivery run_wait save stopping_call",
     "Queue": "save",
@@ -79,7 +79,7 @@ def test_reference_has_the_public_names_of_a_package(package):
     inside = f"{package.__name__}."
     shown = {path.removeprefix(inside) for path in NAMES if path.startswith(inside)}
 
-    optional = NEEDS_TASKS if package is django_mqlite else set()
+    optional = NOT_IN_STAR if package is django_mqlite else set()
     assert {name for name in shown if "." not in name} == {*package.__all__, *optional}
 
 
@@ -90,7 +90,7 @@ def test_package_has_no_public_names_by_accident():
         if not name.startswith("_") and not isinstance(value, ModuleType)
     }
 
-    assert public - NEEDS_TASKS == set(django_mqlite.__all__)
+    assert public - NOT_IN_STAR == set(django_mqlite.__all__)
 
 
 @pytest.mark.parametrize("name", CLASSES)

@@ -29,8 +29,8 @@ VERSION = django_mqlite.__version__
 NAME = f"django_mqlite-{VERSION}"
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 TOP_LEVEL_OF_SDIST = {
-    ".gitignore", "ARCHITECTURE.md", "benchmarks", "CHANGELOG.md", "CONTRIBUTING.md",
-    "django_mqlite", "docs",
+    ".gitignore", ".python-version", "ARCHITECTURE.md", "benchmarks", "CHANGELOG.md",
+    "CONTRIBUTING.md", "django_mqlite", "docs",
     "example_project", "LICENSE", "Makefile", "noxfile.py", "PKG-INFO", "pyproject.toml",
     "README.md", "SECURITY.md", "schema", "tests",
 }  # fmt: skip

@@ -1,7 +1,7 @@
 """Run pytest in a Windows Python under Wine: `python -m tests.platforms.wine DIRECTORY ARGUMENTS`.
 
-The first run installs Python into DIRECTORY. It needs Wine, micromamba, uv, and the linker of
-binutils-mingw-w64-x86-64. PostgreSQL runs outside Wine.
+The first run installs Python into DIRECTORY. It needs Wine 9 or newer, micromamba and uv.
+PostgreSQL runs outside Wine.
 """
 
 import os
@@ -14,11 +14,7 @@ from example_project.postgresql import running_server
 from tests.support.shop import free_port
 from tests.support.source import ROOT
 
-PYTHON = "3.11"
-"""Later versions call functions that Wine 8 lacks."""
-
-RANDOM_DLL = "EXPORTS\nProcessPrng=advapi32.SystemFunction036\n"
-"""Extension modules that are written in Rust need bcryptprimitives.dll, which Wine 8 lacks."""
+PYTHON = (ROOT / ".python-version").read_text().strip()
 
 
 def run(*command, **options):
@@ -52,18 +48,14 @@ def install_python(drive):
         f"python={PYTHON}",
     )
     shutil.rmtree(python / "lib", ignore_errors=True)  # a lower-case twin of Lib
-    (exports := drive / "random.def").write_text(RANDOM_DLL)
-    library = drive / "windows" / "system32" / "bcryptprimitives.dll"
-    if not library.exists():
-        run("x86_64-w64-mingw32-ld", "--shared", "--entry=0", f"--output={library}", exports)
     wine("python", "-m", "venv", "--without-pip", r"C:\venv")
 
 
 def install_packages(drive):
     target = drive / "venv" / "Lib" / "site-packages"
     windows = ("--python-platform=x86_64-pc-windows-msvc", f"--python-version={PYTHON}")
-    package = f"{ROOT}[demo,dev,docs]"
-    run("uv", "pip", "install", "--quiet", *windows, f"--target={target}", "--editable", package)
+    packages = ("--editable", ROOT, f"--group={ROOT / 'pyproject.toml'}:dev")
+    run("uv", "pip", "install", "--quiet", *windows, f"--target={target}", *packages)
     (link,) = target.glob("*django_mqlite.pth")
     link.write_text(f"Z:{ROOT}")
 

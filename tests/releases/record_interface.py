@@ -20,6 +20,7 @@ import re
 import runpy
 import subprocess
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from importlib import import_module
@@ -189,9 +190,9 @@ def attributes(cls: type) -> set[str]:
 
 
 def _own_annotations(cls: type) -> set[str]:
-    """Return the annotated names without those of Django's classes, which vary by version."""
+    """Return the annotated names without those of Django's classes."""
     bases = [base for base in cls.__mro__ if base.__module__.startswith(PACKAGE)]
-    return {name for base in bases for name in inspect.get_annotations(base)}
+    return {name for base in bases for name in get_annotations(base, format=Format.FORWARDREF)}
 
 
 def documented_settings(checkout: Path) -> Iterator[str]:

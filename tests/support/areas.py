@@ -1,6 +1,7 @@
 """A pytest plugin that selects tests by area, for `make test AREA=…`.
 
 - core: the folders in CORE, and the tests elsewhere that have the mark `sample`.
+- rest: the tests that are not in the core.
 - all: every test.
 - the name of a folder, such as celery: every folder of that name below `tests`.
 
@@ -23,20 +24,22 @@ def folders_of(path: Path) -> set[str]:
 @cache
 def areas() -> list[str]:
     folders = set().union(*map(folders_of, TESTS.rglob("test_*.py")))
-    return ["core", "all", *sorted(folders)]
+    return ["core", "rest", "all", *sorted(folders)]
 
 
 def may_contain(module: Path, area: str) -> bool:
     """Return whether a test module can have tests of the area, without importing it."""
     if area == "core":
         return bool(CORE & folders_of(module)) or b"mark.sample" in module.read_bytes()
+    if area == "rest":
+        return not CORE & folders_of(module)
     return area == "all" or area in folders_of(module)
 
 
 def is_in_area(item: pytest.Item, area: str) -> bool:
     if area == "core":
         return bool(CORE & folders_of(item.path) or item.get_closest_marker("sample"))
-    return may_contain(item.path, area)
+    return not is_in_area(item, "core") if area == "rest" else may_contain(item.path, area)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=areas(),
         default="all",
         metavar="AREA",
-        help="run only the tests of this area: core, or a folder such as celery (default: all)",
+        help="run only the tests of this area: core, rest, or a folder such as celery (default: all)",
     )
 
 
@@ -66,7 +69,7 @@ def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config
 ) -> None:
     area = config.getoption("--area")
-    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and area not in ("core", "all"):
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and area not in ("core", "rest", "all"):
         terminalreporter.write_line(
             f"The area {area} has no tests of this tier. "
             "Try TIER=processes, or its nox session in CONTRIBUTING.md."

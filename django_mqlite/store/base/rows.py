@@ -266,7 +266,6 @@ class ServerFacts(NamedTuple):
     """
 
     version: str
-    version_number: int
     database: str
     database_size: int
     queue_size: int

@@ -92,8 +92,8 @@ CLOSEST_LIMIT = f"""
 
 class PostgreSQLStorage(PostgreSQL, Storage):
     SERVER_FACTS = Statement(f"""
-        SELECT current_setting('server_version'), current_setting('server_version_num')::int,
-               current_database(), pg_database_size(current_database()),
+        SELECT current_setting('server_version'), current_database(),
+               pg_database_size(current_database()),
                (SELECT coalesce(sum(pg_total_relation_size(oid)), 0)::bigint FROM pg_class
                  WHERE relname LIKE 'mqlite\\_%%' AND relkind = 'r' AND pg_table_is_visible(oid)),
                messages.live_rows, messages.dead_rows, messages.vacuumed_at,

@@ -16,6 +16,7 @@ from django_mqlite.exceptions import MqliteError, QueueNotFound
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.types import Abandonment, Completion, Lease
+from django_mqlite.utils.signatures import signature_of
 from tests.docs.test_reference import NAMES
 from tests.support.operations import claim_one, dead_letter
 
@@ -162,7 +163,7 @@ def cases():
     for operation in CALLS:
         names = [
             name
-            for name, parameter in inspect.signature(function_of(operation)).parameters.items()
+            for name, parameter in signature_of(function_of(operation)).parameters.items()
             if name != "self" and parameter.kind is not inspect.Parameter.VAR_KEYWORD
         ]
         for name in [*names, *OPTIONS.get(operation, ()), *(["pk"] if operation in BY_KEY else [])]:

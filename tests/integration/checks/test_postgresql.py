@@ -43,8 +43,6 @@ def reported(monkeypatch):
     ("facts", "id"),
     [
         ({}, None),
-        ({"version_number": 130_022}, "mqlite.E015"),
-        ({"version_number": 140_000}, None),
         ({"isolation": "repeatable read"}, "mqlite.E016"),
         ({"isolation": "serializable"}, "mqlite.E016"),
         ({"fsync": False}, "mqlite.W008"),
