@@ -48,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=areas(),
         default="all",
         metavar="AREA",
-        help="run only the tests of this area: core, rest, or a folder such as celery (default: all)",
+        help="run only this area: core, rest, or a folder such as celery (default: all)",
     )
 
 
