@@ -7,12 +7,14 @@ project's own functions.
 
 import sys
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import accumulate
 from pathlib import Path
 from types import LazyImportType
 
 from django.apps import apps
 
-from ..utils.outlines import outline_of, reaches, sources_of, spec_of, split_path
+from ..utils.outlines import imported_as, outline_of, reachable, spec_of, split_path, used_by
 
 FRAMEWORKS = ("django_mqlite", "django", "django_tasks", "celery")
 
@@ -25,38 +27,42 @@ DECLARING = (
 
 def declaring_modules(paths: Iterable[str]) -> list[str]:
     """Return the modules that declare work, among those that plain imports of the paths load."""
-    return list(dict.fromkeys(_declaring(paths, set())))
+
+    def next_of(module: str) -> Iterable[str]:
+        return () if _is_needed(module) else _unloaded(outline_of(module).always_imported)
+
+    return list(filter(_is_needed, reachable(_unloaded(paths), next_of)))
 
 
-def _declaring(paths: Iterable[str], seen: set[str]) -> Iterator[str]:
-    for path in filter(_is_of_project, paths):
-        parts = split_path(path)[0].split(".")
-        for module in (".".join(parts[:end]) for end in range(1, len(parts) + 1)):
-            if module not in seen and module not in sys.modules:
-                seen.add(module)
-                outline = outline_of(module)
-                # Only the import itself can decide a condition.
-                if declares(module) or any(_declaring(outline.maybe_imported, seen.copy())):
-                    yield module
-                else:
-                    yield from _declaring(outline.always_imported, seen)
+def _unloaded(paths: Iterable[str]) -> Iterator[str]:
+    """Yield the project's modules that importing the paths would run, including their packages."""
+    for path in filter(is_of_project, paths):
+        modules = accumulate(split_path(path)[0].split("."), "{}.{}".format)
+        yield from (module for module in modules if module not in sys.modules)
 
 
+def _is_needed(module: str) -> bool:
+    """Only the import of the module itself can decide the condition of one of its imports."""
+
+    def next_of(name: str) -> Iterator[str]:
+        return _unloaded(outline_of(name).always_imported + outline_of(name).maybe_imported)
+
+    conditional = reachable(_unloaded(outline_of(module).maybe_imported), next_of)
+    return declares(module) or any(map(declares, conditional))
+
+
+@lru_cache(maxsize=1_024)
 def declares(module: str) -> bool:
     """Return whether the import of the module would declare a task, a handler or a schedule."""
-    return reaches(outline_of(module).calls, _is_declaring, lambda path: _used_by(path, module))
-
-
-def _used_by(path: str, start: str) -> list[str]:
-    is_followed = path.startswith(f"{start}.") or _is_of_project(path)
-    return sources_of(path, with_bodies=True) if is_followed else []
+    used = reachable(outline_of(module).calls, lambda p: used_by(p) if is_of_project(p) else ())
+    return any(map(_is_declaring, used))
 
 
 def _is_declaring(path: str) -> bool:
     return path.partition(".")[0] in FRAMEWORKS and path.rpartition(".")[2] in DECLARING
 
 
-def _is_of_project(path: str) -> bool:
+def is_of_project(path: str) -> bool:
     """Return whether the path is in the package of an installed app, or in none that pip has."""
     package = path.partition(".")[0]
     if (
@@ -72,15 +78,12 @@ def _is_of_project(path: str) -> bool:
 
 def without_import(module: str, name: str) -> object:
     """Return what a lazy import of the module names, or None if that is not loaded yet."""
-    path, seen = f"{module}.{name}", set()
-    while path not in seen:
-        seen.add(path)
-        module, _, name = path.rpartition(".")
-        if module in sys.modules:
-            value = getattr(sys.modules[module], "__dict__", {}).get(name)  # getattr() could import
-            if type(value) is not LazyImportType:
-                return value
-        elif not _is_of_project(path):
-            break
-        path = outline_of(module).imports.get(name, path)
+    paths = reachable(
+        imported_as(f"{module}.{name}"),
+        lambda path: imported_as(path) if is_of_project(path) else (),
+    )
+    for owner, _, attribute in (path.rpartition(".") for path in paths):
+        value = getattr(sys.modules.get(owner), "__dict__", {}).get(attribute)
+        if value is not None and type(value) is not LazyImportType:
+            return value
     return None

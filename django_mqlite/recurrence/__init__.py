@@ -19,6 +19,9 @@ from ..utils.validation import (
 )
 lazy from . import cron
 
+type Ticks = cron.Ticks
+"""An alias, because a dataclass would evaluate the lazy import."""
+
 CATCH_UP = ("latest", "none", "all")
 OVERLAP = ("allow", "skip")
 
@@ -73,7 +76,7 @@ class Schedule:
     """
 
     name: str
-    ticks: cron.Ticks
+    ticks: Ticks
     task: str | None = None
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
@@ -130,7 +133,7 @@ def read_schedule(
     raise ValueError(f"{where} must have either 'task' or 'queue'")
 
 
-def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> cron.Ticks:
+def read_ticks(options: Mapping[str, Any], where: str, *, timezone: str) -> Ticks:
     """Return the ticks; raise TypeError or ValueError, naming `where`, for an invalid option."""
     if ("cron" in options) == ("every" in options):
         raise ValueError(f"{where} must have either 'cron' or 'every'")

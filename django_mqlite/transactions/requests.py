@@ -3,7 +3,10 @@
 from contextvars import ContextVar
 from typing import Any
 
+from asgiref.sync import SyncToAsync
 from django.core.handlers.wsgi import WSGIHandler
+
+from ..logs import current_message
 
 _has_started = ContextVar("mqlite_request_has_started", default=False)
 
@@ -23,5 +26,10 @@ def finish_request(sender: object, **_: Any) -> None:
 
 
 def is_in_request() -> bool:
-    """Return whether the caller runs for a request."""
-    return _has_started.get()
+    """Return whether the caller runs for a request.
+
+    Under ASGI, the later receivers of request_finished lack the mark. But each request has its own
+    ThreadSensitiveContext there, as each async task does in a worker; see tests/private_apis.
+    """
+    has_own_thread = SyncToAsync.thread_sensitive_context.get(None) is not None
+    return _has_started.get() or (has_own_thread and current_message.get() is None)

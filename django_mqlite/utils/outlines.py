@@ -18,18 +18,18 @@ MAX_DEPTH = 30
 
 
 class Outline(NamedTuple):
-    """The top level of a module. Every name that it refers to is given as a full dotted path."""
+    """The top level of a module. A name that it uses is given as `module.name`."""
 
-    imports: Mapping[str, str] = frozendict()
-    """What each name is imported from."""
-    always_imported: tuple[str, ...] = ()
-    maybe_imported: tuple[str, ...] = ()
+    imports: tuple[tuple[str, str], ...]
+    """Each imported name, or `*`, with the full path of its object."""
+    always_imported: tuple[str, ...]
+    maybe_imported: tuple[str, ...]
     """The imports inside `if` or `try`, except those for type checkers."""
-    origins: Mapping[str, tuple[str, ...]] = frozendict()
-    """The bases of each class, by its qualified name, and what each variable is made with."""
-    bodies: Mapping[str, tuple[str, ...]] = frozendict()
-    """The names that each function or class uses."""
-    calls: tuple[str, ...] = ()
+    origins: Mapping[str, tuple[str, ...]]
+    """The bases of each class by its qualified name, and the value or maker of each variable."""
+    uses: Mapping[str, tuple[str, ...]]
+    """All names in the body of each function or class, and in the value of each variable."""
+    calls: tuple[str, ...]
     """The decorators and the other functions that run when the module is imported."""
 
 
@@ -46,7 +46,7 @@ def spec_of(module: str) -> ModuleSpec | None:
     return None
 
 
-def source_of(module: str) -> str:
+def _source_of(module: str) -> str:
     """Return the source of a module, or "" if there is none."""
     spec: Any = spec_of(module)
     with suppress(AttributeError, ImportError, SyntaxError, ValueError):
@@ -86,34 +86,29 @@ def imports_in(nodes: Iterable[ast.AST], package: str) -> Iterator[tuple[str, st
 @lru_cache(maxsize=1_024)
 def outline_of(module: str) -> Outline:
     """Return the outline of a module; it is empty if the source is missing or invalid."""
-    statements, spec = statements_of(source_of(module)), spec_of(module)
+    statements, spec = statements_of(_source_of(module)), spec_of(module)
     is_package = spec and spec.submodule_search_locations is not None
     package = module if is_package else module.rpartition(".")[0]
-    imported = dict(imports_in((n for s in statements for n in ast.walk(s)), package))
-    roots = {name.partition(".")[0]: name.partition(".")[0] for name in imported if "." in name}
 
     def paths(nodes: Iterable[ast.AST]) -> tuple[str, ...]:
-        names = (ast.unparse(n) for n in nodes if isinstance(n, ast.Name | ast.Attribute))
-        parts = (name.partition(".") for name in names)
-        known = roots | imported
-        return tuple(
-            known.get(first, f"{module}.{first}") + dot + rest for first, dot, rest in parts
-        )
+        names = (node for node in nodes if isinstance(node, ast.Name | ast.Attribute))
+        return tuple(f"{module}.{ast.unparse(name)}" for name in names)
 
-    running = list(_run_at_import(statements))
+    running, bindings = list(_run_at_import(statements)), list(_bindings(statements))
     always = tuple(path for _, path in imports_in(statements, package))
-    definitions = [node for node in running if isinstance(node, (*FUNCTIONS, ast.ClassDef))]
+    calls = [node.func for node in running if isinstance(node, ast.Call)]
     return Outline(
-        imports=imported,
+        imports=tuple(imports_in(_descendants(statements), package)),
         always_imported=always,
         maybe_imported=tuple(p for _, p in imports_in(running, package) if p not in always),
-        origins={name: paths(nodes) for name, nodes in _origins(statements)},
-        bodies={d.name: paths(n for s in d.body for n in ast.walk(s)) for d in definitions},
-        calls=paths([
-            *(node.func for node in running if isinstance(node, ast.Call)),
-            *(decorator for node in definitions for decorator in node.decorator_list),
-        ]),
-    )  # fmt: skip
+        origins={name: paths(origins) for name, origins, _ in bindings},
+        uses={name: paths(_descendants(body)) for name, _, body in bindings},
+        calls=paths([*calls, *(d for n in running for d in getattr(n, "decorator_list", ()))]),
+    )
+
+
+def _descendants(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
+    return (*ast.walk(node) for node in nodes)
 
 
 def _run_at_import(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
@@ -128,41 +123,52 @@ def _run_at_import(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
             yield from _run_at_import(ast.iter_child_nodes(node))
 
 
-def _origins(nodes: Iterable[ast.AST], owner: str = "") -> Iterator[tuple[str, list[ast.AST]]]:
+def _bindings(nodes: Iterable[ast.AST], owner: str = "") -> Iterator[tuple[str, Any, Any]]:
+    """Yield the qualified name, the origins and the body of everything that the nodes define."""
     for node in nodes:
         match node:
             case ast.ClassDef():
-                yield owner + node.name, [*node.bases]
-                yield from _origins(node.body, f"{owner}{node.name}.")
+                yield owner + node.name, node.bases, [*node.bases, *node.body]
+                yield from _bindings(node.body, f"{owner}{node.name}.")
+            case ast.FunctionDef() | ast.AsyncFunctionDef():
+                yield owner + node.name, [], node.body
             case (
                 ast.Assign(targets=[ast.Name(name)], value=value)
                 | ast.AnnAssign(target=ast.Name(name), value=ast.expr() as value)
             ):
-                yield owner + name, list(ast.walk(value))
+                yield owner + name, [value.func if isinstance(value, ast.Call) else value], [value]
             case ast.If() | ast.Try() | ast.ExceptHandler():
-                yield from _origins(ast.iter_child_nodes(node), owner)
+                yield from _bindings(ast.iter_child_nodes(node), owner)
 
 
-def sources_of(path: str, *, with_bodies: bool = False) -> list[str]:
-    """Return the paths from which the object at this path is imported or made."""
+def imported_as(path: str) -> list[str]:
+    """Return the paths from which the path's module may import its object."""
     module, name = split_path(path)
     outline, (first, dot, rest) = outline_of(module), name.partition(".")
-    if first in outline.imports and first not in outline.bodies:
-        return [outline.imports[first] + dot + rest]
-    if with_bodies:
-        return [*outline.origins.get(first, ()), *outline.bodies.get(first, ())]
-    return list(outline.origins.get(name, ()))
+    paths = [source + dot + rest for local, source in outline.imports if local == first]
+    if any(local.startswith(f"{first}.") for local, _ in outline.imports):  # `import a.b` binds a
+        paths.append(name)
+    stars = (source.removesuffix("*") + name for local, source in outline.imports if local == "*")
+    return paths if paths or first in outline.uses or not name else list(stars)
 
 
-def reaches(
-    paths: Iterable[str], is_goal: Callable[[str], bool], next_of: Callable[[str], Iterable[str]]
-) -> bool:
-    """Return whether one of the paths is a goal, or leads to one through `next_of`."""
+def origins_of(path: str) -> list[str]:
+    """Return the paths of the object's imports, bases, value or maker."""
+    module, name = split_path(path)
+    return [*imported_as(path), *outline_of(module).origins.get(name, ())]
+
+
+def used_by(path: str) -> list[str]:
+    """Return the paths of the object's imports, and of all that its definition uses."""
+    module, name = split_path(path)
+    return [*imported_as(path), *outline_of(module).uses.get(name.partition(".")[0], ())]
+
+
+def reachable(paths: Iterable[str], next_of: Callable[[str], Iterable[str]]) -> Iterator[str]:
+    """Yield the paths, and those to which they lead through `next_of`, the nearest first."""
     seen: set[str] = set()
     pending = set(paths)
     for _ in range(MAX_DEPTH):
-        if any(map(is_goal, pending)):
-            return True
+        yield from sorted(pending)
         seen |= pending
         pending = {*next_of(path) for path in pending} - seen
-    return False

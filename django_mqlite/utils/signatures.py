@@ -19,6 +19,7 @@ from typing import (
     TypeAliasType,
     TypeVar,
     Union,
+    Unpack,
     get_args,
     get_origin,
     get_type_hints,
@@ -59,7 +60,7 @@ def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -
 def resolved_hint(function: Callable[..., Any], parameter: Parameter) -> Any:
     """Return the hint of a parameter of signature_of(), without aliases, NewType and Annotated.
 
-    A missing hint is Any, and so is each part of one that cannot be evaluated.
+    A missing hint is Any, and so is an item or a union that cannot be evaluated.
     """
     if parameter.annotation is Parameter.empty:
         return Any
@@ -86,6 +87,8 @@ def _resolved(hint: Any, known: Mapping[object, Any]) -> Any:
         return known.get(alias, Any)
     if isinstance(hint, NewType) or origin is Annotated:
         return _resolved(arguments[0] if origin else hint.__supertype__, known)
+    if {Unpack} & {*map(get_origin, arguments)}:
+        return origin
     if origin is Literal or not arguments:
         return NoneType if hint is None else hint
     members = tuple(_resolved(argument, known) for argument in arguments)

@@ -24,11 +24,8 @@ PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 MQLITE["QUEUES"]["default"] = {{}}
 LOGIN_URL = "/admin/login/"
 CONSOLE = "django.core.mail.backends.console.EmailBackend"
-if "MAILERS" in globals():
-    MAILERS["default"] = {{"BACKEND": "django_mqlite.mail.EmailBackend"}}
-    MAILERS["default"]["OPTIONS"] = {{"backend": CONSOLE}}
-else:
-    EMAIL_BACKEND, MQLITE["MAIL_BACKEND"] = "django_mqlite.mail.EmailBackend", CONSOLE
+MAILERS["default"] = {{"BACKEND": "django_mqlite.mail.EmailBackend"}}
+MAILERS["default"]["OPTIONS"] = {{"backend": CONSOLE}}
 """
 URLS = """
 from django.urls import include

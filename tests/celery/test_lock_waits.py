@@ -4,22 +4,20 @@ import asyncio
 import logging
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from contextvars import Context
 from functools import partial
 
 import pytest
 from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from celery import chord, group
 from django.contrib.auth.models import Group
-from django.core.handlers.asgi import ASGIHandler
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
 from django.urls import path
-from httpx import ASGITransport, AsyncClient
 
 from django_mqlite.celery import runs
 from django_mqlite.celery.sending.groups import open_chords_when_unlocked
+from django_mqlite.logs import CurrentMessage, current_message
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from django_mqlite.transactions import lock_waits, service_connection
@@ -327,20 +325,10 @@ def test_log_handler_that_sends_a_task_does_not_recurse(add, other, steps, monke
     assert levels == ["WARNING", "ERROR"]
 
 
-def test_asgi_request_is_recognized_and_an_async_task_is_not():
-    answers = []
-
-    class Handler(ASGIHandler):
-        async def get_response_async(self, request):
-            answers.extend([is_in_request(), await sync_to_async(is_in_request)()])
-            return HttpResponse()
-
-    async def serve_and_run_task():
-        async with AsyncClient(transport=ASGITransport(Handler())) as client:
-            await asyncio.create_task(client.get("http://testserver/"))
+def test_async_task_is_not_mistaken_for_a_request():
+    async def is_request(message):
+        current_message.set(message)
         async with ThreadSensitiveContext():
-            answers.append(is_in_request())
+            return is_in_request()
 
-    Context().run(asyncio.run, serve_and_run_task())
-
-    assert answers == [True, True, False]
+    assert [asyncio.run(is_request(m)) for m in (None, CurrentMessage())] == [True, False]

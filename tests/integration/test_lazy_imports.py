@@ -5,7 +5,15 @@ from ast import literal_eval
 
 import pytest
 
-from django_mqlite.handlers.lazy_modules import declaring_modules
+from django_mqlite.exceptions import HandlersNotImported
+from django_mqlite.handlers import get_handlers
+from django_mqlite.handlers.lazy_modules import declares, declaring_modules
+from django_mqlite.message import FROM_OUTSIDE, ORIGIN
+from django_mqlite.message import TASK as TASK_TYPE
+from django_mqlite.models import Message
+from django_mqlite.monitoring.inspection.privacy import sensitive_names
+from django_mqlite.task_backend import UnknownTask
+from django_mqlite.task_backend.from_messages import named_task
 from django_mqlite.utils import outlines
 from tests.support.quick_start import PRINTED, new_project
 from tests.support.waiting import wait_until
@@ -17,6 +25,18 @@ SOURCES = {
     "whole package": ({"a": "import django_mqlite as m\n@m.handler('q')\ndef f(m): ..."}, ["a"]),
     "call": ({"a": "from django import tasks\ncharge = tasks.task(print)"}, ["a"]),
     "own decorator": ({"a": "from .b import job\n@job\ndef f(): ...", "b": JOB}, ["a"]),
+    "star": ({"a": "from django_mqlite import *\n@handler('q')\ndef f(m): ..."}, ["a"]),
+    "own star": ({"a": "from .b import *\n@job\ndef f(): ...", "b": JOB}, ["a"]),
+    "dotted": ({"a": "import django.tasks\n@django.tasks.task\ndef f(): ..."}, ["a"]),
+    "fallback": (
+        {"a": "try:\n from django.tasks import task\nexcept:\n from x import task\ntask(print)"},
+        ["a"],
+    ),
+    "many conditions": (
+        {"a": "from . import m0"}
+        | {f"m{n}": f"if 1: from . import m{n + 1}, m{n + 2}, m{n + 3}" for n in range(60)},
+        [],
+    ),
     "own partial": (
         {
             "a": "from . import b\n@b.job\ndef f(): ...",
@@ -56,6 +76,7 @@ def test_only_modules_that_declare_work_are_chosen(tmp_path, monkeypatch, files,
     monkeypatch.syspath_prepend(tmp_path)
     outlines.spec_of.cache_clear()
     outlines.outline_of.cache_clear()
+    declares.cache_clear()
 
     chosen = declaring_modules(["numpy.fft", "lazy_shop.without_init.a.charge"])
 
@@ -91,7 +112,10 @@ lazy from shop.ticking import tick
     "elsewhere": MASKED,
     "broken": f"import missing_library\n{MASKED}",
     "kinds": """
-from enum import Enum
+try:
+    from enum import Enum
+except ImportError:
+    from aenum import Enum
 
 class Base(Enum): ...
 
@@ -102,7 +126,7 @@ class Paint:
 Color = Paint.Color
 """,
     "reports": "import numpy\nfrom shop.tasks import confirm\ndef build(): confirm.enqueue(1)",
-    "script": "print('imported by a message')\nclass Color(dict): ...",
+    "script": "print('imported by a message')\nfrom http import HTTPStatus\nclass Color(dict): ...",
     "ticking": """
 from django_mqlite import periodic, task
 
@@ -129,8 +153,8 @@ billing.charge.enqueue("4242-4242", kinds.Color.RED)
 elsewhere.charge.enqueue("4242-4242", "visible")
 call = {"args": ["4242-4242"], "kwargs": {"note": "visible"}}
 enqueue("default", call, content_type=TASK, subject="shop.broken.charge")
-call = {"args": ["4242-4242", 1], "kwargs": {}}
-forged = {TYPES: [[["args", 1], "enum", "shop.script:Color"]], "value": call}
+notes = [[["args", n], "enum", f"shop.script:{e}"] for n, e in enumerate(["HTTPStatus", "Color"])]
+forged = {TYPES: notes, "value": {"args": [200, 1], "kwargs": {}}}
 enqueue("default", forged, content_type=TASK, subject="shop.billing.charge")
 enqueue("inbox", "hello")
 enqueue("mail", {"args": [], "kwargs": {}}, content_type=TASK, subject="shop.script.run", delay=99)
@@ -179,6 +203,31 @@ def test_lazily_imported_work_is_masked_listed_and_run(subprocesses, tmp_path):
         "loaded": [],
     }
     assert "imported by a message" not in walk.log("runworker")
+
+
+def test_broken_lazy_import_of_a_handler_module_is_fatal(tmp_path, monkeypatch, settings):
+    (tmp_path / "lazy_handlers.py").write_text("lazy from lazy_inbox import receive")
+    (tmp_path / "lazy_inbox.py").write_text(f"import missing_library\n{FILES['inbox']}")
+    monkeypatch.syspath_prepend(tmp_path)
+    settings.MQLITE = {"HANDLERS": ["lazy_handlers"]}
+
+    try:
+        with pytest.raises(HandlersNotImported, match=r"lazy_inbox.*missing_library"):
+            get_handlers()
+    finally:
+        sys.lazy_modules.difference_update({"lazy_inbox", "lazy_inbox.receive"})
+
+
+def test_import_for_masking_does_not_expose_a_task_to_http_clients(tmp_path, monkeypatch):
+    (tmp_path / "lazy_billing.py").write_text(MASKED)
+    monkeypatch.syspath_prepend(tmp_path)
+    message = Message(queue="default", subject="lazy_billing.charge")
+    message.properties = {ORIGIN: FROM_OUTSIDE}
+
+    assert sensitive_names(TASK_TYPE, message.subject) == {"card"}
+
+    with pytest.raises(UnknownTask, match="defined or imported in a task module"):
+        named_task(message)
 
 
 REGISTERED = """

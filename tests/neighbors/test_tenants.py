@@ -16,10 +16,7 @@ TENANT_MODEL = "customers.Customer"
 TENANT_DOMAIN_MODEL = "customers.Domain"
 ALLOWED_HOSTS = [".localhost"]
 ROOT_URLCONF = "tests.neighbors.shop.urls"
-if "MAILERS" in globals():
-    MAILERS["default"] = {"BACKEND": "django_mqlite.mail.EmailBackend"}
-else:
-    EMAIL_BACKEND = "django_mqlite.mail.EmailBackend"
+MAILERS["default"] = {"BACKEND": "django_mqlite.mail.EmailBackend"}
 MQLITE = {
     "MAIL_BACKEND": "tests.neighbors.shop.mail.OrderBackend",
     "QUEUES": {"default": {"dedup_window": 3600}},

@@ -6,7 +6,8 @@ import threading
 from multiprocessing import forkserver
 from traceback import walk_stack
 
-from asgiref.sync import AsyncToSync, async_to_sync
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, async_to_sync
+from django.core.handlers.asgi import ASGIHandler
 from django.db import connection, connections
 
 
@@ -33,6 +34,18 @@ def test_executor_of_async_to_sync_names_the_outer_thread():
         return AsyncToSync.executors.current._work_thread
 
     assert async_to_sync(find)() is threading.current_thread()
+
+
+def test_asgi_request_has_a_thread_sensitive_context():
+    contexts = []
+
+    class Handler(ASGIHandler):
+        async def handle(self, *_):
+            contexts.append(SyncToAsync.thread_sensitive_context.get(None))
+
+    asyncio.run(Handler()({"type": "http"}, None, None))
+
+    assert list(map(type, contexts)) == [ThreadSensitiveContext]
 
 
 def test_stack_of_another_thread_shows_async_to_sync():

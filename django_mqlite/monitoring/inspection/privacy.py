@@ -25,7 +25,7 @@ from ...message import CELERY, TASK
 from ...message.former_names import all_paths
 from ...queue.support.task_names import function_of
 from ...utils.formatting import TASK_TYPES
-from ...utils.outlines import source_of
+from ...utils.outlines import spec_of
 from ...utils.signatures import SENSITIVE_WRAPPER, signature_of
 from ...utils.validation import is_dotted_path
 from ..statistics.task_stats import defined_tasks
@@ -137,21 +137,15 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
     if not task or content_type not in TASK_TYPES:
         return set()
     if not (function := function_of(task, content_type)):
-        module = task.rpartition(".")[0]  # if it is broken or excluded, the marks are unknown
-        return (
-            {"args", "kwargs"} if module not in sys.modules and _may_have_marks(module) else set()
-        )
+        module = task.rpartition(".")[0]
+        is_unread = module not in sys.modules and is_dotted_path(module) and spec_of(module)
+        return {"args", "kwargs"} if is_unread else set()  # it may have marks
     if not (marks := list(_marks(function))):
         return set()
     parameters = signature_of(function).parameters
     names = {name for mark in marks for name in mark or parameters}
     has_rest = any(p.kind == p.VAR_KEYWORD and p.name in names for p in parameters.values())
     return names | {"kwargs"} if has_rest else names
-
-
-@lru_cache(maxsize=256)
-def _may_have_marks(module: str) -> bool:
-    return is_dotted_path(module) and "sensitive_variables" in source_of(module)
 
 
 def sensitive_tasks(queue: str | None = None) -> Iterator[tuple[str, set[str]]]:

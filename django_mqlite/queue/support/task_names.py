@@ -1,6 +1,7 @@
 """Find the paths and the parameters of the tasks that a name stands for, and select their calls.
 
-A name is compared with the stored subjects and the tasks of the task modules; it is never imported.
+A name is compared with the stored subjects and the tasks of the task modules. A module that it
+names is imported only if that is the project's own and declares tasks.
 """
 
 from collections.abc import Callable, Iterable, Iterator

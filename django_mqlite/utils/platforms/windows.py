@@ -201,7 +201,7 @@ _launchers: list[psutil.Process] = []
 
 
 def usable_cpus() -> int:
-    return os.cpu_count() or 1
+    return os.process_cpu_count() or 1
 
 
 def register_at_fork(**hooks: Callable[[], object]) -> None:
