@@ -9,8 +9,10 @@ BIN := .venv/bin
 DEMO := .venv/.demo
 INSTALLED := .venv/.installed
 ANALYSIS := .venv/.analysis
+# pip fails with PYTHON_LAZY_IMPORTS=all.
+EAGER := PYTHON_LAZY_IMPORTS=normal
 # --no-compile halves the time: most installed modules are never imported.
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable .
+INSTALL := $(EAGER) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable .
 PYTEST := $(BIN)/python -m pytest
 SELECTION = -q -n 2 --dist loadgroup $(addprefix --tier=,$(TIER)) --area=$(AREA) $(ARGS)
 COVERAGE := $(BIN)/python -m coverage
@@ -109,7 +111,7 @@ clean: ## Remove the virtual environments and every cache
 
 $(BIN)/python:
 	@$(call REQUIRE,$(PYTHON),name another interpreter with PYTHON=python$(VERSION))
-	@$(PYTHON) -m venv .venv || { rm -rf .venv; exit 1; }
+	@$(EAGER) $(PYTHON) -m venv .venv || { rm -rf .venv; exit 1; }
 
 $(DEMO): pyproject.toml | $(BIN)/python
 	@$(call REQUIRE,$(BIN)/python,run make clean first)

@@ -19,7 +19,13 @@ from django.core.checks import CheckMessage, Info, Warning
 
 from ..extensions.tasks import SET_TASKS, get_known_tasks, queues_of_backends
 from ..handlers import get_handlers
-from ..handlers.discovery import broken_modules, handlers_can_be_read, is_excluded, module_names
+from ..handlers.discovery import (
+    broken_modules,
+    followed_modules,
+    handlers_can_be_read,
+    is_excluded,
+    module_names,
+)
 from ..handlers.periodic import declared_schedules
 lazy from ..utils.outlines import imports_in, statements_of
 
@@ -123,7 +129,7 @@ def _missed_by_name(declarations: list[Declaration]) -> Iterator[CheckMessage]:
 
 def _registered_in_every_process() -> set[str]:
     """Return the modules whose decorators ran in django.setup(), or below a discovered module."""
-    discovered = set(module_names().all)
+    discovered = {*module_names().all, *followed_modules}
     locations = [handler.location for handler in get_handlers().values()]
     locations += [declared.location for declared in declared_schedules()]
     return {

@@ -30,7 +30,7 @@ class Outline(NamedTuple):
     uses: Mapping[str, tuple[str, ...]]
     """All names in the body of each function or class, and in the value of each variable."""
     calls: tuple[str, ...]
-    """The decorators and the other functions that run when the module is imported."""
+    """The functions, decorators and base classes that the import of the module calls."""
 
 
 @lru_cache(maxsize=4_096)
@@ -96,15 +96,25 @@ def outline_of(module: str) -> Outline:
 
     running, bindings = list(_run_at_import(statements)), list(_bindings(statements))
     always = tuple(path for _, path in imports_in(statements, package))
-    calls = [node.func for node in running if isinstance(node, ast.Call)]
     return Outline(
         imports=tuple(imports_in(_descendants(statements), package)),
         always_imported=always,
         maybe_imported=tuple(p for _, p in imports_in(running, package) if p not in always),
         origins={name: paths(origins) for name, origins, _ in bindings},
         uses={name: paths(_descendants(body)) for name, _, body in bindings},
-        calls=paths([*calls, *(d for n in running for d in getattr(n, "decorator_list", ()))]),
+        calls=paths(*_called_by(node) for node in running),
     )
+
+
+def _called_by(node: ast.AST) -> list[ast.expr]:
+    match node:
+        case ast.Call():
+            return [node.func]
+        case ast.FunctionDef() | ast.AsyncFunctionDef():
+            return node.decorator_list
+        case ast.ClassDef():  # a base or a metaclass may register each class
+            return [*node.decorator_list, *node.bases, *(option.value for option in node.keywords)]
+    return []
 
 
 def _descendants(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:

@@ -44,13 +44,15 @@ def numbers_of(output: str) -> dict[str, int]:
 
 
 @pytest.mark.parametrize(
-    "kind",
+    ("kind", "lazy_imports"),
     [
-        pytest.param("sqlite", marks=pytest.mark.exhaustive),  # .ci/run runs `make demo`
-        pytest.param("postgresql", marks=pytest.mark.postgresql_only("starts a server")),
+        ("sqlite", "all"),  # .ci/run also runs `make demo`, with the default
+        pytest.param("postgresql", "normal", marks=pytest.mark.postgresql_only("starts a server")),
     ],
 )
-def test_demo_accounts_for_every_order(subprocesses, kind):
+def test_demo_accounts_for_every_order(subprocesses, monkeypatch, kind, lazy_imports):
+    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", lazy_imports)
+
     code, output = run_demo("--orders", "120", "--database", kind)
 
     assert code == 0, output

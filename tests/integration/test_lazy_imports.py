@@ -37,6 +37,14 @@ SOURCES = {
         | {f"m{n}": f"if 1: from . import m{n + 1}, m{n + 2}, m{n + 3}" for n in range(60)},
         [],
     ),
+    "own base class": (
+        {
+            "a": "from .b import Consumer\nclass Inbox(Consumer): ...",
+            "b": "from django_mqlite import handler\nclass Consumer:\n"
+            " def __init_subclass__(cls): handler('q')(cls())",
+        },
+        ["a"],
+    ),
     "own partial": (
         {
             "a": "from . import b\n@b.job\ndef f(): ...",
@@ -104,8 +112,8 @@ lazy import numpy
 lazy from shop.api import charge
 lazy from shop.kinds import Color
 lazy from shop.reports import build
-lazy from shop.ticking import tick
 """,
+    "models": "lazy from shop.ticking import tick",
     "handlers": "lazy from shop import inbox",
     "api": "import numpy\nfrom shop.billing import charge",
     "billing": MASKED,
@@ -203,6 +211,7 @@ def test_lazily_imported_work_is_masked_listed_and_run(subprocesses, tmp_path):
         "loaded": [],
     }
     assert "imported by a message" not in walk.log("runworker")
+    assert "W035" not in walk.log("runworker")
 
 
 def test_broken_lazy_import_of_a_handler_module_is_fatal(tmp_path, monkeypatch, settings):
