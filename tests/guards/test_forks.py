@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.forks import Fork, start_module
 from tests.support.source import ROOT
-from tests.support.waiting import PATIENCE
+from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = [
     pytest.mark.usefixtures("subprocesses"),
@@ -53,6 +53,8 @@ def test_fork_runs_until_a_signal_ends_it(name):
         process.stdout.readline()
         with pytest.raises(TimeoutExpired):
             process.wait(0)
+        # Python would not handle a signal that arrives just before its read() until that returns.
+        wait_until(lambda: psutil.Process(process.pid).status() == "sleeping", "the read")
 
         process.send_signal(signal.Signals[name])
 

@@ -37,7 +37,8 @@ DEBUG = "MQLITE_TEST_DEBUG" in os.environ
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["django_mqlite", "tests.support.worker_app"]
 SECRET_KEY = os.environ.get("MQLITE_TEST_SECRET_KEY", "not a secret")
-SILENCED_SYSTEM_CHECKS = ["mqlite.W001", "mqlite.W035"]  # single tests import further handlers
+SILENCED_SYSTEM_CHECKS = ["mqlite.W001"]
+SILENCED_SYSTEM_CHECKS += ["mqlite.W035", "mqlite.I001"]  # single tests import further modules
 if ENGINE in ("postgresql", "libsql"):
     SILENCED_SYSTEM_CHECKS += ["mqlite.W008"]  # the tests' server runs with fsync=off
 USE_TZ = True

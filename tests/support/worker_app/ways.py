@@ -36,8 +36,13 @@ def interrupt() -> int | None:
     process = multiprocessing.Process(target=sleep_after, args=(ready,))
     process.start()
     ready.wait(PATIENCE)
-    os.kill(process.pid, signal.SIGINT)
-    return exit_code_of(process)
+    # A signal that arrives just before time.sleep() does not end it, and has to be sent again.
+    deadline = time.monotonic() + PATIENCE
+    while process.exitcode is None and time.monotonic() < deadline:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process.pid, signal.SIGINT)
+        exit_code_of(process, seconds=2)
+    return process.exitcode
 
 
 def sleep_after(ready: Any) -> None:
