@@ -170,8 +170,10 @@ def test_task_without_a_connection_ends_during_an_outage(task, add, monkeypatch,
         result = (first.s() | add.s(1).set(queue="celery" if canvas == "chain" else "side")).delay()
     (message,) = claim_as_worker("celery")
     connection.close()
-    monkeypatch.setattr(connection, "connect", refuse)
-    under_lease.time.sleep = lambda seconds: monkeypatch.setattr(connection, "connect", connect)
+    monkeypatch.setattr(connections["default"], "connect", refuse)
+    under_lease.time.sleep = lambda seconds: monkeypatch.setattr(
+        connections["default"], "connect", connect
+    )
 
     run_as_worker(message)
     drain("celery")

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from celery import chord, group
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.models import Message
@@ -93,7 +93,9 @@ def test_server_waits_only_ten_seconds_for_the_commit(app, add, monkeypatch):
         add.delay(1, 1)
         limits = execute(connection, show)
         monkeypatch.setattr(
-            connection, "_commit", lambda: (limits.extend(execute(connection, show)), commit())
+            connections["default"],
+            "_commit",
+            lambda: (limits.extend(execute(connection, show)), commit()),
         )
 
     assert limits + execute(connection, show) == [("0",), ("10s",), ("0",)]

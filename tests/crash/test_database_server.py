@@ -486,6 +486,7 @@ def test_service_leaves_a_read_only_server_that_a_pooler_reports_as_writable(dat
     with connection.Database.connect(host="127.0.0.1", port=pooler, dbname=database.name):
         database.rows(f"ALTER DATABASE {database.name} SET default_transaction_read_only = on")
     end_connections(database)
+    wait_until(lambda: not database.rows(f"SELECT pid {OTHERS}"), "the pooler's session to end")
     connection.close()
     connection.settings_dict.update(HOST="127.0.0.1", PORT=pooler)
     connection.ensure_connection()

@@ -4,7 +4,7 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from django.db import connection
+from django.db import connection, connections
 
 from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.settle import settle_message
@@ -126,12 +126,12 @@ def test_atomic_work_whose_commit_gets_no_reply_runs_once(kind, monkeypatch):
     commit = connection.commit
 
     def lose_reply():
-        monkeypatch.setattr(connection, "commit", commit)
+        monkeypatch.setattr(connections["default"], "commit", commit)
         commit()
         raise outage()
 
     def charge(context=None):
-        monkeypatch.setattr(connection, "commit", lose_reply)
+        monkeypatch.setattr(connections["default"], "commit", lose_reply)
         return note("charge")
 
     if kind == "step":

@@ -11,7 +11,7 @@ from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.tasks import task
 
 from django_mqlite import Retry
@@ -175,7 +175,7 @@ def test_call_waits_for_the_thread_that_holds_its_queue(monkeypatch):
 def test_task_and_its_caller_can_both_iterate(monkeypatch):
     Group.objects.bulk_create([Group(name="a"), Group(name="b")])
     monkeypatch.setattr(calls, "action", lambda: len(list(Group.objects.iterator())))
-    monkeypatch.setattr(connection, "_named_cursor_idx", 0, raising=False)
+    monkeypatch.setattr(connections["default"], "_named_cursor_idx", 0, raising=False)
 
     results = [calls.perform.enqueue() for _ in Group.objects.iterator(chunk_size=1)]
 
@@ -183,7 +183,7 @@ def test_task_and_its_caller_can_both_iterate(monkeypatch):
 
 
 def test_django_tenants_sets_the_search_path_again(monkeypatch):
-    monkeypatch.setattr(connection, "search_path_set_schemas", ["acme"], raising=False)
+    monkeypatch.setattr(connections["default"], "search_path_set_schemas", ["acme"], raising=False)
 
     calls.bare.enqueue()
 
