@@ -54,8 +54,7 @@ class Server:
         if user is not None:
             shutil.chown(directory, user)
         server = cls(binaries, directory, user)
-        major = int(server.run("postgres", "--version").split()[2].partition(".")[0])
-        server.run("initdb", f"--pgdata={server.data}", *INITDB, *(ICU if major >= 15 else ()))
+        server.run("initdb", f"--pgdata={server.data}", *INITDB, *ICU)
         return server
 
     @property
