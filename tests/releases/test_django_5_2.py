@@ -25,10 +25,12 @@ def test_errors_keep_their_classes_while_django_tasks_is_installed(upgraded):
 
 
 def test_errors_have_the_classes_of_django_without_django_tasks(upgraded, monkeypatch):
-    for name in ("django_tasks", "django_tasks.exceptions"):
-        monkeypatch.setitem(sys.modules, name, None)
+    with monkeypatch.context() as patch:
+        for name in ("django_tasks", "django_tasks.exceptions"):
+            patch.setitem(sys.modules, name, None)
+        classes = error_classes()
 
-    assert error_classes() == [TaskResultDoesNotExist, InvalidTask]
+    assert classes == [TaskResultDoesNotExist, InvalidTask]
 
 
 @pytest.mark.parametrize("codes", [("new",)], indirect=True, ids=["new"])  # 0.9.0 cannot send them
