@@ -10,6 +10,12 @@ from types import FrameType, LazyImportType
 EXECUTOR = "django_mqlite.worker.running.executor"
 
 
+def has_lazy_imports(module: str) -> bool:
+    """Return whether the loaded module has a pending import."""
+    names = getattr(sys.modules.get(module), "__dict__", {})
+    return LazyImportType in map(type, names.values())
+
+
 def resolve_imports(*modules: str) -> None:
     """Run the pending imports of these loaded modules, in the order of their statements."""
     for module in (sys.modules[name] for name in modules):
