@@ -173,6 +173,8 @@ def established_site(session: nox.Session) -> None:
     collect = {"MQLITE_TEST_NEIGHBORS": "1"}
     for engine in ({}, POSTGRESQL):
         pytest(session, "tests/neighbors", "-k", "test_site_", "--no-skips", env=collect | engine)
+    session.install("django-dbbackup~=5.4.0")  # the last that reads its settings on first use
+    pytest(session, "tests/neighbors/test_site_commands.py", "--no-skips", env=collect)
     for version in ("4.3", "5.1"):  # their connectors for SQLite differ
         session.install(f"django-dbbackup~={version}.0")
         pytest(session, "tests/neighbors/test_site_backups.py", "--no-skips", env=collect)

@@ -112,6 +112,8 @@ class Project:
         self.append("mysite/__init__.py", "from .celery import app as celery_app\n")
         self.append("mysite/settings.py", CELERY_SETTINGS.format(database=self.database))
         self.append("mysite/settings.py", f"INSTALLED_APPS += {list(apps)}\n")
+        if "EMAIL_BACKEND" in settings:
+            self.append("mysite/settings.py", "del MAILERS\n")
         for name, value in settings.items():
             self.append("mysite/settings.py", f"{name} = {value!r}\n")
         for file, text in (files or {}).items():

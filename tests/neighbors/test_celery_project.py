@@ -27,7 +27,8 @@ def test_commands_work_without_the_setting_tasks(project):
     project.install_celery(
         "django_celery_results",
         CELERY_RESULT_BACKEND="django-db",
-        SILENCED_SYSTEM_CHECKS=["mqlite.W001"],  # about the machine's SQLite
+        # About the machine's SQLite, and about sums/mixed.py, which only other tests import.
+        SILENCED_SYSTEM_CHECKS=["mqlite.W001", "mqlite.W046"],
     )
 
     assert "no issues" in project.run("manage.py", "check")

@@ -1,5 +1,7 @@
+from importlib.metadata import version
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest import skipIf
 
 from django.conf import settings
 from django.core.management import call_command
@@ -14,6 +16,7 @@ class History(TestCase):
 
 
 class Backups(TransactionTestCase):
+    @skipIf(version("django-dbbackup") >= "5.5", "it reads its settings at startup by itself")
     def test_backup_goes_to_overridden_storage(self):
         directory = self.enterContext(TemporaryDirectory())
         storage = {**settings.STORAGES["dbbackup"], "OPTIONS": {"location": directory}}
