@@ -66,7 +66,7 @@ AGENTS = (
     *(f"opentelemetry-instrumentation-{name}" for name in ("django", "celery", "logging")),
 )
 CELERY_NEIGHBORS = (
-    *("django-celery-email~=3.0.0", "django-post-office~=3.13.0", "aiosmtpd~=1.4"),
+    *("django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
 )
 DIFFERENTIAL = (

@@ -14,6 +14,7 @@ from typing import IO, Any, NamedTuple
 from django.apps import apps
 from django.conf import UserSettingsHolder, settings
 from django.core.management.base import CommandError
+from django.db import connections
 
 from .routers import queue_alias
 from .sqlite3.mounts import leave_wal_mode, was_mounted
@@ -229,6 +230,17 @@ def _adapt_django_extensions(module: Any) -> None:
     module.SQLITE_ENGINES = (*module.SQLITE_ENGINES, ENGINE)
 
 
+def _disconnect_before_reset(module: Any) -> None:
+    """Close what the system checks have opened, because a database in use cannot be deleted."""
+    handle = module.Command.handle
+
+    def disconnect_and_handle(command: Any, *args: Any, **options: Any) -> Any:
+        connections.close_all()
+        return handle(command, *args, **options)
+
+    module.Command.handle = disconnect_and_handle
+
+
 def _adapt_migration_linter(module: Any) -> None:
     """Skip the package's migrations: the linter raises TypeError on their SQL for two vendors."""
     is_ignored = module.MigrationLinter.should_ignore_migration
@@ -246,6 +258,7 @@ ADAPTERS = {
     "dbbackup.db.base": map_engine,
     "dbbackup.db.sqlite": use_backup_api,
     "dbbackup.management.commands.dbrestore": accept_earlier_backups,
+    "django_extensions.management.commands.reset_db": _disconnect_before_reset,
     "django_extensions.settings": _adapt_django_extensions,
     "django_migration_linter.migration_linter": _adapt_migration_linter,
 }

@@ -1,4 +1,4 @@
-"""django-celery-email and django-post-office, with their default settings."""
+"""django-post-office's Celery tasks, with their default settings."""
 
 import pytest
 
@@ -9,13 +9,6 @@ pytestmark = pytest.mark.exhaustive
 
 def smtp_settings():
     return {"EMAIL_HOST": "127.0.0.1", "EMAIL_PORT": free_port()}
-
-
-def test_celery_email_delivers_rolls_back_and_retries(project):
-    backend = "djcelery_email.backends.CeleryEmailBackend"
-    project.install_celery("djcelery_email", EMAIL_BACKEND=backend, **smtp_settings())
-
-    project.visit("celery_mail:celery_email")
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Mail through django-celery-email and django-post-office, to an SMTP server on loopback."""
+"""Mail through django-post-office, to an SMTP server on loopback."""
 
 import email
 import email.policy
@@ -9,9 +9,6 @@ from django.conf import settings
 from django.core import mail
 from django.db import transaction
 
-from django_mqlite.models import Message
-from tests.support.waiting import wait_until
-
 from .common import wait_for_worker
 
 HTML, TEXT, BINARY = "<p>Grüße, <b>Zoë</b></p>", "naïve;1\nfaçade;2\n", bytes(range(256)) * 400
@@ -20,13 +17,10 @@ HTML, TEXT, BINARY = "<p>Grüße, <b>Zoë</b></p>", "naïve;1\nfaçade;2\n", byt
 class Inbox:
     def __init__(self):
         self.mails = []
-        self.refused = set()
 
     async def handle_DATA(self, server, session, envelope):  # noqa: N802
         content = envelope.content.replace(b"\r\n", b"\n")
         received = email.message_from_bytes(content, policy=email.policy.default)
-        if received["subject"] in self.refused:
-            return "451 Try again later"
         self.mails.append(received)
         return "250 OK"
 
@@ -73,30 +67,6 @@ def roll_back(inbox):
         letter("committed").send()
     wait_for_worker("celery")
     assert inbox.take_subjects() == ["committed"]
-
-
-def celery_email():
-    with smtp_server() as inbox:
-        send_with_attachments(inbox)
-        roll_back(inbox)
-
-        # One task sends the three, and calls retry(throw=False) for each that is refused.
-        inbox.refused = {"a", "c"}
-        mail.get_connection().send_messages(list(map(letter, "abc")))
-        retries = Message.objects.filter(state="scheduled")
-        wait_until(lambda: retries.count() == 2, "two retries")
-        assert inbox.take_subjects() == ["b"]
-        inbox.refused = set()
-        for retry in retries:
-            Message.objects.run_now(retry.pk)  # instead of in three minutes
-        wait_for_worker("celery")
-        assert inbox.take_subjects() == ["a", "c"]
-
-        large = letter("large")
-        large.attach("large.bin", bytes(800_000), "application/octet-stream")
-        large.send()
-        wait_for_worker("celery")
-        assert inbox.take_subjects() == ["large"]
 
 
 def post_office():
