@@ -14,7 +14,7 @@ from tests.support.quick_start import new_project
 from tests.support.shop import answers
 from tests.support.source import ROOT
 from tests.support.tiers import DATABASE
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENCE, wait_until
 
 pytestmark = pytest.mark.rule("29.7")
 
@@ -36,11 +36,18 @@ from shop.tasks import publish
 owner = User.objects.create_user("ada", "ada@example.com")
 for name in {names!r}:
     owner.endpoint_set.create(url=f"http://127.0.0.1:{port}/{{name}}", secret={secret!r})
-for number in range(11):
-    with transaction.atomic():
+with transaction.atomic():  # or the worker could disable an endpoint between two events
+    for number in range(10):
         publish(owner, "order.placed", number)
-        transaction.set_rollback(number == 10)
+with transaction.atomic():
+    publish(owner, "order.placed", 10)
+    transaction.set_rollback(True)
 print("published")
+"""
+PUBLISH_AGAIN = """
+from django.contrib.auth.models import User
+from shop.tasks import publish
+print(publish(User.objects.get(), "order.paid", 0))
 """
 SEND_AGAIN = """
 from shop.models import Endpoint
@@ -103,14 +110,15 @@ def test_dead_and_slow_endpoints_disturb_nobody(walk, endpoints):
 
     walk.append("shop/tasks.py", "http.config.ip_filter_allow_loopback_ips = True\n")
     walk.leave_running("runserver", f"python manage.py runserver --noreload {walk.port}")
-    publish(walk, endpoints, "dead", "slow", "gone", "a", "b")
-    wait_until(lambda: answers(walk.port) and health() == 503, "the missing worker to be noticed")
-
+    # The worker starts first, because it would rightly mail an alert about an old backlog.
     walk.leave_running("runworker", "python manage.py runworker --threads 4")
+    wait_until(lambda: answers(walk.port) and " serves " in walk.log("runworker"), "the start")
+
+    publish(walk, endpoints, "dead", "slow", "gone", "a", "b")
     events, numbers = endpoints.events, [*range(10)]
     wait_until(lambda: len(events["dead"]) >= 3 and len(events["slow"]) == 10, "the events")
-    wait_until(lambda: health() == 200, "the cached answer to expire")
 
+    assert health() == 200
     assert "WARNING: Queue webhooks has work that waits for #1," in walk.manage("mqlite", "health")
     assert (events["a"], events["b"], events["slow"], events["gone"]) == (*[numbers] * 3, [0])
     assert ({*events["dead"]}, len({*endpoints.ids["dead"]})) == ({0}, 1)
@@ -119,6 +127,11 @@ def test_dead_and_slow_endpoints_disturb_nobody(walk, endpoints):
     walk.evaluate(SEND_AGAIN)
     wait_until(lambda: events["gone"] == [0, *numbers], "the events to be sent again")
     assert endpoints.ids["gone"][0] == endpoints.ids["gone"][1]
+
+    walk.running["runworker"].terminate()
+    assert walk.running["runworker"].wait(PATIENCE) == 0
+    walk.evaluate(PUBLISH_AGAIN)
+    wait_until(lambda: health() == 503, "the missing worker to be noticed")
     walk.end()
     assert walk.log("runworker").count("Subject: Your webhook is disabled") == 1
     assert "ops@example.com" not in walk.log("runworker") + walk.log("runserver")
