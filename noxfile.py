@@ -39,6 +39,7 @@ IN_OWN_SESSIONS = [
     for path in (LITESTREAM_TESTS, PROMETHEUS_TESTS, PARTITION_TESTS, DISTURBANCE_TESTS)
 ]
 
+# The tests assert the behavior of these releases; raise a cap to test a newer one.
 NEIGHBORS = (
     *("wagtail~=8.1", "django-tenants~=4.1", "django-debug-toolbar~=9.0"),
     *("django-test-migrations~=1.7", "django-post-office~=3.13.0"),
