@@ -33,6 +33,11 @@ CELERY_OWN = ("celery:join", "celery:report")
 MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
 
 
+def is_from_outside(message: Message) -> bool:
+    """Return whether an HTTP client has sent the task, so that its names must cause no import."""
+    return isinstance(message.properties, dict) and message.properties.get(ORIGIN) == FROM_OUTSIDE
+
+
 def workflow_role(properties: object) -> str | None:
     """Return WORKFLOW_ROLE, even if another program has stored something other than an object."""
     return properties.get(WORKFLOW_ROLE) if isinstance(properties, dict) else None

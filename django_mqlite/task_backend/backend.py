@@ -24,8 +24,8 @@ from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import without_middleware
-from ..message import FROM_OUTSIDE, OPTIONS, ORIGIN, TASK, encode_json, new_message
-from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, key_of_task
+from ..message import OPTIONS, TASK, encode_json, new_message
+from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, is_from_outside, key_of_task
 from ..queue.lookup import own_task
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
@@ -505,7 +505,7 @@ def check_placement(using: str, message: Message) -> None:
             takes_context=False,
         )
         check_dedup_window(message_manager().db_manager(using), task)
-        if properties.get(ORIGIN) == FROM_OUTSIDE:
+        if is_from_outside(message):
             named_task(message)
     except (InvalidTask, UnknownTask, ImproperlyConfigured) as error:
         raise InvalidCall(f"#{message.pk} cannot be rescheduled: {error}") from error

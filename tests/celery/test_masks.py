@@ -3,6 +3,7 @@
 import html
 import json
 import re
+import sys
 
 import pytest
 from celery import chain, chord, group
@@ -12,6 +13,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from django_mqlite.admin.messages.content import ContentView
 from django_mqlite.admin.messages.masking import MASK
+from django_mqlite.celery.project import import_tasks
 from django_mqlite.celery.results.sweep import sweep
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message
@@ -172,6 +174,19 @@ def test_sensitive_variables_masks_a_call_and_one_that_follows(unlock, login):
     assert json.loads(shown(own))["args"] == ["ann", MASK]
     assert json.loads(shown(before))["args"] == ["ann", "seen"]
     assert "!x" not in shown(own) + shown(before)
+
+
+@pytest.mark.parametrize("name", ["billing.refund", "wave.refund"], ids=["any name", "standard"])
+@pytest.mark.parametrize("broken", ["nothing", "task module", "Celery's module"])
+def test_unknown_task_is_masked_while_a_module_is_broken(app, settings, monkeypatch, name, broken):
+    monkeypatch.delitem(sys.modules, "wave", raising=False)
+    settings.MQLITE = {"TASK_MODULES": ["missing_module"] * (broken == "task module")}
+    if broken == "Celery's module":
+        import_tasks(app).append(ImportError("No module named 'missing_module'"))
+
+    app.send_task(name, ["4242-4242"])
+
+    assert ("4242-4242" in shown(newest())) == (broken == "nothing")
 
 
 def test_task_id_is_hidden_with_the_arguments_unless_it_is_random(login, admin_client):

@@ -8,12 +8,6 @@ import pytest
 from django_mqlite.exceptions import HandlersNotImported
 from django_mqlite.handlers import get_handlers
 from django_mqlite.handlers.lazy_modules import declares, declaring_modules
-from django_mqlite.message import FROM_OUTSIDE, ORIGIN
-from django_mqlite.message import TASK as TASK_TYPE
-from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.privacy import sensitive_names
-from django_mqlite.task_backend import UnknownTask
-from django_mqlite.task_backend.from_messages import named_task
 from django_mqlite.utils import outlines
 from tests.support.quick_start import PRINTED, new_project
 from tests.support.waiting import wait_until
@@ -225,18 +219,6 @@ def test_broken_lazy_import_of_a_handler_module_is_fatal(tmp_path, monkeypatch, 
             get_handlers()
     finally:
         sys.lazy_modules.difference_update({"lazy_inbox", "lazy_inbox.receive"})
-
-
-def test_import_for_masking_does_not_expose_a_task_to_http_clients(tmp_path, monkeypatch):
-    (tmp_path / "lazy_billing.py").write_text(MASKED)
-    monkeypatch.syspath_prepend(tmp_path)
-    message = Message(queue="default", subject="lazy_billing.charge")
-    message.properties = {ORIGIN: FROM_OUTSIDE}
-
-    assert sensitive_names(TASK_TYPE, message.subject) == {"card"}
-
-    with pytest.raises(UnknownTask, match="defined or imported in a task module"):
-        named_task(message)
 
 
 REGISTERED = """

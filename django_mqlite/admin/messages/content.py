@@ -35,6 +35,7 @@ from ...message.typed_json import plain_value
 from ...models import Message
 from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, masks_any, sensitive_names
 from ...monitoring.inspection.shown_calls import format_call
+from ...queue.support.task_names import import_task_of
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import TASK_TYPES, format_progress
@@ -60,6 +61,7 @@ class ContentView:
     def __init__(self, message: Message, *, permitted: bool) -> None:
         self._message = message
         self._permitted = permitted
+        import_task_of(message)
 
     @property
     def is_unmasked(self) -> bool:

@@ -19,6 +19,7 @@ from django_mqlite.monitoring.inspection.shown_calls import (
     is_call,
     opaque_arguments,
 )
+from django_mqlite.queue.support.task_names import import_task_of
 from django_mqlite.timing import iso
 from django_mqlite.types import Explanation, State
 from django_mqlite.utils.error_text import stored_failures
@@ -131,6 +132,7 @@ def _call_or_subject(message: Message) -> str | None:
     """Return the call of a task, without arguments if the admin may mask any of them."""
     if not is_call(message):
         return recipients_or_subject(message)
+    import_task_of(message)
     has_masks = is_masked(message.content_type, message.subject)
     body = bytes(message.body) if has_small_body(message) and not has_masks else None
     return shortened(format_call(message, body), MAX_CAUSE)

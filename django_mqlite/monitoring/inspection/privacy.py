@@ -11,24 +11,33 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import lru_cache
+from functools import cache, lru_cache
 from types import ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
+from django.db.models import Min, QuerySet
+from django.dispatch import receiver
 from django.utils.translation import gettext
 from django.views.decorators import debug
 
 from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers import get_handlers
+from ...handlers.declarations import declarations_in, project_files
+from ...handlers.periodic import import_errors
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths
-from ...queue.support.task_names import function_of
+from ...queue.support.task_names import IS_TASK, function_of, import_task_of
 from ...utils.formatting import TASK_TYPES
 from ...utils.outlines import spec_of
 from ...utils.signatures import SENSITIVE_WRAPPER, signature_of
 from ...utils.validation import is_dotted_path
 from ..statistics.task_stats import defined_tasks
+
+if TYPE_CHECKING:
+    from ...models import Message
 
 OWN_REASONS = frozenset({
     "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "Discarded", "InDoubt",
@@ -116,7 +125,28 @@ def has_masks() -> bool:
 
 def masks_any(queue: str | None = None) -> bool:
     """Return whether the settings, or any task of the queue or of the project, mask something."""
-    return has_masks() or any(sensitive_tasks(queue))
+    if has_masks():
+        return True
+    tasks = defined_tasks()
+    listed = (task for task in tasks.values() if queue in (None, task.queue))
+    is_marked = any(sensitive_names(task.content_type, task.path) for task in listed)
+    return is_marked or not _tasks_near_marks() <= tasks.keys()
+
+
+@cache
+def _tasks_near_marks() -> frozenset[str]:
+    """Return the tasks whose file names sensitive_variables, also outside the task modules."""
+    return frozenset(
+        found.path
+        for module, file in project_files().items()
+        for found in declarations_in(module, file, containing=[b"sensitive_variables"])
+        if found.kind == "task"
+    )
+
+
+@receiver(setting_changed, dispatch_uid="django_mqlite.privacy")
+def _forget(**_: Any) -> None:
+    _tasks_near_marks.cache_clear()
 
 
 def is_masked(content_type: str | None, task: str | None) -> bool:
@@ -137,9 +167,7 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
     if not task or content_type not in TASK_TYPES:
         return set()
     if not (function := function_of(task, content_type)):
-        module = task.rpartition(".")[0]
-        is_unread = module not in sys.modules and is_dotted_path(module) and spec_of(module)
-        return {"args", "kwargs"} if is_unread else set()  # it may have marks
+        return {"args", "kwargs"} if _may_be_unread(task) else set()
     if not (marks := list(_marks(function))):
         return set()
     parameters = signature_of(function).parameters
@@ -148,11 +176,32 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
     return names | {"kwargs"} if has_rest else names
 
 
-def sensitive_tasks(queue: str | None = None) -> Iterator[tuple[str, set[str]]]:
-    """Yield each path of the tasks that mark names, with those names."""
-    for task in defined_tasks().values():
-        if queue in (None, task.queue) and (names := sensitive_names(task.content_type, task.path)):
-            yield from ((path, names) for path in all_paths(task.path))
+def _may_be_unread(task: str) -> bool:
+    """Return whether a task that this process lacks may be in a module that is not loaded.
+
+    Any broken module may have it, because a former name or a Celery task's name can be any text.
+    """
+    module = task.rpartition(".")[0]
+    is_standard = module.partition(".")[0] in sys.stdlib_module_names  # as in "email.send"
+    if module not in sys.modules and not is_standard and is_dotted_path(module) and spec_of(module):
+        return True
+    with suppress(ImproperlyConfigured, MqliteError):
+        return bool(import_errors(of_any_module=True))
+    return True
+
+
+def tasks_masking(name: str, calls: QuerySet[Message]) -> list[str]:
+    """Return the tasks that may mask this argument: of the task modules, and of these calls."""
+    tasks = defined_tasks().values()
+    types = {path: task.content_type for task in tasks for path in all_paths(task.path)}
+    others = calls.filter(IS_TASK).exclude(subject__in=types).order_by()
+    firsts = others.values("content_type", "subject").annotate(first=Min("pk")).values("first")
+    rows = calls.model.objects.using(calls.db).only("content_type", "subject", "properties")
+    named = list(types.items())
+    for call in rows.filter(pk__in=firsts):
+        import_task_of(call)
+        named.append((call.subject, call.content_type))
+    return [path for path, kind in named if {name, "kwargs"} & sensitive_names(kind, path)]
 
 
 def _marks(function: Any) -> Iterator[tuple[str, ...]]:

@@ -18,7 +18,7 @@ from ...message.opaque import is_opaque
 from ...message.typed_json import plain_value
 from ...queue.support.base import get_model
 from ...queue.support.conditions import HasId
-from ...queue.support.task_names import parameters_of
+from ...queue.support.task_names import import_task_of, parameters_of
 from ..store.find import find_store
 
 if TYPE_CHECKING:
@@ -50,8 +50,10 @@ def calls_showing(using: str, ids: Sequence[int], text: str) -> list[int]:
     if not PYTHON_SYNTAX.search(text):
         return []
     rows = get_model("Message").objects.using(using).filter(HasId(ids)).order_by()
-    calls = list(filter(is_call, rows.only("content_type", "subject")))
+    calls = list(filter(is_call, rows.only("content_type", "subject", "properties")))
     load_small_calls(using, calls)
+    for call in calls:
+        import_task_of(call)
     return [c.pk for c in calls if has_small_body(c) and text in format_call(c, bytes(c.body))]
 
 

@@ -12,6 +12,7 @@ from django.apps import apps
 from django.db.models import Case, Model, Q, QuerySet, Value, When
 
 from ...extensions.tasks import get_known_tasks, task_kinds
+from ...handlers.discovery import import_task_module
 from ...message import CELERY, TASK, encode_json
 from ...message.former_names import all_paths
 from ...message.task_properties import CELERY_OWN
@@ -101,6 +102,7 @@ def _all_of(values: Mapping[str, Sequence[Any]], path: str | None) -> Q:
     if path is None:
         tasks = [(task.path, task.content_type) for task in get_known_tasks().values()]
     else:
+        import_task_module(path)
         tasks = [(path, TASK), (path, CELERY)]
         check_names(CELERY if parameters_of(path, TASK, 0) == [[]] else TASK, path, values)
     return Q(*(_one_of(name, wanted, tasks) for name, wanted in values.items()))

@@ -1,13 +1,13 @@
 """Find the paths and the parameters of the tasks that a name stands for, and select their calls.
 
-A name is compared with the stored subjects and the tasks of the task modules. A module that it
-names is imported only if that is the project's own and declares tasks.
+A name is compared with the stored subjects and the tasks of loaded modules. Only import_task_of()
+imports the module that a name stands for.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from inspect import Parameter
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import models
@@ -19,15 +19,19 @@ from django.db.models.sql.where import WhereNode
 from ...exceptions import MqliteError
 from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import extension_for, get_known_tasks, task_content_types, type_and_name_of
-from ...handlers.discovery import attribute_of, import_task_module, task_modules
+from ...handlers.discovery import attribute_of, import_task_module, task_modules, wait_for_module_of
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths, current_path
+from ...message.task_properties import is_from_outside
 from ...store import for_connection
 from ...types import State
 from ...utils.foreign_code import safe_repr
 from ...utils.signatures import has_room_for, parameter_lists, signature_of
 from ...utils.validation import checked_text, is_dotted_path, suggestion, suggestion_sentence
 from .base import get_model
+
+if TYPE_CHECKING:
+    from ...models import Message
 
 MAX_SUBJECTS = 5_000
 """Maximum number of different subjects that one statement compares with a short name."""
@@ -188,12 +192,18 @@ def selected_task(messages: models.QuerySet[Any]) -> str | None:
     return next(paths, None)
 
 
+def import_task_of(message: Message) -> None:
+    """Import the module of a call's task as a worker would, so that function_of() finds it."""
+    if message.content_type in (TASK, CELERY) and not is_from_outside(message):
+        import_task_module(message.subject or "")
+
+
 def function_of(name: str, content_type: str | None) -> Callable[..., Any] | None:
     """Return the function of a task, or None if this process lacks it."""
     if content_type != CELERY:
         return getattr(_django_task(name), "func", None)
     with suppress(ImproperlyConfigured, MqliteError):  # the project's code is broken
-        import_task_module(name)
+        wait_for_module_of(name)
         return celery_hooks().function_named(name)
     return None
 
@@ -201,7 +211,7 @@ def function_of(name: str, content_type: str | None) -> Callable[..., Any] | Non
 def _django_task(name: str) -> Any:
     task_modules()
     for path in (name, current_path(name)):
-        import_task_module(path)
+        wait_for_module_of(path)
         module, _dot, attribute = path.rpartition(".")
         task = attribute_of(module, attribute)
         if hasattr(task, "func") and hasattr(task, "takes_context"):

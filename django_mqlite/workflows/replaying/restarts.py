@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...conf import get_settings
-from ...message import FROM_OUTSIDE, ORIGIN
+from ...message.task_properties import is_from_outside
 from ...message.typed_json import has_notes
 from ...task_backend.codec import encoded_call
 from ...task_backend.from_messages import shared_backend
@@ -32,7 +32,6 @@ def restart_with(
         body = encoded_call(result.task, args, kwargs, conversion=conversion, max_bytes=max_bytes)
     except INVALID as error:
         raise WorkflowError(f"flow.restart() is invalid: {error}") from error
-    is_from_outside = (context.message.properties or {}).get(ORIGIN) == FROM_OUTSIDE
-    if is_from_outside and has_notes(json.loads(body)):
+    if is_from_outside(context.message) and has_notes(json.loads(body)):
         raise WorkflowError("A run that was sent over HTTP can restart only with plain JSON.")
     return Restart(body)
