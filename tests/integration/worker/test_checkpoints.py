@@ -198,7 +198,7 @@ def test_orders_of_a_quiet_site_survive_the_loss_of_the_wal(database, command, q
 
 def test_workers_own_outcomes_are_copied_but_not_its_heartbeats(database, quick, set_constants):
     set_constants({"worker.upkeep.registry.WRITE_INTERVAL": 0.1})
-    heartbeat = "SELECT value FROM mqlite_meta WHERE key LIKE 'worker:%'"
+    heartbeat = "SELECT updated_at FROM mqlite_meta WHERE key LIKE 'worker:%'"
     messages = "SELECT count(*) FROM mqlite_messages"
     database.queue("jobs")
     database.enqueue_waiting(quiet=True)
