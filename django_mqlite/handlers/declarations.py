@@ -75,11 +75,16 @@ def _is_skipped(name: str) -> bool:
     return not name.isidentifier() or any(fnmatchcase(name, pattern) for pattern in SKIPPED)
 
 
-def declarations_in(
-    module: str, file: Path, *, containing: Iterable[bytes] = MARKERS
-) -> Iterator[Declaration]:
-    """Yield the decorated functions of the file, if it contains any of these words."""
-    statements = _statements(file, containing=containing)
+def mentions(file: Path, *words: bytes) -> bool:
+    """Return whether the file can be read, and contains any of the words."""
+    with suppress(OSError):
+        source = file.read_bytes()
+        return any(word in source for word in words)
+    return False
+
+
+def declarations_in(module: str, file: Path) -> Iterator[Declaration]:
+    statements = _statements(file) if mentions(file, *MARKERS) else []
     imported = dict(_imports(module, file, statements))
     for function in statements:
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -108,10 +113,8 @@ def _imports(module: str, file: Path, statements: list[ast.stmt]) -> Iterator[tu
     return imports_in(statements, package)
 
 
-def _statements(file: Path, *, containing: Iterable[bytes] = (b"",)) -> list[ast.stmt]:
+def _statements(file: Path) -> list[ast.stmt]:
     """Return the top-level statements of the file; none if it cannot be read."""
     with suppress(OSError):
-        source = file.read_bytes()
-        if any(marker in source for marker in containing):
-            return statements_of(source)
+        return statements_of(file.read_bytes())
     return []

@@ -19,7 +19,7 @@ from ...extensions.app_hooks import workflow_hooks
 from ...models import Message, Queue, Task
 from ...monitoring.inspection.find import ids_enqueued
 from ...monitoring.inspection.plain_states import ALL_RUNS, RUN_REASONS
-from ...monitoring.inspection.privacy import tasks_masking
+from ...monitoring.inspection.privacy import sensitive_tasks
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.selection.arguments import with_argument_texts
 from ...queue.support.task_names import of_task
@@ -127,8 +127,10 @@ class ArgumentFilter(TextFilter):
         try:
             if not equals:
                 raise ValueError(_("Write an argument as name=value."))
+            marks = sensitive_tasks(queryset)  # first, because it imports the calls' tasks
             matches = with_argument_texts({name: value}, request.GET.get("task"))
-            return queryset.filter(matches).exclude(subject__in=tasks_masking(name, queryset))
+            secret = [path for path, names in marks.items() if {name, "kwargs"} & names]
+            return queryset.filter(matches).exclude(subject__in=secret)
         except (TypeError, ValueError) as error:
             messages.warning(request, str(error))
             return queryset.none()

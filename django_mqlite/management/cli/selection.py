@@ -8,6 +8,7 @@ from django.core.management.base import CommandError
 from django.db.models import Q, QuerySet
 
 from django_mqlite import timing
+from django_mqlite.handlers.discovery import import_task_module
 from django_mqlite.message.task_properties import REPLY_TO
 from django_mqlite.models import Message
 from django_mqlite.operations.bulk import DEAD
@@ -114,6 +115,7 @@ def facts(options: Options, states: Sequence[State] = ()) -> Q:
     if options["older_than"]:
         condition &= older_than(options["older_than"], time)
     for name, text in options["argument"] or ():
+        import_task_module(options["task"] or "")
         with as_command_error(TypeError):
             condition &= with_argument_texts({name: text}, options["task"])
     return condition

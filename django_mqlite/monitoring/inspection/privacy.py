@@ -25,7 +25,7 @@ from django.views.decorators import debug
 from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers import get_handlers
-from ...handlers.declarations import declarations_in, project_files
+from ...handlers.declarations import declarations_in, mentions, project_files
 from ...handlers.periodic import import_errors
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths
@@ -123,30 +123,29 @@ def has_masks() -> bool:
     return bool(settings.admin_masked_keys or settings.admin_body)
 
 
-def masks_any(queue: str | None = None) -> bool:
-    """Return whether the settings, or any task of the queue or of the project, mask something."""
-    if has_masks():
-        return True
+def masks_any() -> bool:
+    """Return whether the settings or any task of the project may mask something."""
     tasks = defined_tasks()
-    listed = (task for task in tasks.values() if queue in (None, task.queue))
-    is_marked = any(sensitive_names(task.content_type, task.path) for task in listed)
-    return is_marked or not _tasks_near_marks() <= tasks.keys()
+    is_marked = any(sensitive_names(task.content_type, path) for path, task in tasks.items())
+    return has_masks() or is_marked or not _possibly_marked_tasks() <= tasks.keys()
 
 
 @cache
-def _tasks_near_marks() -> frozenset[str]:
-    """Return the tasks whose file names sensitive_variables, also outside the task modules."""
-    return frozenset(
-        found.path
-        for module, file in project_files().items()
-        for found in declarations_in(module, file, containing=[b"sensitive_variables"])
-        if found.kind == "task"
-    )
+def _possibly_marked_tasks() -> frozenset[str]:
+    """Return all tasks in the source of the project's apps, if that uses sensitive_variables.
+
+    These include the tasks outside the task modules, whose marks only an import would reveal.
+    """
+    files = project_files()
+    if not any(mentions(file, b"sensitive_variables") for file in files.values()):
+        return frozenset()
+    declarations = (*declarations_in(module, file) for module, file in files.items())
+    return frozenset(found.path for found in declarations if found.kind == "task")
 
 
 @receiver(setting_changed, dispatch_uid="django_mqlite.privacy")
 def _forget(**_: Any) -> None:
-    _tasks_near_marks.cache_clear()
+    _possibly_marked_tasks.cache_clear()
 
 
 def is_masked(content_type: str | None, task: str | None) -> bool:
@@ -167,7 +166,7 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
     if not task or content_type not in TASK_TYPES:
         return set()
     if not (function := function_of(task, content_type)):
-        return {"args", "kwargs"} if _may_be_unread(task) else set()
+        return {"args", "kwargs"} if _is_in_unloaded_module(task) else set()
     if not (marks := list(_marks(function))):
         return set()
     parameters = signature_of(function).parameters
@@ -176,10 +175,10 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
     return names | {"kwargs"} if has_rest else names
 
 
-def _may_be_unread(task: str) -> bool:
-    """Return whether a task that this process lacks may be in a module that is not loaded.
+def _is_in_unloaded_module(task: str) -> bool:
+    """Return whether a missing task may be defined in a module that is not loaded.
 
-    Any broken module may have it, because a former name or a Celery task's name can be any text.
+    Any broken module may define it, because a former name or a Celery task's name can be any text.
     """
     module = task.rpartition(".")[0]
     is_standard = module.partition(".")[0] in sys.stdlib_module_names  # as in "email.send"
@@ -190,18 +189,21 @@ def _may_be_unread(task: str) -> bool:
     return True
 
 
-def tasks_masking(name: str, calls: QuerySet[Message]) -> list[str]:
-    """Return the tasks that may mask this argument: of the task modules, and of these calls."""
-    tasks = defined_tasks().values()
-    types = {path: task.content_type for task in tasks for path in all_paths(task.path)}
-    others = calls.filter(IS_TASK).exclude(subject__in=types).order_by()
-    firsts = others.values("content_type", "subject").annotate(first=Min("pk")).values("first")
-    rows = calls.model.objects.using(calls.db).only("content_type", "subject", "properties")
-    named = list(types.items())
-    for call in rows.filter(pk__in=firsts):
+def sensitive_tasks(calls: QuerySet[Message], queue: str | None = None) -> dict[str, set[str]]:
+    """Return the marked names by task, for the task modules' tasks and those of the calls.
+
+    `queue` leaves out the tasks that the task modules define for other queues.
+    """
+    tasks = [task for task in defined_tasks().values() if queue in (None, task.queue)]
+    content_types = {path: task.content_type for task in tasks for path in all_paths(task.path)}
+    unlisted = calls.filter(IS_TASK).exclude(subject__in=content_types).order_by()
+    first_ids = unlisted.values("subject").annotate(first=Min("pk")).values("first")
+    messages = calls.model.objects.using(calls.db).only("content_type", "subject", "properties")
+    for call in messages.filter(pk__in=first_ids):
         import_task_of(call)
-        named.append((call.subject, call.content_type))
-    return [path for path, kind in named if {name, "kwargs"} & sensitive_names(kind, path)]
+        content_types[call.subject] = call.content_type
+    marks = {path: sensitive_names(kind, path) for path, kind in content_types.items()}
+    return {path: names for path, names in marks.items() if names}
 
 
 def _marks(function: Any) -> Iterator[tuple[str, ...]]:

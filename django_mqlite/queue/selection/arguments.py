@@ -80,7 +80,9 @@ def with_arguments(messages: QuerySet[Any], values: Mapping[str, Any]) -> Q:
     """Return the condition for MessageQuerySet.with_arguments()."""
     if not values:
         raise TypeError("with_arguments() needs an argument, such as customer_id=42.")
-    return _all_of({name: [value] for name, value in values.items()}, selected_task(messages))
+    if path := selected_task(messages):
+        import_task_module(path)
+    return _all_of({name: [value] for name, value in values.items()}, path)
 
 
 def with_argument_texts(texts: Mapping[str, str], path: str | None = None) -> Q:
@@ -102,7 +104,6 @@ def _all_of(values: Mapping[str, Sequence[Any]], path: str | None) -> Q:
     if path is None:
         tasks = [(task.path, task.content_type) for task in get_known_tasks().values()]
     else:
-        import_task_module(path)
         tasks = [(path, TASK), (path, CELERY)]
         check_names(CELERY if parameters_of(path, TASK, 0) == [[]] else TASK, path, values)
     return Q(*(_one_of(name, wanted, tasks) for name, wanted in values.items()))

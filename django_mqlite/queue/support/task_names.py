@@ -1,7 +1,7 @@
 """Find the paths and the parameters of the tasks that a name stands for, and select their calls.
 
-A name is compared with the stored subjects and the tasks of loaded modules. Only import_task_of()
-imports the module that a name stands for.
+A name is compared with the stored subjects and the tasks of loaded modules. No lookup imports the
+module that it names; import_task_of() does that.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -9,7 +9,10 @@ import pytest
 
 from django_mqlite import enqueue
 from django_mqlite.message import FROM_OUTSIDE, ORIGIN, TASK
+from django_mqlite.message.task_properties import REPLY_TO
+from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.privacy import sensitive_names
+from django_mqlite.queue.support.task_names import of_task
 from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, text_of
 from tests.support.runs import mqlite
 from tests.support.waiting import wait_until
@@ -29,18 +32,23 @@ from django_mqlite import task
 @sensitive_variables("card")
 def charge(card, note): ...
 """
+MARKED_BY_HELPER = MARKED.replace(
+    "from django.views.decorators.debug import sensitive_variables", "from . import hide"
+).replace("@sensitive_variables", "@hide")
+HELPER = "from django.views.decorators.debug import sensitive_variables as hide"
 NUMBERS = count()
 
 
 @pytest.fixture
 def billing(tmp_path, monkeypatch, settings, make_queue):
     """Install an app whose module `billing` has this source; return the name of the module."""
-    make_queue("jobs", max_in_flight_per_key=1)
+    for name in ("jobs", "reports"):
+        make_queue(name, max_in_flight_per_key=1)
 
     def install(source):
         app = tmp_path / f"till_{next(NUMBERS)}"
         app.mkdir()
-        (app / "__init__.py").touch()
+        (app / "__init__.py").write_text(HELPER if "@hide" in source else "")
         (app / "billing.py").write_text(source)
         monkeypatch.syspath_prepend(tmp_path)
         settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, app.name]
@@ -75,11 +83,13 @@ def test_marks_are_read_after_the_import_in_another_thread(billing):
 
 @pytest.mark.rule("20.6")
 def test_task_sent_over_http_is_masked_whole_without_an_import(billing, admin_client):
-    message = charge(module := billing(MARKED), properties={ORIGIN: FROM_OUTSIDE})
-    urls = (MESSAGES, f"{MESSAGES}?argument=note%3Dvisible", page_of(message))
+    message = charge(module := billing(MARKED), limit_key=CARD, properties={ORIGIN: FROM_OUTSIDE})
+    filtered = f"{MESSAGES}?task={module}.charge&argument=note%3Dvisible"
+    urls = (MESSAGES, filtered, f"{QUEUES}jobs/change/", page_of(message))
 
-    pages = [text_of(admin_client.get(url)) for url in urls] + [mqlite("list")]
+    pages = [text_of(admin_client.get(url)) for url in urls]
 
+    assert "charge(…)" in mqlite("list")
     assert module not in sys.modules
     assert [page for page in pages if CARD in page] == []
 
@@ -97,13 +107,33 @@ def test_argument_filter_confirms_no_masked_value(billing, admin_client, source,
     assert [bool(listed(response)) for response in lists] == is_found
 
 
-@pytest.mark.parametrize("source", [PLAIN, MARKED], ids=["plain", "marked"])
-def test_queue_page_hides_limit_keys_if_the_task_marks_names(billing, admin_client, source):
-    charge(billing(source), limit_key=f"card-{CARD}")
+SOURCES = {"plain": PLAIN, "marked": MARKED, "marked by a helper": MARKED_BY_HELPER}
 
-    page = text_of(admin_client.get(f"{QUEUES}jobs/change/"))
 
-    assert (CARD in page) == (source == PLAIN)
+@pytest.mark.parametrize("source", SOURCES)
+def test_only_the_queue_of_a_marked_task_hides_its_limit_keys(billing, admin_client, source):
+    charge(billing(SOURCES[source]), limit_key=CARD)
+    enqueue("reports", 1, limit_key=CARD)
+
+    pages = [text_of(admin_client.get(f"{QUEUES}{name}/change/")) for name in ("jobs", "reports")]
+
+    assert [CARD in page for page in pages] == [source == "plain", True]
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_keys_of_a_child_are_hidden_if_any_task_marks_names(billing, admin_client, source):
+    billing(SOURCES[source])
+    child = enqueue("jobs", 1, reply_to=f"{REPLY_TO}7", correlation_id=CARD)
+
+    assert (CARD in text_of(admin_client.get(page_of(child)))) == (source == "plain")
+
+
+def test_query_set_finds_a_positional_argument_by_its_name(billing):
+    message = charge(module := billing(PLAIN), by_position=True)
+
+    calls = Message.objects.filter(of_task(f"{module}.charge")).with_arguments(card=CARD)
+
+    assert list(calls) == [message]
 
 
 def test_search_finds_a_positional_argument_by_its_name(billing, admin_client):
