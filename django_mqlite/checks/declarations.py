@@ -4,12 +4,16 @@ It reads the project's source, because a module that nothing has imported has re
 and because the result must not depend on what other checks have imported.
 """
 
-from collections.abc import Iterator, Mapping
+import ast
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from fnmatch import fnmatchcase
 from itertools import chain, starmap
 from pathlib import Path
 from sys import modules
-from typing import Any
+from typing import Any, NamedTuple
 
+from django.apps import apps
 from django.conf import settings
 from django.core.checks import CheckMessage, Info, Warning
 
@@ -19,23 +23,51 @@ from ..handlers.discovery import (
     broken_modules,
     followed_modules,
     handlers_can_be_read,
+    is_excluded,
     module_names,
 )
 from ..handlers.periodic import declared_schedules
-lazy from ..handlers.declarations import Declaration, declarations_in, imported_by, project_files
+lazy from ..utils.outlines import imports_in, statements_of
+
+DECORATORS = {
+    "django_mqlite.handler": "handler",
+    "django_mqlite.handlers.handler": "handler",
+    "django_mqlite.periodic": "schedule of",
+    "django_mqlite.handlers.periodic.periodic": "schedule of",
+    "django_mqlite.task": "task",
+    "django_mqlite.workflows.workflow": "task",
+    "django.tasks.task": "task",
+    "django_tasks.task": "task",
+}
+MARKERS = (b"django_mqlite", b"django.tasks", b"django_tasks")
+"""A file without any of these is not parsed."""
+
+SKIPPED = ("test", "tests", "test_*", "tests_*", "*_test", "*_tests", "conftest", "migrations")
+
+
+class Declaration(NamedTuple):
+    """A decorated function. `kind` is a value of DECORATORS."""
+
+    kind: str
+    module: str
+    function: str
+
+    @property
+    def path(self) -> str:
+        return f"{self.module}.{self.function}"
 
 
 def check_declarations(**_: Any) -> list[CheckMessage]:
     """Name the handlers and schedules that workers miss, and tasks outside the task modules."""
     if not handlers_can_be_read() or broken_modules():
         return []  # W013 comes first: a broken module may be the one that imports them
-    files = project_files()
+    files = _project_files()
     listed = {*module_names().handlers, *module_names().tasks}
     declarations = [
         declaration
         for module, file in files.items()
         if module not in listed
-        for declaration in declarations_in(module, file)
+        for declaration in _declarations(module, file)
     ]
     return [
         *_missing_backend(files),
@@ -48,7 +80,7 @@ def _missing_backend(files: Mapping[str, Path]) -> Iterator[CheckMessage]:
     """Warn if the project defines tasks, and has left their backend to the framework's default."""
     if settings.is_overridden("TASKS"):  # type: ignore[misc]  # the stubs take it for a setting
         return
-    declarations = chain.from_iterable(starmap(declarations_in, files.items()))
+    declarations = chain.from_iterable(starmap(_declarations, files.items()))
     if task := next((found.path for found in declarations if found.kind == "task"), None):
         yield Warning(
             f"TASKS is not set, so enqueue() runs {task} and your other tasks immediately, in the "
@@ -65,7 +97,7 @@ def _missed_by_workers(
     registering = {found.module for found in declarations if found.kind != "task"}
     missed = registering - _registered_in_every_process()
     if missed:  # another check may have been the first to import a module that discovery imports
-        missed -= imported_by(module_names().all, files) & modules.keys()
+        missed -= _imported_by(module_names().all, files) & modules.keys()
     for module in sorted(missed):
         names = dict.fromkeys(
             f"the {found.kind} {found.path}"
@@ -105,3 +137,76 @@ def _registered_in_every_process() -> set[str]:
         for location in locations
         if location.importers and (location.in_setup or discovered.intersection(location.importers))
     }
+
+
+def _project_files() -> dict[str, Path]:
+    """Return the files of the project's own apps and of its URLconf's package, by module."""
+    packages = {app.name: app.path for app in apps.get_app_configs() if app.name != "django_mqlite"}
+    for urls in module_names().urls:
+        package = urls.rpartition(".")[0]
+        for path in getattr(modules.get(package), "__path__", ()):
+            packages[package] = path
+    return {
+        module: file
+        for package, path in packages.items()
+        if not {"site-packages", "dist-packages"}.intersection(Path(path).parts)
+        for module, file in _files_below(package, Path(path))
+        if not is_excluded(module)
+    }
+
+
+def _files_below(package: str, directory: Path) -> Iterator[tuple[str, Path]]:
+    if _is_skipped(package.rpartition(".")[2]):
+        return
+    with suppress(OSError):
+        for name in sorted(entry.name for entry in directory.iterdir()):
+            stem = name.removesuffix(".py")
+            if name == "__init__.py":
+                yield package, directory / name
+            elif stem != name and not _is_skipped(stem):
+                yield f"{package}.{stem}", directory / name
+            elif name.isidentifier() and (directory / name / "__init__.py").exists():
+                yield from _files_below(f"{package}.{name}", directory / name)
+
+
+def _is_skipped(name: str) -> bool:
+    return not name.isidentifier() or any(fnmatchcase(name, pattern) for pattern in SKIPPED)
+
+
+def _declarations(module: str, file: Path) -> Iterator[Declaration]:
+    statements = _statements(file, containing=MARKERS)
+    imported = dict(_imports(module, file, statements))
+    for function in statements:
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            for decorator in function.decorator_list:
+                called = decorator.func if isinstance(decorator, ast.Call) else decorator
+                first, dot, rest = ast.unparse(called).partition(".")
+                if kind := DECORATORS.get(imported.get(first, first) + dot + rest):
+                    yield Declaration(kind, module, function.name)
+
+
+def _imported_by(roots: Iterable[str], files: Mapping[str, Path]) -> set[str]:
+    """Return the roots, and the project's modules that their import statements lead to."""
+    reached, pending = set(), list(roots)
+    while pending:
+        module = pending.pop()
+        if module and module not in reached:
+            reached.add(module)
+            pending.append(module.rpartition(".")[0])
+            if file := files.get(module):
+                pending += [path for _, path in _imports(module, file, _statements(file))]
+    return reached
+
+
+def _imports(module: str, file: Path, statements: list[ast.stmt]) -> Iterator[tuple[str, str]]:
+    package = module if file.name == "__init__.py" else module.rpartition(".")[0]
+    return imports_in(statements, package)
+
+
+def _statements(file: Path, *, containing: Iterable[bytes] = (b"",)) -> list[ast.stmt]:
+    """Return the top-level statements of the file; none if it cannot be read."""
+    with suppress(OSError):
+        source = file.read_bytes()
+        if any(marker in source for marker in containing):
+            return statements_of(source)
+    return []

@@ -65,10 +65,11 @@ class Lookup(Subject, Protocol):
     def task_paths(self, name: str, *, lowest: str, limit: int) -> tuple[set[str], str | None]:
         """Return the paths of tasks that end with the name, among `limit` different subjects.
 
-        The subjects begin at `lowest`. The second value is the next `lowest`, or None at the end.
+        An empty name matches every task. The subjects begin at `lowest`. The second value is the
+        next `lowest`, or None at the end.
         """
         rows = self.TASK_PATHS.all(
-            self.connection, suffix=f".{name}", lowest=lowest, limit=limit, sample=SAMPLE
+            self.connection, suffix=name and f".{name}", lowest=lowest, limit=limit, sample=SAMPLE
         )
         last = next((subject for subject, is_last, _ in rows if is_last), None)
         paths = {subject for subject, _, is_task in rows if is_task}
@@ -141,7 +142,8 @@ class SQLiteLookup(SQLite, Lookup):
                                              ORDER BY id DESC LIMIT %(sample)s)
                                      WHERE content_type IN {TASK_TYPES})
           FROM (SELECT name, number,
-                       substr('.' || name, -length(%(suffix)s)) = %(suffix)s AS has_name
+                       substr('.' || name, -length(%(suffix)s), length(%(suffix)s))
+                           = %(suffix)s AS has_name
                   FROM subjects)
          WHERE has_name OR number = %(limit)s
     """)

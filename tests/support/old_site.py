@@ -70,6 +70,7 @@ class OldSite:
     def __init__(self) -> None:
         for name in ("default", "mail", "quiet"):
             Queue.objects.create_or_configure(name)
+        Queue.objects.create_or_configure("keyed", max_in_flight_per_key=1)
         self.results = self.result = self.failed = self.ready = 0
         self.client = Client()
         self.client.force_login(User.objects.create_superuser("operator"))
@@ -87,13 +88,14 @@ class OldSite:
         self.results, self.result = results, newest_id("default")
 
     def add_work(self) -> None:
-        """Add three failed and three ready tasks."""
+        """Add three failed and three ready tasks, and a message with a limit key."""
         for order in range(3):
             charge.enqueue(order)
             self.failed = newest_id("default")
             Message.objects.discard(self.failed)
             charge.enqueue(order)
         self.ready = newest_id("default")
+        Message.objects.enqueue("keyed", 1, limit_key="customer-7")
         # A retry of all matches skips the discarded ones.
         overwrite(Message.objects.filter(pk=self.failed), dead_letter_reason="Broken")
 
@@ -186,7 +188,7 @@ FILTERS = (
 )  # fmt: skip
 PAGES = (
     "", "queue/", "queue/overview/", "queue/default/change/", "task/", "task/{path}/change/",
-    "schedule/", "subscription/", "accesskey/",
+    "queue/keyed/change/", "schedule/", "subscription/", "accesskey/",
     "message/{result}/change/", "message/{ready}/change/", "deadletter/{failed}/change/",
     *(f"message/?{query}" for query in FILTERS),
     *(f"message/?q=tests.&{query}" for query in FILTERS),
@@ -194,6 +196,7 @@ PAGES = (
     "message/?task={path}", "message/?task={path}&queue=mail", "message/?task={path}&state=active",
     "message/?task={path}&since=1h", "message/?until=1h", "message/?worker=a", "message/?runs=all",
     "message/?contains=nothing", "message/?contains=nothing&q=tests.", "message/?event=paid",
+    "message/?argument=order%3D7",
     "deadletter/", "deadletter/?q=tests.", "deadletter/?q=tests.&since=1h", "deadletter/?q=Error",
     "deadletter/?task={path}", "deadletter/?cause={cause}",
 )  # fmt: skip

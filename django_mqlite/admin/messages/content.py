@@ -76,8 +76,8 @@ class ContentView:
 
     def may_show(self, text: str) -> bool:
         """Return whether the user may see a text that can derive from the body, such as a key."""
-        if (self._message.reply_to or "").startswith(REPLY_TO) and masks_any():
-            return False  # a child's keys can derive from the arguments of its parent
+        if self._may_have_masked_parent:
+            return False
         return self.is_unmasked or (self._is_whole and self._shown_text(text) == text)
 
     def key(self, text: str | None) -> str:
@@ -164,6 +164,12 @@ class ContentView:
         if message.content_type == CELERY and "body" in vars(message):
             tasks |= {name.decode(errors="replace") for name in CELERY_TASK.findall(message.body)}
         return {name for task in tasks for name in sensitive_names(message.content_type, task)}
+
+    @cached_property
+    def _may_have_masked_parent(self) -> bool:
+        """True for a child whose keys can derive from masked arguments of its parent."""
+        is_child = (self._message.reply_to or "").startswith(REPLY_TO)
+        return is_child and masks_any(Message.objects.database)
 
     @property
     def _has_keys(self) -> bool:

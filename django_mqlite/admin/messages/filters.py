@@ -127,7 +127,7 @@ class ArgumentFilter(TextFilter):
         try:
             if not equals:
                 raise ValueError(_("Write an argument as name=value."))
-            marks = sensitive_tasks(queryset)  # first, because it imports the calls' tasks
+            marks = sensitive_tasks(queryset.db)  # first, because it imports the calls' tasks
             matches = with_argument_texts({name: value}, request.GET.get("task"))
             secret = [path for path, names in marks.items() if {name, "kwargs"} & names]
             return queryset.filter(matches).exclude(subject__in=secret)

@@ -81,7 +81,7 @@ def notices(
 
 def _sees_all_arguments(request: HttpRequest, messages: MessagePage) -> bool:
     """The error of a schedule can quote its arguments."""
-    return messages.has_view_body_permission(request) and not masks_any()
+    return messages.has_view_body_permission(request) and not masks_any(DeadLetter.objects.database)
 
 
 def _without_problems(failed: int, urls: Urls) -> Notice:

@@ -11,33 +11,30 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache, lru_cache
+from functools import lru_cache
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.core.signals import setting_changed
-from django.db.models import Min, QuerySet
-from django.dispatch import receiver
+from django.db import connections
+from django.db.models import F
 from django.utils.translation import gettext
 from django.views.decorators import debug
 
 from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers import get_handlers
-from ...handlers.declarations import declarations_in, mentions, project_files
-from ...handlers.periodic import import_errors
+from ...handlers.periodic import all_schedules, import_errors
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths
-from ...queue.support.task_names import IS_TASK, function_of, import_task_of
+from ...queue.support.base import get_model
+from ...queue.support.task_names import IS_TASK, OfTask, function_of, import_task_of, stored_tasks
+from ...types import UNFINISHED
 from ...utils.formatting import TASK_TYPES
 from ...utils.outlines import spec_of
 from ...utils.signatures import SENSITIVE_WRAPPER, signature_of
 from ...utils.validation import is_dotted_path
 from ..statistics.task_stats import defined_tasks
-
-if TYPE_CHECKING:
-    from ...models import Message
 
 OWN_REASONS = frozenset({
     "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "Discarded", "InDoubt",
@@ -123,29 +120,21 @@ def has_masks() -> bool:
     return bool(settings.admin_masked_keys or settings.admin_body)
 
 
-def masks_any() -> bool:
-    """Return whether the settings or any task of the project may mask something."""
-    tasks = defined_tasks()
-    is_marked = any(sensitive_names(task.content_type, path) for path, task in tasks.items())
-    return has_masks() or is_marked or not _possibly_marked_tasks() <= tasks.keys()
+def masks_any(using: str) -> bool:
+    """Return whether the settings or any task mask something."""
+    with suppress(ImproperlyConfigured, MqliteError):  # the system checks report those
+        if any(is_masked_task(s.task) for s in all_schedules().values() if s.task):
+            return True
+    return has_masks() or bool(sensitive_tasks(using))
 
 
-@cache
-def _possibly_marked_tasks() -> frozenset[str]:
-    """Return all tasks in the source of the project's apps, if that uses sensitive_variables.
-
-    These include the tasks outside the task modules, whose marks only an import would reveal.
-    """
-    files = project_files()
-    if not any(mentions(file, b"sensitive_variables") for file in files.values()):
-        return frozenset()
-    declarations = (*declarations_in(module, file) for module, file in files.items())
-    return frozenset(found.path for found in declarations if found.kind == "task")
-
-
-@receiver(setting_changed, dispatch_uid="django_mqlite.privacy")
-def _forget(**_: Any) -> None:
-    _possibly_marked_tasks.cache_clear()
+def masks_any_in(using: str, queue: str) -> bool:
+    """Return whether the settings, or a task or an unfinished call of the queue, mask something."""
+    marked = sensitive_tasks(using)
+    if has_masks() or any(t.queue == queue and t.path in marked for t in defined_tasks().values()):
+        return True
+    calls = get_model("Message").objects.using(using).filter(OfTask(F("subject"), [*marked]))
+    return any(calls.filter(queue=queue, state=state).exists() for state in UNFINISHED)
 
 
 def is_masked(content_type: str | None, task: str | None) -> bool:
@@ -155,7 +144,7 @@ def is_masked(content_type: str | None, task: str | None) -> bool:
 
 def is_masked_task(task: str) -> bool:
     """Return is_masked() for the target of a schedule, which may be a task of any kind."""
-    return any(is_masked(content_type, task) for content_type in (TASK, CELERY))
+    return is_masked(CELERY if function_of(task, CELERY) else TASK, task)
 
 
 def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
@@ -189,19 +178,17 @@ def _is_in_unloaded_module(task: str) -> bool:
     return True
 
 
-def sensitive_tasks(calls: QuerySet[Message], queue: str | None = None) -> dict[str, set[str]]:
-    """Return the marked names by task, for the task modules' tasks and those of the calls.
-
-    `queue` leaves out the tasks that the task modules define for other queues.
-    """
-    tasks = [task for task in defined_tasks().values() if queue in (None, task.queue)]
-    content_types = {path: task.content_type for task in tasks for path in all_paths(task.path)}
-    unlisted = calls.filter(IS_TASK).exclude(subject__in=content_types).order_by()
-    first_ids = unlisted.values("subject").annotate(first=Min("pk")).values("first")
-    messages = calls.model.objects.using(calls.db).only("content_type", "subject", "properties")
-    for call in messages.filter(pk__in=first_ids):
-        import_task_of(call)
-        content_types[call.subject] = call.content_type
+def sensitive_tasks(using: str) -> dict[str, set[str]]:
+    """Return the marked names of each task that is in a task module or has stored calls."""
+    tasks = defined_tasks().values()
+    content_types: dict[str, str | None] = {
+        path: task.content_type for task in tasks for path in all_paths(task.path)
+    }
+    calls = get_model("Message").objects.using(using).filter(IS_TASK).order_by()
+    for path in stored_tasks(connections[using]) - content_types.keys():
+        for call in calls.filter(subject=path).only("content_type", "subject", "properties")[:1]:
+            import_task_of(call)
+            content_types[path] = call.content_type
     marks = {path: sensitive_names(kind, path) for path, kind in content_types.items()}
     return {path: names for path, names in marks.items() if names}
 

@@ -73,13 +73,17 @@ def searched_tasks(connection: BaseDatabaseWrapper, text: str | None) -> NamedTa
 
 def tasks_named(connection: BaseDatabaseWrapper, name: str) -> list[str]:
     """Return the paths of all tasks with this short name, in the code or in stored messages."""
-    lookup = for_connection(connection).lookup
-    paths = _known_paths(name)
+    return sorted(_known_paths(name) | stored_tasks(connection, name))
+
+
+def stored_tasks(connection: BaseDatabaseWrapper, name: str = "") -> set[str]:
+    """Return the paths of the tasks with stored calls: all, or those with this short name."""
+    lookup, paths = for_connection(connection).lookup, set[str]()
     lowest: str | None = ""
     while lowest is not None:
         stored, lowest = lookup.task_paths(name, lowest=lowest, limit=MAX_SUBJECTS)
         paths |= stored
-    return sorted(paths)
+    return paths
 
 
 def _known_paths(name: str) -> set[str]:

@@ -7,11 +7,11 @@ from threading import Thread
 
 import pytest
 
-from django_mqlite import enqueue
+from django_mqlite import enqueue, periodic
 from django_mqlite.message import FROM_OUTSIDE, ORIGIN, TASK
 from django_mqlite.message.task_properties import REPLY_TO
 from django_mqlite.models import Message
-from django_mqlite.monitoring.inspection.privacy import sensitive_names
+from django_mqlite.monitoring.inspection.privacy import is_masked_task, masks_any, sensitive_names
 from django_mqlite.queue.support.task_names import of_task
 from tests.integration.admin.pages import MESSAGES, QUEUES, listed, page_of, text_of
 from tests.support.runs import mqlite
@@ -121,11 +121,22 @@ def test_only_the_queue_of_a_marked_task_hides_its_limit_keys(billing, admin_cli
 
 
 @pytest.mark.parametrize("source", SOURCES)
-def test_keys_of_a_child_are_hidden_if_any_task_marks_names(billing, admin_client, source):
-    billing(SOURCES[source])
-    child = enqueue("jobs", 1, reply_to=f"{REPLY_TO}7", correlation_id=CARD)
+def test_keys_of_a_child_are_hidden_if_its_parent_marks_names(billing, admin_client, source):
+    parent = charge(billing(SOURCES[source]))
+    child = enqueue("reports", 1, reply_to=f"{REPLY_TO}{parent.pk}", correlation_id=CARD)
 
     assert (CARD in text_of(admin_client.get(page_of(child)))) == (source == "plain")
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_scheduled_task_counts_before_its_first_call(billing, settings, monkeypatch, source):
+    monkeypatch.setattr("django_mqlite.handlers.periodic._declared", {})
+    module = import_module(billing(SOURCES[source]))
+    periodic(every="1h")(module.charge)
+    settings.MQLITE = {"TASK_MODULES": ["missing_module"]}  # which changes nothing
+
+    assert is_masked_task(module.charge.module_path) == (source != "plain")
+    assert masks_any("default") == (source != "plain")
 
 
 def test_query_set_finds_a_positional_argument_by_its_name(billing):
