@@ -189,6 +189,18 @@ def test_unknown_task_is_masked_while_a_module_is_broken(app, settings, monkeypa
     assert ("4242-4242" in shown(newest())) == (broken == "nothing")
 
 
+def test_broken_module_masks_a_known_task_only_if_an_unknown_one_follows(app, add, echo, settings):
+    settings.MQLITE = {"TASK_MODULES": ["missing_module"]}
+
+    echo.delay({"task": "wash"})
+    (add.s(1, 2) | group(add.s(1), add.s(2)) | echo.s()).delay()
+    (add.s(1, 2) | app.signature("billing.refund", ["4242-4242"])).delay()
+
+    views = [ContentView(message, permitted=True) for message in Message.objects.order_by("pk")]
+    assert [view.is_unmasked for view in views] == [True, True, False]
+    assert "4242-4242" not in views[-1].body()
+
+
 def test_task_id_is_hidden_with_the_arguments_unless_it_is_random(login, admin_client):
     ids = [login.apply_async(("ann", SECRET), task_id=id).id for id in (None, "login-of-ann")]
 

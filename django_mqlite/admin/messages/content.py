@@ -35,7 +35,7 @@ from ...message.typed_json import plain_value
 from ...models import Message
 from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, masks_any, sensitive_names
 from ...monitoring.inspection.shown_calls import format_call
-from ...queue.support.task_names import import_task_of
+from ...queue.support.task_names import function_of, import_task_of
 from ...task_facts import is_task, shown_result
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import TASK_TYPES, format_progress
@@ -162,7 +162,10 @@ class ContentView:
         message = self._message
         tasks = {message.subject}
         if message.content_type == CELERY and "body" in vars(message):
-            tasks |= {name.decode(errors="replace") for name in CELERY_TASK.findall(message.body)}
+            names = {name.decode(errors="replace") for name in CELERY_TASK.findall(message.body)}
+            # Without a signature in the body, an unknown name is only a value of an argument.
+            has_signature = b'"subtask_type"' in bytes(message.body)
+            tasks |= {name for name in names if has_signature or function_of(name, CELERY)}
         return {name for task in tasks for name in sensitive_names(message.content_type, task)}
 
     @cached_property

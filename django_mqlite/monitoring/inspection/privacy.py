@@ -170,6 +170,8 @@ def _is_in_unloaded_module(task: str) -> bool:
     Any broken module may define it, because a former name or a Celery task's name can be any text.
     """
     module = task.rpartition(".")[0]
+    if module == "celery":  # its own tasks, such as celery.chord
+        return False
     is_standard = module.partition(".")[0] in sys.stdlib_module_names  # as in "email.send"
     if module not in sys.modules and not is_standard and is_dotted_path(module) and spec_of(module):
         return True
