@@ -165,6 +165,24 @@ def slow_query(port):
         cursor.execute(ENDLESS[connection.vendor])
 
 
+def slow_fetch(port):
+    """Hang after the first row, which SQLite returns from execute()."""
+    with connection.cursor() as cursor:
+        cursor.execute(f"VALUES (1), (2) UNION ALL SELECT ({ENDLESS['sqlite']})")
+        note("querying")
+        cursor.fetchall()
+
+
+def clean_up_after(how):
+    try:
+        with suppress(Exception):
+            globals()[how](None)
+        note("swallowed")
+    finally:
+        time.sleep(0.1)  # a second exception would arrive within 5 ms
+        note("cleaned")
+
+
 def hold_the_gil():
     note(f"holding in {os.getpid()}")
     ctypes.PyDLL(None).sleep(int(LONGEST_WAIT))

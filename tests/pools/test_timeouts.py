@@ -194,6 +194,30 @@ def test_timeout_keeps_an_error_that_the_task_raises_afterwards(scene, database)
     assert "Interruption" not in traceback
 
 
+@pytest.mark.rule("14.7")
+@pytest.mark.parametrize("end", ["timeout", "discard"])
+@pytest.mark.parametrize(
+    "how", ["slow_query", pytest.param("slow_fetch", marks=pytest.mark.sqlite_only("its steps"))]
+)
+@pools("processes")
+def test_cancelled_query_raises_one_exception_and_the_cleanup_finishes(
+    pool, database, shared_clock, how, end
+):
+    database.queue("default", lock_duration=HOUR)
+    pool.start("--processes=1", starts=1)
+    project.call_once.enqueue("clean_up_after", how)
+    wait_until(lambda: "querying" in notes(), "the query")
+
+    if end == "timeout":
+        shared_clock.advance(TIMEOUT + 0.1)
+    else:
+        assert Message.objects.discard(Message.objects.get().pk)
+
+    pool.call(note, "next")
+    wait_until(lambda: "next" in notes(), "the next call")
+    assert notes() == ["querying", "cleaned", "next"]
+
+
 @pytest.mark.rule("14.3")
 @pools("threads", "children")
 def test_retry_and_group_wait_for_blocked_code_and_the_tools_say_so(scene, database):

@@ -9,7 +9,6 @@ import ctypes
 import signal
 import sys
 import time
-from itertools import accumulate
 from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
@@ -18,28 +17,8 @@ from typing import NoReturn
 from django.db import OperationalError
 
 from ...queue.delivery.state import Delivery, Phase
-from ...utils.imports import is_importing
 from ...utils.platforms import system
-
-FRAGILE_MODULES = frozenset({
-    "django_mqlite", "django.db.backends", "django.db.transaction", "django.db.utils", "psycopg",
-    "psycopg_binary", "psycopg_c", "psycopg_pool", "psycopg2", "contextlib", "weakref",
-    "_weakrefset",
-})  # fmt: skip
-"""An exception in this code could leave a lock held, a transaction open or a connection busy."""
-
-BLOCK_METHODS = ("__enter__", "__exit__")
-LOCK_METHODS = ("acquire", "release")
-"""Methods that an exception must not interrupt, or a lock could stay held. LOCK_METHODS count only
-in the standard library, because a task may also be named `release`."""
-
-SERIALIZER = "kombu.serialization"
-"""Never interrupted: it would wrap the exception in an EncodeError, which the task would not
-recognize as its time limit."""
-
-LIBSQL = "django_mqlite.libsql.connection"
-"""Never interrupted: a broken request could damage the pool of sockets that the worker's own
-threads use too."""
+from ..surroundings.safe_moments import is_safe, module_of
 
 RETRY_INTERVAL = 0.005
 
@@ -83,7 +62,7 @@ def use_signal() -> None:
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
-    if _signalled and frame is not None and _is_safe(frame):
+    if _signalled and frame is not None and is_safe(frame):
         _signalled[0].raise_interruption()
 
 
@@ -125,8 +104,8 @@ def _try_to_raise(delivery: Delivery) -> bool:
         if SIGNAL and thread == main_thread().ident and signal.getsignal(SIGNAL) is _on_signal:
             _signalled[:] = [delivery]
             signal.pthread_kill(thread, SIGNAL)
-            return _is_safe(frame)
-        if not _is_safe(frame) or _frame_of(delivery) is not frame:  # it may have moved on
+            return is_safe(frame)
+        if not is_safe(frame) or _frame_of(delivery) is not frame:  # it may have moved on
             return False
         error = delivery.code.take_interruption()
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(error))
@@ -136,37 +115,8 @@ def _try_to_raise(delivery: Delivery) -> bool:
 def _is_in_subprocess(delivery: Delivery) -> bool:
     """Return whether the delivery's thread is waiting for a subprocess."""
     frame = _frame_of(delivery)
-    return frame is not None and any(_module(f) == "subprocess" for f, _ in walk_stack(frame))
+    return frame is not None and any(module_of(f) == "subprocess" for f, _ in walk_stack(frame))
 
 
 def _frame_of(delivery: Delivery) -> FrameType | None:
     return sys._current_frames().get(delivery.code.thread or 0)  # noqa: SLF001
-
-
-def _is_safe(frame: FrameType) -> bool:
-    name, module = frame.f_code.co_name, _module(frame)
-    is_lock = name in LOCK_METHODS and module.partition(".")[0] in sys.stdlib_module_names
-    if name in BLOCK_METHODS or is_lock or _is_fragile(module) or is_importing(frame):
-        return False
-    return not any(_protects_its_calls(outer) for outer, _ in walk_stack(frame))
-
-
-def _protects_its_calls(frame: FrameType) -> bool:
-    """Return whether it is unsafe to interrupt anything that this frame calls.
-
-    For example, Python ignores an exception in `__del__`, so the handler would run on. An exception
-    while a subprocess starts would leave it running before its pid has been recorded.
-    """
-    name, module = frame.f_code.co_name, _module(frame)
-    if name in (*BLOCK_METHODS, *LOCK_METHODS, "start_tracked"):
-        return _is_fragile(module)
-    return name == "__del__" or module in (SERIALIZER, LIBSQL)
-
-
-def _is_fragile(module: str) -> bool:
-    packages = accumulate(module.split("."), "{}.{}".format)
-    return not FRAGILE_MODULES.isdisjoint(packages)
-
-
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))

@@ -3,7 +3,8 @@
 1. Before the call, `context.py` gives it a clean context, with the clients of `cache_clients.py`.
    `sync_threads.py` adds a thread for the synchronous calls of async code.
 2. If the call can be interrupted, `activity.py` tracks its queries, subprocesses and asyncio tasks.
-   `forks.py` ends the processes that it forks.
+   `forks.py` ends the processes that it forks. An interruption waits for one of `safe_moments.py`,
+   or replaces the error in `cancelled_queries.py`.
 3. When it connects, `handler_connections.py` prepares the connection. On PostgreSQL,
    `spare_sessions.py` reuses a session, unless `reuse_fallback.py` has turned that off.
 4. On SQLite, `sqlite_calls.py` keeps other threads off a busy connection, `write_lock.py` waits for

@@ -22,8 +22,9 @@ from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
 from ...utils.engines import engine_of
 from .activity import cancel_query, current_activity
+from .cancelled_queries import CancellableCalls
 from .reuse_fallback import or_give_up
-from .sqlite_calls import calls_of, track_calls
+from .sqlite_calls import DriverCalls, calls_of
 from .write_lock import wait_longer
 
 _threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
@@ -75,14 +76,19 @@ def _engines() -> Iterator[Any]:
 @receiver(connection_created)
 def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     if engine_of(connection).uses_http:
+        # A thread is never interrupted during a request to the server. A loop of queries spends
+        # nearly all its time there, so it could otherwise run far past its timeout.
         connection.connection.before_statement = _raise_interruption
     if connection.vendor == "postgresql" and (_threads or current_message.get() is not None):
         install_pool_checks()  # a running handler may take its next connection from a new pool
     if get_ident() not in _threads and current_message.get() is None:
         return
     using, opened = _threads.get(get_ident(), (None, context_connections))
-    if is_file := not engine_of(connection).is_remote:
-        track_calls(connection)
+    is_file = not engine_of(connection).is_remote
+    if not isinstance(connection.wrap_database_errors, CancellableCalls):
+        calls = DriverCalls if is_file else CancellableCalls
+        vars(connection)["wrap_database_errors"] = calls(connection, _raise_interruption)
+    if is_file:
         _begin_immediately(connection)
     opened.add(connection)
     if is_file and connection.alias == using:
@@ -101,11 +107,6 @@ def _begin_immediately(connection: Any) -> None:
 
 
 def _raise_interruption() -> None:
-    """Raise a pending interruption before each statement on libSQL.
-
-    A thread is never interrupted during a request to the server. A loop of queries spends nearly
-    all its time there, so it could otherwise run far past its timeout.
-    """
     if (activity := current_activity.get()) is not None:
         activity.delivery.raise_interruption()
 

@@ -13,16 +13,15 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
-from django.db.utils import DatabaseErrorWrapper
+
+from .cancelled_queries import CancellableCalls
 
 
-class DriverCalls(DatabaseErrorWrapper):
-    """A connection's `wrap_database_errors`, which Django enters for each call of the driver."""
+class DriverCalls(CancellableCalls):
+    """The `wrap_database_errors` of a SQLite connection, which knows whether a call is running."""
 
-    wrapper: BaseDatabaseWrapper
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        super().__init__(connection)
+    def __init__(self, connection: BaseDatabaseWrapper, raise_due: Callable[[], None]) -> None:
+        super().__init__(connection, raise_due)
         self._guard = RLock()
         self._running = 0
         self._postponed: Callable[[], None] | None = None
@@ -77,11 +76,6 @@ class DriverCalls(DatabaseErrorWrapper):
                 self._postponed = action
             else:
                 action()
-
-
-def track_calls(connection: BaseDatabaseWrapper) -> None:
-    if calls_of(connection) is None:
-        vars(connection)["wrap_database_errors"] = DriverCalls(connection)
 
 
 def calls_of(connection: BaseDatabaseWrapper) -> DriverCalls | None:
