@@ -11,6 +11,7 @@ import stat
 import sys
 import time
 from contextlib import suppress
+from datetime import timedelta
 from threading import Lock, get_ident
 from traceback import walk_stack
 from uuid import uuid4
@@ -18,11 +19,14 @@ from uuid import uuid4
 import sentry_sdk
 from asgiref.sync import sync_to_async
 from django.core.cache import caches
-from django.db import connection
+from django.db import connection, transaction
+from django.db.models.expressions import RawSQL
+from django.tasks.signals import task_enqueued
 
 from django_mqlite import Reject, task
 from tests.celery.workers import project as celery
 from tests.celery.workers.project import file, note, notes
+from tests.support.worker_app.models import Effect
 from tests.support.worker_app.tasks import ENDLESS
 from tests.support.worker_app.waiting import LONGEST_WAIT, wait_for
 
@@ -171,6 +175,32 @@ def slow_fetch(port):
         cursor.execute(f"VALUES (1), (2) UNION ALL SELECT ({ENDLESS['sqlite']})")
         note("querying")
         cursor.fetchall()
+
+
+def slow_receiver(port):
+    def receiver(**_):
+        slow_query(port)
+
+    task_enqueued.connect(receiver)
+    try:
+        call.using(run_after=timedelta(days=1)).enqueue("cache_id")
+    finally:
+        task_enqueued.disconnect(receiver)
+    loop(port)
+
+
+def write_after_slow_write(is_raw):
+    endless = f"({ENDLESS[connection.vendor]})"
+    with transaction.atomic():
+        Effect.objects.create(message=0, delivery_count=0)
+        try:
+            note("querying")
+            if is_raw:
+                connection.cursor().execute(f"DELETE FROM {Effect._meta.db_table} WHERE {endless}")
+            else:
+                Effect.objects.update(pid=RawSQL(endless, []))
+        finally:
+            call.enqueue("cache_id")
 
 
 def clean_up_after(how):

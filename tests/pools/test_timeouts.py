@@ -197,7 +197,12 @@ def test_timeout_keeps_an_error_that_the_task_raises_afterwards(scene, database)
 @pytest.mark.rule("14.7")
 @pytest.mark.parametrize("end", ["timeout", "discard"])
 @pytest.mark.parametrize(
-    "how", ["slow_query", pytest.param("slow_fetch", marks=pytest.mark.sqlite_only("its steps"))]
+    "how",
+    [
+        "slow_query",
+        "slow_receiver",
+        pytest.param("slow_fetch", marks=pytest.mark.sqlite_only("PostgreSQL sends rows at once")),
+    ],
 )
 @pools("processes")
 def test_cancelled_query_raises_one_exception_and_the_cleanup_finishes(
@@ -211,11 +216,27 @@ def test_cancelled_query_raises_one_exception_and_the_cleanup_finishes(
     if end == "timeout":
         shared_clock.advance(TIMEOUT + 0.1)
     else:
-        assert Message.objects.discard(Message.objects.get().pk)
+        assert Message.objects.discard(Message.objects.earliest("pk").pk)
 
     pool.call(note, "next")
     wait_until(lambda: "next" in notes(), "the next call")
     assert notes() == ["querying", "cleaned", "next"]
+
+
+@pytest.mark.rule("14.6")
+@pytest.mark.sqlite_only("PostgreSQL keeps a failed transaction open")
+@pytest.mark.parametrize("is_raw", [False, True])
+@pools("processes", "threads")
+def test_cleanup_commits_nothing_after_a_cancelled_write(pool, database, shared_clock, is_raw):
+    database.queue("default", lock_duration=HOUR)
+    pool.start()
+    project.call_once.enqueue("write_after_slow_write", is_raw)
+    wait_until(lambda: "querying" in notes(), "the write")
+
+    shared_clock.advance(TIMEOUT + 0.1)
+
+    wait_until(DeadLetter.objects.exists, "the timeout")
+    assert Message.objects.count() == 1
 
 
 @pytest.mark.rule("14.3")

@@ -5,6 +5,7 @@ from itertools import accumulate
 from traceback import walk_stack
 from types import FrameType
 
+from ...utils.foreign_code import GuardedLogger, run_guarded
 from ...utils.imports import is_importing
 
 FRAGILE_MODULES = frozenset({
@@ -26,6 +27,9 @@ recognize as its time limit."""
 LIBSQL = "django_mqlite.libsql.connection"
 """Never interrupted: a broken request could damage the pool of sockets that the worker's own
 threads use too."""
+
+GUARDS = (run_guarded.__code__, GuardedLogger.log.__code__)
+"""Never interrupted: they ignore every exception of a receiver or a log handler."""
 
 
 def is_safe(frame: FrameType) -> bool:
@@ -51,7 +55,7 @@ def _protects_its_calls(frame: FrameType) -> bool:
     name, module = frame.f_code.co_name, module_of(frame)
     if name in (*BLOCK_METHODS, *LOCK_METHODS, "start_tracked"):
         return _is_fragile(module)
-    return name == "__del__" or module in (SERIALIZER, LIBSQL)
+    return name == "__del__" or module in (SERIALIZER, LIBSQL) or frame.f_code in GUARDS
 
 
 def _is_fragile(module: str) -> bool:

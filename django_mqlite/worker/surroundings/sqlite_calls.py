@@ -16,6 +16,9 @@ from django.db.backends.utils import CursorWrapper
 
 from .cancelled_queries import CancellableCalls
 
+CANCELLED = "interrupted"
+"""SQLite's message for SQLITE_INTERRUPT."""
+
 
 class DriverCalls(CancellableCalls):
     """The `wrap_database_errors` of a SQLite connection, which knows whether a call is running."""
@@ -36,8 +39,18 @@ class DriverCalls(CancellableCalls):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        if error is not None and error.args == (CANCELLED,):
+            self._note_rollback()
         self._leave()
         super().__exit__(error_class, error, traceback)
+
+    def _note_rollback(self) -> None:
+        """Keep the rest of an atomic() from running in autocommit mode.
+
+        SQLite rolls the whole transaction back when a write is cancelled.
+        """
+        if self.wrapper.in_atomic_block and not self.wrapper.connection.in_transaction:
+            self.wrapper.needs_rollback = True
 
     def _leave(self) -> None:
         with self._guard:
