@@ -6,8 +6,9 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connections, transaction
 
+from django_mqlite.utils.foreign_code import logger
 from django_mqlite.worker.running.interrupts import Interruption
-from django_mqlite.worker.surroundings.cancelled_queries import CancellableCalls
+from django_mqlite.worker.surroundings.sqlite_calls import DriverCalls
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("14.7")]
 
@@ -22,7 +23,7 @@ def cancel_next_call(monkeypatch):
 
     def cancel(raise_due):
         answers = iter([True])
-        calls = CancellableCalls(connection, raise_due)
+        calls = DriverCalls(connection, raise_due)
         monkeypatch.setitem(vars(connection), "wrap_database_errors", calls)
         connection.connection.set_progress_handler(lambda: next(answers, False), 1)
 
@@ -51,3 +52,31 @@ def test_savepoint_keeps_its_error_and_nothing_is_committed(cancel_next_call):
         create()
 
     assert not Group.objects.exists()
+
+
+def test_block_that_catches_a_cancelled_read_still_commits(cancel_next_call):
+    with transaction.atomic():
+        Group.objects.create(name="before")
+        cancel_next_call(nullcontext)
+        with pytest.raises(OperationalError):
+            Group.objects.count()
+        Group.objects.create(name="after")
+
+    assert Group.objects.count() == 2
+
+
+def test_log_handler_does_not_swallow_the_interruption(cancel_next_call, monkeypatch):
+    errors = []
+
+    def emit(record):
+        try:
+            Group.objects.count()
+        except BaseException as error:  # noqa: BLE001
+            errors.append(type(error))
+
+    monkeypatch.setattr(logger.logger, "callHandlers", emit)
+    cancel_next_call(interrupt)
+
+    logger.error("to a handler that queries")
+
+    assert errors == [OperationalError]
