@@ -63,12 +63,11 @@ def doubts_of(run: Message) -> list[Doubt]:
         return [Doubt(steps[-1])]
     gathers = rows.filter(kind="gather", state="open").exclude(name=BATCH).values("name")
     failed = rows.filter(name__in=gathers, state="failed").order_by("child")
-    children = failed.filter(IS_IN_DOUBT)
-    if run.dead_letter_reason == "Discarded":  # no delivery has marked them
-        unstarted = Message.objects.filter(pk=OuterRef("child"), errors__isnull=True)
-        stopped = failed.exclude(IS_DECIDED).exclude(Exists(unstarted))
-        errors = dict(stopped.values_list("child", "value")[:QUERY_SIZE])
-        children |= failed.filter(child__in=list(_interrupted(using, run.pk, errors)))
+    # Only a delivery marks children. It may have crashed first, or a child may have failed since.
+    unstarted = Message.objects.filter(pk=OuterRef("child"), errors__isnull=True)
+    unmarked = failed.exclude(IS_IN_DOUBT | IS_DECIDED).exclude(Exists(unstarted))
+    errors = dict(unmarked.values_list("child", "value")[:QUERY_SIZE])
+    children = failed.filter(IS_IN_DOUBT | Q(child__in=list(_interrupted(using, run.pk, errors))))
     return list(map(Doubt._make, children.values_list("name", "child")))
 
 

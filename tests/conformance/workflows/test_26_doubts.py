@@ -8,6 +8,7 @@ from datetime import date
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import OperationalError, connection
+from django.tasks.signals import task_enqueued
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject
@@ -598,3 +599,67 @@ def test_advice_follows_the_doubt():
     drain()
 
     assert "no longer in doubt, and a retry resumes it" in message_of(run).explain().text
+
+
+# The run has stopped before it has looked at its children
+
+
+def crash_run(moment, ship):
+    """Start the saga, and let its only attempt crash at that moment; `ship` has one attempt too."""
+
+    def middle(flow):
+        def crash_once(**kwargs):
+            task_enqueued.disconnect(crash_once)
+            crash(flow.context)
+
+        if moment == "before it waits" and done == ["charge"]:
+            task_enqueued.connect(crash_once)
+        return flow.call("ship", child(ship, max_attempts=1))
+
+    run = start(saga(middle), max_attempts=1)
+    deliver()
+    deliver()
+    if moment == "when it wakes":
+        Message.objects.activate(run.id)
+        claim()
+        lose_leases()
+    assert failure_of(run).startswith("MaxDeliveryCountExceeded")
+    return run
+
+
+MOMENT = pytest.mark.parametrize("moment", ["before it waits", "when it wakes"])
+
+
+@pytest.mark.rule("26.41", "26.42")
+@MOMENT
+@pytest.mark.parametrize(
+    ("outcome", "effects"), [("done", []), ("failed", ["refund"]), ("retry", ["again"])]
+)
+def test_interrupted_child_of_a_crashed_run_is_in_doubt(moment, outcome, effects):
+    run = crash_run(moment, first_then(crash, lambda: note("again")))
+    why = message_of(run).explain()
+    assert (why.code, why.facts.get("children")) == ("in_doubt", children_of(run))
+
+    assert resume(run, outcome)
+    drain()
+
+    assert done == ["charge", "ship", *effects]
+    assert message_of(run).state == ("dead_lettered" if outcome == "failed" else "completed")
+
+
+@pytest.mark.rule("26.41")
+@MOMENT
+def test_failed_child_of_a_crashed_run_is_not_in_doubt(moment):
+    run = crash_run(moment, lambda context: fail())
+
+    assert (message_of(run).explain().code, resume(run, "done")) == ("dead_lettered", False)
+
+
+@pytest.mark.rule("26.41")
+def test_child_whose_own_retry_fails_is_still_in_doubt():
+    run = in_doubt("child", then=fail)
+
+    redrive(*children_of(run))
+    drain()
+
+    assert (message_of(run).explain().code, done[2:]) == ("in_doubt", ["failure"])
