@@ -116,12 +116,12 @@ class ChildRunner:
         """Follow the orders until it is time to exit; return the exit code."""
         options = self._options
         report_ready()
-        queues = ", ".join(queue_labels(options.queues, options.queue_threads))
-        text = "worker %s serves %s in process %d"
-        logger.log(self._start_log_level, text, options.name, queues, os.getpid())
         if self._shutdown.requested:
             self._retire()
         self._channel.send(protocol.Ready())
+        queues = ", ".join(queue_labels(options.queues, options.queue_threads))
+        text = "worker %s serves %s in process %d"
+        logger.log(self._start_log_level, text, options.name, queues, os.getpid())
         beat_at = time.monotonic() + HEARTBEAT_INTERVAL
         with selectors.DefaultSelector() as selector:
             selector.register(self._channel, selectors.EVENT_READ)
