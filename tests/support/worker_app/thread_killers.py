@@ -1,20 +1,28 @@
 """Handlers whose first delivery kills a thread of the worker, as timeout libraries can."""
 
 import ctypes
+import sys
 import threading
+from functools import partial
 
 from django_mqlite import handler
 from django_mqlite.models import Message
 from django_mqlite.worker.running import executor
 
 from .models import Effect, effect_of
-from .waiting import LONGEST_WAIT
+from .waiting import LONGEST_WAIT, wait_for_condition
+
+
+def is_idle(thread: threading.Thread) -> bool:
+    frame = sys._current_frames().get(thread.ident)
+    return frame is not None and frame.f_code.co_name in ("work", "_work")
 
 
 def kill_threads(name: str) -> None:
-    """Raise SystemExit in the other threads whose name starts so, as soon as they wake."""
+    """Raise SystemExit in the other threads whose name starts so, once they are idle and wake."""
     for thread in threading.enumerate():
         if thread.name.startswith(name) and thread is not threading.current_thread():
+            wait_for_condition(partial(is_idle, thread))
             ctypes.pythonapi.PyThreadState_SetAsyncExc(
                 ctypes.c_ulong(thread.ident), ctypes.py_object(SystemExit)
             )
