@@ -108,7 +108,7 @@ class Adviser:
             return f"{_moved_on(run, name)} {self._above(id) if fatal_step(run) else ''}".rstrip()
         if text := _without_child(run):
             return text
-        if doubts_of(run):  # it has its own advice
+        if {doubt.child for doubt in doubts_of(run)}.difference(self._ids):  # it has its own advice
             return ""
         above = "" if interrupted_runs(using, [id]) else self._above(id)
         text = _("#%(id)d has stopped: `manage.py mqlite retry --id %(id)d` resumes it.")

@@ -23,7 +23,7 @@ from ..journal import Journal
 from ..models import HasField, Step
 from ..replaying.run_state import RunState
 from ..store import BATCH, IN_DOUBT, INTERRUPTION, STATE, Row
-from .redrives import IS_DECIDED, has_begun_work, interrupted_runs
+from .redrives import IS_DECIDED, has_begun_work, interrupted_runs, reopened_steps
 
 INTERRUPTIONS = (
     "WorkerDied", "LeaseExpired", "LeaseReleased", "Interrupted", "Discarded", "InDoubt",
@@ -65,7 +65,8 @@ def doubts_of(run: Message) -> list[Doubt]:
     failed = rows.filter(name__in=gathers, state="failed").order_by("child")
     # Only a delivery marks children. It may have crashed first, or a child may have failed since.
     unstarted = Message.objects.filter(pk=OuterRef("child"), errors__isnull=True)
-    unmarked = failed.exclude(IS_IN_DOUBT | IS_DECIDED).exclude(Exists(unstarted))
+    current = failed.filter(name__in=reopened_steps(using, run.pk))  # a deployment may remove one
+    unmarked = current.exclude(IS_IN_DOUBT | IS_DECIDED).exclude(Exists(unstarted))
     errors = dict(unmarked.values_list("child", "value")[:QUERY_SIZE])
     children = failed.filter(IS_IN_DOUBT | Q(child__in=list(_interrupted(using, run.pk, errors))))
     return list(map(Doubt._make, children.values_list("name", "child")))

@@ -109,9 +109,11 @@ def store_outcome(
             batch = children[start : start + QUERY_SIZE]
             _decide_children(using, run, batch, outcome, value, now=now)
         # The other children of a discarded run have not failed, so they run as after a redrive.
-        retries_others = letter.dead_letter_reason == "Discarded" and outcome != "failed"
+        # They also do if the run has failed again before it could pass a redrive on to them.
+        is_redriven = Step.objects.using(using).filter(run=run, position=0, redriven=True).exists()
+        retries_others = is_redriven or letter.dead_letter_reason == "Discarded"
         if len({*doubts}) == len(current):
-            _go_on(using, run, retries_children=retries_others)
+            _go_on(using, run, retries_children=retries_others and outcome != "failed")
         if not children and outcome != "retry":  # after the redrive, which deletes a failed step
             _decide_step(using, run, doubts[0].step, outcome, value, now=now)
     return True

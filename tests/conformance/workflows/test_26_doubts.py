@@ -18,6 +18,7 @@ from django_mqlite.task_backend import ReturnValueRefused
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.interrupts import Interruption
 from django_mqlite.workflows import StepFailed, aresume, batch, cancel, resume
+from django_mqlite.workflows.display.retry_advice import retry_advice
 from django_mqlite.workflows.models import Step
 from tests.support.runs import (
     any_task,
@@ -28,6 +29,7 @@ from tests.support.runs import (
     counting,
     default_queue,  # noqa: F401
     deliver,
+    deploy,
     done,
     fail,
     failure_of,
@@ -663,3 +665,46 @@ def test_child_whose_own_retry_fails_is_still_in_doubt():
     drain()
 
     assert (message_of(run).explain().code, done[2:]) == ("in_doubt", ["failure"])
+
+
+@pytest.mark.rule("26.41")
+def test_child_of_a_step_that_a_deployment_has_removed_is_not_in_doubt():
+    ship = child(first_then(crash, lambda: note("again")), max_attempts=1)
+    run = start(lambda flow: flow.call("ship", ship))
+    deliver()
+
+    deploy(run, lambda flow: [flow.step("refund", note, "refund"), fail(Reject("NoStock"))])
+    drain()
+
+    assert (message_of(run).explain().code, resume(run, "retry")) == ("dead_lettered", False)
+    assert done == ["ship", "refund", "failure"]
+
+
+@pytest.mark.rule("26.42")
+def test_decision_keeps_the_redrive_that_a_crash_has_cut_short():
+    calls = [noted("ship"), noted("label")]
+    run = start(saga(lambda flow: flow.gather("parcel", calls)), max_attempts=1)
+    deliver()
+    claim()
+    run.discard()
+    drain()
+    redrive(run)
+    claim()
+    lose_leases()
+
+    assert resume(run, "done")
+    drain()
+
+    assert (done, message_of(run).state) == (["charge", "label"], "completed")
+
+
+@pytest.mark.rule("26.41")
+@pytest.mark.parametrize("has_other_doubts", [False, True])
+def test_retry_of_the_last_child_in_doubt_names_its_stopped_run(has_other_doubts):
+    calls = [child(crash, max_attempts=1)] * (1 + has_other_doubts)
+    run = start(lambda flow: flow.gather("parcels", calls))
+    drain()
+
+    advice = retry_advice("default", children_of(run)[:1])
+
+    assert any("resumes it" in line for line in advice) != has_other_doubts
