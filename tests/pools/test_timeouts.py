@@ -312,6 +312,7 @@ def test_schedule_skips_its_ticks_until_the_blocked_code_has_stopped(scene, sett
 def test_worker_that_waits_to_exit_carries_on_when_the_stuck_code_stops(scene, database):
     scene.wait_for_failure(scene.hang("blocked_socket"))
     scene.worker.wait_stuck(scene.clock)
+    scene.run_quick_task()  # the worker logs first, and then notes which tasks are running
     project.call.enqueue("wait_for_file", "later")
     wait_until(lambda: "waiting for later" in notes(), "a later task")
     database.go_on()
