@@ -16,6 +16,9 @@ from ...types import State
 RETRY_AFTER = 0.05
 """Seconds until the next attempt to end a cancellation lease that another transaction uses."""
 
+RETRIES_AT_EXIT = 20
+"""The number of such attempts that an exit waits for: one second in all."""
+
 
 def may_be_discarded(message: Message) -> bool:
     """Return False if the handler's own settle is known to have ended the lease."""
@@ -45,6 +48,14 @@ class StoppedCalls:
             return False
         self._tokens = end_cancellations(self._using, self._tokens)
         return True
+
+    def retry_before_exit(self) -> None:
+        """Wait briefly for leases in use, as by their renewal. Any that remain have to expire."""
+        for _ in range(RETRIES_AT_EXIT):
+            if not self._tokens:
+                return
+            time.sleep(RETRY_AFTER)
+            self.end_cancellations()
 
 
 class CancellationRenewal:

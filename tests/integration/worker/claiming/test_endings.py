@@ -2,7 +2,7 @@
 # ruff: noqa: F811, PLR0913 - fixtures of another module, and wide tables
 
 import math
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from datetime import timedelta
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
@@ -22,8 +22,10 @@ from django_mqlite.worker import database_errors
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles
+from django_mqlite.worker.running import cancellation_leases
 from django_mqlite.worker.running.pool import Unfinished, unstarted
 from tests.support.operations import activate, claim_as_worker, claim_ids, reap, row_of, state_of
+from tests.support.sessions import Session
 
 from .test_consumer import FakePool, enqueue, make_consumer, pool, shutdown, start_one  # noqa: F401
 
@@ -345,6 +347,38 @@ def test_exit_frees_the_retry_of_an_overrun(make_consumer, queue, pool, clock):
     clock.advance(10)
     activate()
     assert claim_ids("jobs") == [blocked.pk]
+
+
+@pytest.mark.postgresql_only("SQLite has one lock for all writers")
+@pytest.mark.parametrize("has_stopped", [False, True])
+@pytest.mark.parametrize(("held_for", "is_freed"), [(0.5, True), (math.inf, False)])
+def test_exit_waits_briefly_for_a_cancellation_lease_in_use(
+    make_consumer, queue, pool, shutdown, monkeypatch, has_stopped, held_for, is_freed
+):
+    def sleep(seconds):
+        slept.append(seconds)
+        if sum(slept) >= held_for:
+            renewal.commit()
+
+    slept, renewal = [], Session(connection)
+    monkeypatch.setattr(
+        cancellation_leases, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 0)
+    )
+    first, second = Message.objects.enqueue_many("jobs", [1, 2], group_id="g")
+    (consumer := make_consumer(shutdown_timeout=0)).poll()
+    Message.objects.discard(first.pk)
+    with closing(renewal.connection):
+        renewal.begin()
+        renewal.sql("SELECT FROM mqlite_meta WHERE key > 'hold:' AND key < 'hold;' FOR UPDATE")
+        if has_stopped:
+            pool.end(*pool.running)
+            consumer.poll(claim=False)
+        shutdown.request()
+
+        consumer.run()
+
+    assert [message.pk for message in claim_as_worker("jobs")] == [second.pk] * is_freed
+    assert sum(slept) == pytest.approx(min(held_for, 1), abs=0.06)
 
 
 @pytest.mark.parametrize(
