@@ -50,7 +50,7 @@ class StoppedCalls:
         return True
 
     def retry_before_exit(self) -> None:
-        """Wait briefly for leases in use, as by their renewal. Any that remain have to expire."""
+        """Wait briefly for leases that a heartbeat may be renewing; any that remain will expire."""
         for _ in range(RETRIES_AT_EXIT):
             if not self._tokens:
                 return

@@ -708,3 +708,32 @@ def test_retry_of_the_last_child_in_doubt_names_its_stopped_run(has_other_doubts
     advice = retry_advice("default", children_of(run)[:1])
 
     assert any("resumes it" in line for line in advice) != has_other_doubts
+
+
+@pytest.mark.rule("26.42")
+def test_decision_about_one_child_leaves_its_siblings_alone():
+    broken.add("label")
+    calls = [*[child(crash, max_attempts=1)] * 2, noted("label")]
+    run = start(saga(lambda flow: flow.gather("parcels", calls)))
+    drain()
+    first, second, _ = children_of(run)
+    broken.clear()
+
+    assert resume(run, "failed", children=[first])
+    assert message_of(run).explain().facts["children"] == [second]
+    assert resume(run, "done")
+    drain()
+
+    assert done == ["charge", "refund"]
+
+
+@pytest.mark.rule("26.41")
+def test_known_doubts_do_not_hide_a_child_that_has_failed_again(monkeypatch):
+    monkeypatch.setattr("django_mqlite.workflows.recovery.doubts.QUERY_SIZE", 1)
+    run = start(lambda flow: flow.gather("parcels", [child(crash, max_attempts=1)] * 2))
+    drain()
+
+    redrive(children_of(run)[1])
+    drain()
+
+    assert message_of(run).explain().facts["children"] == children_of(run)
