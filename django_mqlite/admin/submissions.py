@@ -7,8 +7,10 @@ request can commit. That request then records its answer, and the others repeat 
 import json
 import secrets
 import time
+from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import suppress
+from hashlib import shake_256
 from typing import Any
 
 from django.contrib import messages
@@ -72,6 +74,14 @@ class Submission:
             return ""
         return f"mqk_{self._digest(self.record['nonce'])}"
 
+    def sealed(self, data: bytes) -> bytes:
+        """Encrypt or decrypt the answer, whose URL and texts can quote a search for a person.
+
+        Like the secret, its key takes the whole request, and is used for one answer only.
+        """
+        pad = shake_256(self._digest(f"answer.{self.record['nonce']}").encode()).digest(len(data))
+        return (int.from_bytes(data) ^ int.from_bytes(pad)).to_bytes(len(data))
+
     def read(self) -> bool:
         """Read the record; return False if the form has had no effect."""
         row = MetaEntry.objects.using(Queue.objects.database).filter(key=self.key).first()
@@ -81,7 +91,7 @@ class Submission:
 
     def encoded(self, **values: Any) -> str:
         """Return the record with these values. It is signed, because it contains HTML."""
-        return Signer(salt=SALT).sign(json.dumps(self.record | values, cls=DjangoJSONEncoder))
+        return Signer(salt=SALT).sign(json.dumps(self.record | values))
 
 
 def submission_of(request: Any) -> Submission:
@@ -130,16 +140,18 @@ def _record_answer(request: HttpRequest, submission: Submission, response: HttpR
     storage: Any = messages.get_messages(request)
     notes = [(note.level, conditional_escape(note.message)) for note in storage]
     storage.used = False
-    value = submission.encoded(url=response.get("Location"), page=submission.page, notes=notes)
+    answer = {"url": response.get("Location"), "page": submission.page, "notes": notes}
+    sealed = submission.sealed(json.dumps(answer, cls=DjangoJSONEncoder).encode())
+    value = submission.encoded(answer=b64encode(sealed).decode())
     finish_submission(Queue.objects.database, submission.key, value)
 
 
 def _repeat_answer(request: HttpRequest, model_admin: Any, submission: Submission) -> Any:
     deadline = time.monotonic() + MAX_WAIT
-    while "notes" not in submission.record and time.monotonic() < deadline:
+    while "answer" not in submission.record and time.monotonic() < deadline:
         time.sleep(0.05)
         submission.read()
-    record = submission.record
+    record = json.loads(submission.sealed(b64decode(submission.record.get("answer", ""))) or "{}")
     list(messages.get_messages(request))  # drops this request's refusal, and copies of the notes
     for level, html in record.get("notes", ()):
         messages.add_message(request, level, mark_safe(html))  # noqa: S308 - escaped and signed
