@@ -159,7 +159,7 @@ def _mail(using: str, key: str, tally: Tally, *, now: int) -> Mail:
     subject = printable(f"{name} has failed {count}" + (error and f": {error}"))
     ago = format_duration(abs(now - tally.mailed_at) // 60_000 * 60_000)
     period = f"since the last mail, {ago} ago" if tally.mailed_at else "so far"
-    selection = f"--task {quote(name[5:])}" if name.startswith("Task ") else "QUEUE"
+    selection = _selection(using, key, tally.id)
     lines = [
         f"That is the number of calls that have failed for good {period}.",
         "Further failures with this error are counted, and mailed at most once an hour.",
@@ -169,6 +169,17 @@ def _mail(using: str, key: str, tally: Tally, *, now: int) -> Mail:
         *_traceback(using, tally.id).split("\n"),
     ]
     return Mail(key, tally, subject, "\n".join(map(printable, lines)))
+
+
+def _selection(using: str, key: str, id: int) -> str:
+    """Return the arguments of `mqlite retry` that select the task and the error of a mail."""
+    rows = get_model("Message").objects.using(using).filter(pk=id)
+    row = rows.values_list("queue", "error_class", "dead_letter_reason").first()
+    queue, error_class, reason = row or ("QUEUE", None, None)
+    name, _, error = key.partition("\n")
+    calls = f"--task {quote(name[5:])}" if name.startswith("Task ") else quote(queue)
+    flag = "--reason" if reason and not error_class else "--error-class"
+    return f"{calls} {flag} {quote(error or error_class or reason or 'CLASS')}"
 
 
 def _traceback(using: str, id: int) -> str:

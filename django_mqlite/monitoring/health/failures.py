@@ -326,7 +326,10 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
         "`manage.py mqlite show %(id)d` has the error. Correct the cause; then "
         "`manage.py mqlite retry %(calls)s` retries what has failed."
     )
-    words = _words(call) | {"calls": f"--task {quote(call.task)}" if call.task else call.queue}
+    calls = f"--task {quote(call.task)}" if call.task else call.queue
+    if call.error_class and call.content_type != MAIL:
+        calls += f" --error-class {quote(call.error_class)}"
+    words = _words(call) | {"calls": calls}
     if call.reason == "TTLExpired":
         advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
         text += _(" Its queue is %(queue)s.")

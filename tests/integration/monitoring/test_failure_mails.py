@@ -1,6 +1,8 @@
 """Workers mail the first failure of each task and error class, and then one summary an hour."""
 
 import logging
+import re
+import shlex
 from contextlib import contextmanager
 from queue import SimpleQueue
 from threading import Event
@@ -18,7 +20,8 @@ from django_mqlite.monitoring.alerts.failure_mails import FailureMails, give_bac
 from django_mqlite.monitoring.store.health import FAILURE_MAILS, Health, health_store
 from django_mqlite.testing import drain
 from django_mqlite.worker.upkeep import registry
-from tests.support.operations import claim_one
+from tests.integration.mqlite_command.calls import mqlite
+from tests.support.operations import claim_ids, claim_one
 from tests.support.task_runs import TASK, enqueue_call, json_call, new_entry
 from tests.support.waiting import PATIENCE
 
@@ -51,12 +54,31 @@ def new_subjects(queue, clock, admins, mailoutbox):
     return new_subjects
 
 
+@pytest.mark.parametrize("kind", ["task", "message", "no error"])
+def test_advised_command_retries_only_the_mailed_error(new_subjects, mailoutbox, kind):
+    def fail_with(error, reason="NotRetried"):
+        enqueue("jobs", None) if kind == "message" else enqueue_call("shop.charge")
+        (call := claim_one("jobs")).reject(reason, error=error)
+        return call.pk
+
+    fail_with(ValueError("declined"))
+    new_subjects()
+    mailed = (
+        fail_with(None, "MaxDeliveryCountExceeded") if kind == "no error" else fail_with(OSError())
+    )
+    new_subjects()
+
+    mqlite(*shlex.split(re.search("mqlite (retry .*?)`", mailoutbox[-1].body)[1]))
+
+    assert claim_ids("jobs") == [mailed]
+
+
 def test_first_failure_is_mailed_and_the_others_are_counted(new_subjects, mailoutbox):
     first = fail()
     assert new_subjects() == ["Task shop.charge has failed once: KeyError"]
     assert f"mqlite show {first.pk}`" in mailoutbox[0].body
     assert "KeyError: 'no \\x1b card'" in mailoutbox[0].body
-    assert "mqlite retry --task shop.charge`" in mailoutbox[0].body
+    assert "mqlite retry --task shop.charge --error-class KeyError`" in mailoutbox[0].body
     assert "4242" not in mailoutbox[0].body
 
     fail(3)

@@ -598,7 +598,7 @@ def test_problem_names_a_schedule_once_and_has_a_command_that_retries(settings, 
     problem = problems()[0]
 
     assert problem.text.startswith("Schedule jobs has not succeeded")
-    assert "`manage.py mqlite retry jobs`" in problem.advice
+    assert "`manage.py mqlite retry jobs --error-class KeyError`" in problem.advice
 
 
 def test_other_schedules_of_a_deployment_alert_only_if_they_last(settings, clock):
