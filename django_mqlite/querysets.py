@@ -23,9 +23,10 @@ __all__ = ["MessageQuerySet"]
 class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
     """A selection of messages, such as `Message.objects.filter(queue="mail")`.
 
-    retry(), discard(), activate(), reschedule() and delete() change the messages to which they
-    apply, and ignore those in other states. A slice limits them. Each batch of up to 1,000 is one
-    transaction, or joins the caller's. Messages that only match later are not changed.
+    retry(), discard(), activate(), postpone(), reschedule(), delete() and erase() change the
+    messages to which they apply, and ignore those in other states. A slice limits them. Each batch
+    of up to 1,000 is one transaction, or joins the caller's. Messages that only match later are not
+    changed.
     """
 
     def with_arguments(self, /, **values: Any) -> Self:
@@ -45,9 +46,10 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
 
         It is searched in bodies, results, errors, progress, properties and keys, and in the steps
         of runs, also as JSON escapes it. Of a mail's body, only the recipients match, ignoring
-        case. No index serves this. Raises ValueError for an empty text.
+        case. No index serves this. Raises ValueError for an empty text, or one of more than 1,000
+        characters.
         """
-        return self.filter(texts.Containing(text))
+        return self.filter(texts.containing(text))
 
     def results(self) -> Iterator[Any]:
         """Yield the TaskResult of each call of a Django task, and skip all other messages.
@@ -74,13 +76,15 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
 
         They keep their ids and their places in their groups. With `into` they move to the end of
         that queue and get new sequence numbers. `rate` (per second, or a text such as "100/min")
-        spreads them; the first is due after `delay`.
+        spreads them; the first is due after `delay`. A message that was discarded before its due
+        time keeps that time.
 
         Discarded messages are skipped unless `discarded` is True, and children whose workflow or
         batch no longer waits for them unless `force` is. A message is also skipped if an unfinished
         one has its unique key, or with `into`, if a foreign key refers to it.
 
-        Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`.
+        Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`, and ValueError
+        if it cannot send a selected mail.
         """
         return self._apply(
             dead_letters.retrying(
@@ -109,6 +113,23 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
     aactivate = async_twin(activate)
 
     @operation
+    def postpone(self, run_after: datetime | Duration) -> BulkCount:
+        """Keep the waiting messages from starting before a time; return the number of moved ones.
+
+        `run_after` is a datetime, or a duration from now. No message becomes due earlier: those
+        that are due later are skipped. So are deferred messages, and runs and batches that wait for
+        an event or for their calls; pause their queue to hold them back.
+
+        Raises ValueError for a time in the past.
+        """
+        if run_after is None:
+            raise TypeError("postpone() needs a time or a duration.")
+        rescheduling.require_future(run_after)
+        return self._apply(rescheduling.rescheduling(self.db, run_after=run_after, earlier=False))
+
+    apostpone = async_twin(postpone)
+
+    @operation
     def reschedule(
         self,
         *,
@@ -119,13 +140,15 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
         """Change the messages that are neither running nor finished; return their number.
 
         They keep their ids, their attempts and their order. `run_after` is a datetime, or a
-        duration from now; it also postpones the end of a time to live, and ends a deferral.
+        duration from now. Unlike postpone(), it also brings messages forward, and ends a deferral.
+        A time to live moves with it. Runs that wait for an event or for their calls are skipped.
 
         A group moves to another `queue` only as a whole: its messages are skipped if one of them is
         running or not selected. A message is also skipped if its unique key is in use there.
 
         Raises the errors of an enqueue with these values, such as QueueNotFound, GroupRequired,
-        PriorityRefused and InvalidTask, before anything is changed.
+        PriorityRefused and InvalidTask, before anything is changed; and on SQLite, ValueError for a
+        group of more than 5,000 messages or 8 MiB that would have to move.
         """
         if run_after is None and priority is None and queue is None:
             raise TypeError("reschedule() needs run_after, priority or queue.")
@@ -139,16 +162,30 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
     def delete(self) -> tuple[BulkCount, dict[str, int]]:
         """Delete the messages that are not running; return their number, as Django's delete() does.
 
-        Messages that a foreign key refers to are skipped, whatever its `on_delete` says. After
-        containing(), its text is also removed from batches and stored keys.
+        Messages that a foreign key refers to are skipped, whatever its `on_delete` says.
         """
-        self._result_cache, count = None, erasure.delete(self)
+        count = self._apply(changes.deleting(self.model))
         return count, {self.model._meta.label: int(count)} if count else {}
+
+    @operation
+    def erase(self, text: str) -> BulkCount:
+        """Delete the messages that mention the text, even running ones; return their number.
+
+        The text matches as whole words in any case, and in every part of a mail. It is also removed
+        from batches, stored keys and Celery's results: with a filter, only from those of the
+        deleted messages. Messages that a foreign key refers to are only discarded.
+
+        Raises ValueError for a text without a letter or digit, or of more than 1,000 characters.
+        """
+        self._result_cache = None
+        return erasure.erase(self, text)
+
+    aerase = async_twin(erase)
 
     def _apply(self, change: bulk.Operation) -> BulkCount:
         self._result_cache = None
         return bulk.select(self, change).apply()
 
-    for method in (retry, discard, activate, reschedule):
+    for method in (retry, discard, activate, postpone, reschedule, erase):
         vars(method)["alters_data"] = True  # templates must not call it
     del method

@@ -16,10 +16,10 @@ from ..message import CELERY
 from ..message.opaque import is_opaque
 from ..message.task_properties import CELERY_OWN
 from ..models import Message
-from ..queue.selection.documents import BodyContains
-from ..queue.selection.texts import has_text, spellings
+from ..queue.selection.mentions import may_mention
 from ..recurrence import Schedule
 from ..types import NewMessage
+from ..utils.words import Words
 from .beat import beat_schedules
 from .catalog import check_envelope, declared_limit_ms, function_named, known_tasks
 from .envelope import accepted_call, request_of, sender_in
@@ -92,17 +92,22 @@ class CeleryExtension(CeleryHooks):
         messages = Message.objects.using(using)
         messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
 
-    def erase(self, using: str, text: str, ids: Collection[int] | None) -> None:
+    def erase(self, using: str, words: Words, ids: Collection[int] | None) -> None:
         """Delete results. The sweep still needs an end record, and a chord needs its parts."""
         if ids is not None:  # a record does not name its message
             return
         records = Record.objects.using(using)
-        records.filter(has_text("value", text), kind__in=("result", "group", "value")).delete()
-        has_it = has_text("value", text) | has_text("body", text, BodyContains)
-        for record in records.filter(has_it, kind="ended"):
+        states = records.filter(may_mention("value", words), kind__in=("result", "group", "value"))
+        for pk, value in states.values_list("pk", "value"):
+            if words.are_in_stored(value):
+                records.filter(pk=pk).delete()
+        may_have = may_mention("value", words) | may_mention("body", words)
+        for record in records.filter(may_have, kind="ended"):
             facts, body = json.loads(record.value or "{}"), bytes(record.body or b"")
-            for spelling in spellings(text):
-                body = body.replace(spelling, b"...")
+            if words.are_in_stored(body):
+                body = _without(words, body)
+            elif not words.are_in_stored(record.value):
+                continue
             value = json.dumps(facts | {"description": None})
             records.filter(pk=record.pk).update(value=value, body=body)
 
@@ -111,3 +116,11 @@ class CeleryExtension(CeleryHooks):
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
         return worker_signals.serving(worker, shutdown)
+
+
+def _without(words: Words, body: bytes) -> bytes:
+    """Return a task's body without the words. The sweep can do without a damaged one."""
+    try:
+        return json.dumps(words.removed_from(json.loads(body))).encode()
+    except ValueError, RecursionError:
+        return b""

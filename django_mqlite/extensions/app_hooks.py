@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from ..handlers import Handler
     from ..models import Message
     from ..types import Explanation, RunProgress, RunWait, TaskWarning
+    from ..utils.words import Words
 
 
 class CeleryHooks(TaskKind):
@@ -93,6 +94,18 @@ class WorkflowHooks(Extension):
 
     # Operations
 
+    def count_within(self, using: str, ids: Sequence[int], size: int) -> int:
+        """Return how many of the first messages have at most `size` bytes of steps on SQLite."""
+        return len(ids)
+
+    def wakeable_runs(self, using: str, ids: Sequence[int]) -> set[int]:
+        """Return the runs among these that an event or the end of a child can wake at any time."""
+        return set()
+
+    def without_due_time(self, using: str, due: Mapping[int, int]) -> set[int]:
+        """Return the discarded runs that a redrive must replay at once, given their due times."""
+        return set()
+
     def check_new_ids(self, using: str, ids: Sequence[int]) -> None:
         """Raise RedriveRefused if one of these dead letters must keep its id."""
 
@@ -135,6 +148,10 @@ class WorkflowHooks(Extension):
     def containing(self, text: str) -> Q:
         """Return the condition for the messages that need a row of its tables with this text."""
         return Q(pk__in=[])
+
+    def mentioning(self, using: str, ids: Sequence[int], words: Words) -> set[int]:
+        """Return those of the runs that need a row of its tables with these words."""
+        return set()
 
     def waits_of(
         self, using: str, quotes: Mapping[int, Callable[[str], str]]

@@ -6,7 +6,7 @@ from importlib import import_module
 
 from ..extensions.base import ShutdownEvents, TaskKind
 from ..handlers import Handler
-from ..message.mail import MAIL, MAIL_QUEUE, is_mail_queue
+from ..message.mail import MAIL, require_mail_queue
 from ..models import Message
 from .mailers import mail_queues
 lazy from . import sending
@@ -27,11 +27,8 @@ class MailExtension(TaskKind):
 
     def check_rescheduled(self, using: str, messages: Sequence[Message]) -> None:
         for message in messages:
-            if message.content_type == MAIL and not is_mail_queue(message.queue):
-                raise ValueError(
-                    f"Queue {message.queue!r} cannot run #{message.pk}: mail is sent only from the "
-                    f"queues {MAIL_QUEUE} and {MAIL_QUEUE}-*."
-                )
+            if message.content_type == MAIL:
+                require_mail_queue(message.queue, f"#{message.pk}")
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
         return sending.servers.remembered()

@@ -4,11 +4,17 @@ A mail that is retained after it was sent has only the envelope, with the replie
 The core knows the layout, because it has to mask a mail even after the mail backend is removed.
 """
 
+import email
 import json
-from collections.abc import Iterable
+from base64 import b64decode
+from collections.abc import Iterable, Iterator
 from email.utils import parseaddr
 from io import BytesIO
 from typing import Any
+lazy from email import policy
+
+from ..utils.validation import codec_name
+lazy from ..utils.words import parsed, texts_in
 
 MAIL = "application/vnd.django-mqlite.mail+jsonl"
 """The content type of a mail."""
@@ -27,6 +33,15 @@ def is_mail_queue(name: object) -> bool:
     return isinstance(name, str) and (name == MAIL_QUEUE or name.startswith(f"{MAIL_QUEUE}-"))
 
 
+def require_mail_queue(queue: str, mail: str) -> None:
+    """Raise ValueError if workers would not send this mail from the queue."""
+    if not is_mail_queue(queue):
+        raise ValueError(
+            f"Queue {queue!r} cannot run {mail}: mail is sent only from the queues {MAIL_QUEUE} "
+            f"and {MAIL_QUEUE}-*."
+        )
+
+
 def read_envelope(body: bytes) -> Any:
     """Return the envelope without parsing the content. Raises ValueError."""
     return json.loads(BytesIO(body).readline())
@@ -41,6 +56,35 @@ def masked_mail(body: bytes) -> dict[str, Any]:
     except LookupError, RecursionError, TypeError, ValueError:
         return content
     return shown | ({"sent": envelope["sent"]} if "sent" in envelope else content)
+
+
+def texts_of_mail(body: bytes) -> Iterator[str]:
+    """Yield every text of a mail: its addresses, headers, content and attachments."""
+    envelope, _, content = map(parsed, body.partition(b"\n"))
+    if not isinstance(envelope, dict) or not isinstance(content := content or {}, dict):
+        yield str(body, errors="replace")  # it is damaged
+        return
+    yield from texts_in([envelope.get(name) for name in ("from", "recipients")])
+    values = [*content.get("attributes", {}).values(), ["MIME", content.get("mime")]]
+    while values:
+        match values.pop():  # see mail/values.py
+            case ["bytes", str(data)]:
+                yield str(b64decode(data), errors="replace")
+            case [str(kind), ["bytes", str(data)]] if kind.startswith("MIME"):
+                yield from _texts_of_mime(b64decode(data))
+            case ["list" | "tuple" | "dict", list(items)]:
+                values += items
+            case [_, value]:
+                values.append(value)
+            case value:
+                yield from texts_in(value)
+
+
+def _texts_of_mime(data: bytes) -> Iterator[str]:
+    for part in email.message_from_bytes(data, policy=policy.default).walk():
+        yield from map(str, part.values())
+        if isinstance(payload := part.get_payload(decode=True), bytes):
+            yield payload.decode(codec_name(part.get_content_charset("")) or "utf-8", "replace")
 
 
 def recipients_of(envelope: bytes | str | None) -> list[str]:

@@ -11,6 +11,7 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import Any
 
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Max, QuerySet, Window
 from django.db.models.expressions import Col
@@ -77,6 +78,8 @@ class Selection:
     """The time of the selection. A dead letter that has failed again since is skipped."""
     limit: int | None = None
     done: BulkCount = field(default_factory=BulkCount)
+    test: Callable[[Sequence[int]], set[int]] | None = None
+    """Replaces `matching` if SQL cannot decide: it returns those of the ids that still match."""
 
     @property
     def confirmed(self) -> list[int]:
@@ -105,9 +108,13 @@ class Selection:
                 self.ids.popleft()
             yield self.done
 
+    @property
+    def has_condition(self) -> bool:
+        return self.matching is not None or self.test is not None
+
     def still_matching(self, ids: Sequence[int]) -> set[int]:
-        if self.matching is None:
-            return set(ids)
+        if self.matching is None or not ids:
+            return self.test(ids) if self.test else set(ids)
         matching = self.matching.filter(state__in=self.operation.states)
         if tuple(self.operation.states) == DEAD:
             matching = matching.filter(finished_at__lte=timing.moment(self.until))
@@ -116,11 +123,18 @@ class Selection:
 
 @as_operation(retries=True)
 def _change_batch(using: str, selection: Selection, ids: Sequence[int]) -> BulkCount:
-    operation = selection.operation
+    """Change one batch. A filter can be slow, so SQLite tests it before it takes the write lock."""
+    operation, lookup = selection.operation, for_connection(connections[using]).lookup
+    is_early = selection.has_condition and not connections[using].in_atomic_block
+    before = lookup.snapshot(ids) if is_early else None
+    unchanged = set() if before is None else selection.still_matching(ids)
     with write_transaction(using) as (connection, now):
-        if operation.lock is not None and selection.matching is not None:
+        if operation.lock is not None and selection.has_condition:
             operation.lock(connection, ids)
-        unchanged = selection.still_matching(ids)
+        untested = ids
+        if before is not None and (after := lookup.snapshot(ids)) is not None:
+            untested = [id for id in ids if after.get(id) != before.get(id)]
+        unchanged = unchanged.difference(untested) | selection.still_matching(untested)
         batch = [id for id in ids if id in unchanged]
         count = operation.change(connection, batch, now) if batch else 0
     return BulkCount(changed=[id for id in ids if id not in unchanged]).plus(count)

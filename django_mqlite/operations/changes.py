@@ -120,6 +120,11 @@ PURGE = replace(DELETE, states=DEAD, skips_running=False, change=partial(_purge,
 PRUNE = replace(DELETE, states=(State.COMPLETED,), skips_running=False, change=_delete)
 
 
+def deleting(model: type) -> Operation:
+    """Return the deletion for a query set of this model, whose signal names the model."""
+    return PURGE if model is get_model("DeadLetter") else DELETE
+
+
 def change_one(using: str, change: Operation, id: int | str, queue: str | None) -> bool:
     """Apply the operation to an unfinished message, which must be in `queue` if that is given."""
     queue = optional_text(queue, "queue")

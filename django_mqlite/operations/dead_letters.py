@@ -1,6 +1,7 @@
 """Retry and count dead letters."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections
@@ -10,19 +11,20 @@ from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions.app_hooks import workflow_hooks
 from ..limits import read_rate
-from ..message.task_properties import REPLY_TO
+from ..message.mail import MAIL, require_mail_queue
+from ..message.task_properties import REPLY_TO, workflow_role
 from ..queue.support.base import from_rows, get_model, require_queue
 from ..queue.support.conditions import among
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
 from ..store import for_connection
-from ..timing import Duration, milliseconds
+from ..timing import Duration, epoch_ms, milliseconds, moment
 from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, BulkCount, ErrorCount
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import optional_text
-from .bulk import DEAD, Operation, apply_to_ids
+from .bulk import DEAD, DISCARDED, Operation, apply_to_ids, check
 from .store.dead_letters import dead_letters_store
 from .store.dead_letters.common import Redelivery
 
@@ -70,7 +72,11 @@ def retrying(
         skipped = set(() if force else hooks.before_redrive(using, ids, in_place=in_place))
         ids = [id for id in ids if id not in skipped]
         first = max(due - now, 0) if due else delay_ms
-        batch = [Redelivery(id, int(first + n * interval_ms)) for n, id in enumerate(ids)]
+        kept = kept_due_times(using, ids, now=now)
+        batch = [
+            Redelivery(id, max(int(first + n * interval_ms), kept.get(id, now) - now))
+            for n, id in enumerate(ids)
+        ]
         try:
             retried = (
                 _redrive_in_place(connection, batch, now=now)
@@ -85,8 +91,33 @@ def retrying(
 
     # No worker changes a dead letter, and the store locks unique keys before their rows.
     return Operation(
-        states=DEAD, skips_discarded=not discarded, fills_limit=True, lock=None, change=retry
+        states=DEAD,
+        skips_discarded=not discarded,
+        fills_limit=True,
+        check=None if into is None else partial(_check_destination, into=into),
+        lock=None,
+        change=retry,
     )
+
+
+def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int]:
+    """Return the due times of the dead letters that were discarded before they were due."""
+    letters = get_model("Message").objects.using(using).filter(dead_letter_reason=DISCARDED)
+    rows = among(letters.filter(visible_at__gt=moment(now)), ids)
+    due, runs = {}, []
+    for id, at, properties in rows.values_list("pk", "visible_at", "properties"):
+        due[id] = epoch_ms(at)
+        if workflow_role(properties) in ("run", "batch"):
+            runs.append(id)
+    at_once = runs and workflow_hooks().without_due_time(using, {id: due[id] for id in runs})
+    return {id: at for id, at in due.items() if id not in (at_once or ())}
+
+
+def _check_destination(using: str, ids: Sequence[int], into: str) -> BulkCount:
+    letters = get_model("DeadLetter").objects.using(using).filter(content_type=MAIL)
+    for id in among(letters, ids).values_list("pk", flat=True)[:1]:
+        require_mail_queue(into, f"#{id}")
+    return BulkCount()
 
 
 def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> BulkCount:
@@ -94,7 +125,9 @@ def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> B
     numbers = sequence_numbers(connections[using], ids, DEAD)
     if force is None:
         force = isinstance(ids, list | tuple) and len(ids) == 1
-    return apply_to_ids(using, retrying(using, force=force, **options), numbers)
+    retry = retrying(using, force=force, **options)
+    check(using, retry, numbers)
+    return apply_to_ids(using, retry, numbers)
 
 
 def announce(connection: BaseDatabaseWrapper, retried: BulkCount) -> None:

@@ -22,7 +22,7 @@ from ..store.base.rows import Stored
 from ..transactions import write_transaction
 from ..types import TEXT_OPTIONS, BulkCount, NewMessage
 from .bulk import DEAD
-from .dead_letters import announce
+from .dead_letters import announce, kept_due_times
 from .store.dead_letters import dead_letters_store
 
 if TYPE_CHECKING:
@@ -79,6 +79,7 @@ def _replace(using: str, letter: Message, edited: NewMessage) -> Message:
     id = letter.pk
     with write_transaction(using) as (connection, now):
         # Rows are locked after keys and groups, so an error below has to roll the copy back.
+        edited = edited._replace(visible_at=kept_due_times(using, [id], now=now).get(id))
         stored = store_unless_key_is_taken(connection, edited, now=now)
         has_moved_on = id in workflow_hooks().before_redrive(using, [id], in_place=True)
         get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)

@@ -15,7 +15,7 @@ from .. import timing
 from ..conf import get_settings
 from ..exceptions import PriorityRefused
 from ..message import CELERY, check_body_size, decode, encode, encode_json, is_json, is_text
-from ..message.mail import MAIL, MAX_MAIL_BYTES
+from ..message.mail import MAIL, MAX_MAIL_BYTES, require_mail_queue
 from ..message.opaque import refuse_opaque
 from ..queue.support.base import get_model
 from ..queue.support.batches import BATCH
@@ -157,6 +157,8 @@ class Import:
         if fingerprint in destination.fingerprints:
             self.skipped += 1
             return
+        if self._into and columns["content_type"] == MAIL:
+            require_mail_queue(self._into, "this mail")
         limits = {MAIL: MAX_MAIL_BYTES, CELERY: get_settings().max_celery_bytes}
         limit = limits.get(columns["content_type"], get_settings().max_body_bytes)
         check_body_size(columns["body"], limit)

@@ -1,10 +1,12 @@
 """Change the time, the priority or the queue of waiting messages, which keep their ids."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from django.db import connections
@@ -14,13 +16,17 @@ from django.utils.dateparse import parse_datetime
 from .. import timing
 from ..exceptions import PriorityRefused
 from ..extensions import extensions
+from ..extensions.app_hooks import workflow_hooks
 from ..message import TASK, encode_json, new_message
+from ..message.task_properties import workflow_role
 from ..queue.support.base import get_model, require_queue
+from ..queue.support.batches import MAX_BATCH_BYTES, within_bytes
 from ..queue.support.conditions import HasId
 from ..store import for_connection
 from ..store.base.rows import OrderingGroup
 from ..transactions.notifier import notify_after_commit
 from ..types import BulkCount, NewMessage, OrderingMode, State
+from ..utils.foreign_code import safe_repr
 from ..utils.local_time import aware_time
 from ..utils.validation import optional_text
 from .bulk import Operation, lock_messages
@@ -33,8 +39,11 @@ WAITING = (State.ACTIVE, State.SCHEDULED, State.DEFERRED)
 
 FIELDS = (
     "queue", "line", "group_id", "limit_key", "unique_key", "priority", "subject", "content_type",
-    "reply_to", "properties",
+    "reply_to", "properties", "state", "visible_at",
 )  # fmt: skip
+
+MAX_MOVED = 5_000
+"""Maximum messages of a group that SQLite moves, because it holds its write lock for all."""
 
 
 def read_run_after(text: str) -> datetime | float:
@@ -44,8 +53,17 @@ def read_run_after(text: str) -> datetime | float:
             return aware_time(at)
         return timing.run_after_ms(text) / 1000
     raise ValueError(
-        f"Invalid time {text!r}: use a time such as 2030-01-31T09:00, or a duration such as 2h."
+        f"Invalid time {safe_repr(text)}: use a time such as 2030-01-31T09:00, or a duration such "
+        "as 2h."
     )
+
+
+def require_future(run_after: object) -> None:
+    """Raise ValueError for a past date, which is likely a typo and would start the work now."""
+    if isinstance(run_after, datetime) and timing.epoch_ms(aware_time(run_after)) < timing.now_ms():
+        raise ValueError(
+            f"{run_after.isoformat(sep=' ')} is in the past: use a later time, or a duration."
+        )
 
 
 def rescheduling(
@@ -54,8 +72,12 @@ def rescheduling(
     run_after: datetime | timing.Duration | None = None,
     priority: int | None = None,
     queue: str | None = None,
+    earlier: bool = True,
 ) -> Operation:
-    """Return the operation of reschedule(). A duration counts from now, for all batches."""
+    """Return the operation of reschedule(), or without `earlier` that of postpone().
+
+    A duration counts from now, for all batches.
+    """
     if run_after is not None and not isinstance(run_after, datetime):
         run_after = timing.moment(timing.now_ms() + timing.run_after_ms(run_after))
     at = run_after and aware_time(run_after)
@@ -64,7 +86,7 @@ def rescheduling(
     )
     if (queue := optional_text(queue, "queue")) is not None:
         require_queue(connections[using], queue)
-    target = Target(at, priority, queue)
+    target = Target(at, priority, queue, earlier)
     return Operation(
         states=WAITING,
         skips_running=True,
@@ -82,13 +104,21 @@ class Target:
     run_after: datetime | None
     priority: int | None
     queue: str | None
+    earlier: bool
+    """False if a message that is due after `run_after` keeps its time."""
 
     def check(self, using: str, ids: Sequence[int]) -> BulkCount:
-        """Raise the error of an enqueue that has the new priority and queue."""
-        if self.priority is None and self.queue is None:
-            return BulkCount()
+        """Raise for a group that is too large to move, and the errors of an enqueue."""
+        if self.priority is not None or self.queue is not None:
+            messages = _read(using, ids)
+            for group in _groups(m for m in messages if self.queue not in (None, m.queue)):
+                _movable_members(using, group)
+            self._check_rules(using, messages)
+        return BulkCount()
+
+    def _check_rules(self, using: str, messages: Sequence[Message]) -> None:
+        """Give the messages the new priority and queue, and raise if an enqueue would."""
         connection, by_queue = connections[using], defaultdict(list)
-        messages = _read(using, ids)
         lines = self._new_lines(connection, messages)
         for message in messages:
             message.line = lines.get(message.pk, message.line)
@@ -100,25 +130,26 @@ class Target:
             options = {name: getattr(message, name) for name in names}
             by_queue[message.queue].append(NewMessage(message.queue, b"", **options))
         for queue in sorted(by_queue):
-            for_connection(connection).enqueue.check_rules(queue, by_queue[queue])
+            for_connection(connection).enqueue.check_rules(queue, by_queue[queue], lock=False)
         for extension in extensions.values():
             extension.check_rescheduled(using, messages)
-        return BulkCount()
 
     def whole_groups(self, using: str, ids: Sequence[int]) -> set[int] | None:
         """Return a batch of about this size that has all messages of the groups that move."""
         if not (groups := _groups(self._moving(using, ids))):
             return None
-        batch = set(ids).difference(*groups.values())
+        parts = [ungrouped] if (ungrouped := set(ids).difference(*groups.values())) else []
+        size = len(ungrouped)
         for group, selected in groups.items():
-            batch |= selected | changes_store(connections[using]).members(group)
-            if len(batch) >= len(ids):
+            parts.append(selected | _movable_members(using, group))
+            if (size := size + len(parts[-1])) >= len(ids):
                 break
-        return batch
+        fitting = set(within_bytes(using, [id for part in parts for id in part][:MAX_MOVED]))
+        return parts[0].union(*(part for part in parts if part <= fitting))
 
     def lock(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
         """Take the locks of an enqueue into the new queue, and then those of the messages."""
-        if self.queue is not None:
+        if self.queue is not None and _has_row_locks(connection.alias):
             store, moving = for_connection(connection), self._moving(connection.alias, ids)
             store.enqueue.check_rules(self.queue, [])
             store.duplicates.holders(self.queue, _keys(moving))
@@ -128,17 +159,37 @@ class Target:
         lock_messages(connection, ids)
 
     def change(self, connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
-        skipped = BulkCount() if self.queue is None else self._move(connection, ids, self.queue)
-        ids = sorted(set(ids).difference(skipped.kept))
-        visible_at = None
-        if self.run_after is not None:
-            visible_at = max(now, timing.epoch_ms(self.run_after))
-            _record_run_after(connection, ids, self.run_after)
-        count = changes_store(connection).reschedule(
-            ids, visible_at=visible_at, priority=self.priority, now=now
-        )
+        messages = _read(connection.alias, ids)
+        skipped = BulkCount(waiting=self._waiting(connection.alias, messages, now))
+        messages = _without(messages, skipped.kept)
+        if self.queue is not None:
+            skipped = skipped.plus(self._move(connection, messages, self.queue))
+            messages = _without(messages, skipped.kept)
+        reschedule = partial(changes_store(connection).reschedule, priority=self.priority, now=now)
+        count, untimed = 0, [message.pk for message in messages]
+        if (at := self.run_after) is not None:
+            _end_recalls(connection, untimed)
+            due = max(now, timing.epoch_ms(at))
+            untimed = [m.pk for m in messages if not self.earlier and _due_time(m) > due]
+            timed = _without(messages, untimed)
+            _record_run_after(connection, timed, at)
+            count = reschedule([message.pk for message in timed], visible_at=due)
+        if self.priority is None and self.queue is None:
+            skipped = skipped.plus(BulkCount(later=untimed))
+        elif untimed:
+            count += reschedule(untimed, visible_at=None)
         notify_after_commit(connection)
         return skipped.plus(count)
+
+    def _waiting(self, using: str, messages: Sequence[Message], now: int) -> list[int]:
+        """Return the messages that would start before `run_after`, or earlier than they do now."""
+        if self.run_after is None or (self.earlier and timing.epoch_ms(self.run_after) <= now):
+            return []
+        runs = [m.pk for m in messages if workflow_role(m.properties) in ("run", "batch")]
+        waiting = workflow_hooks().wakeable_runs(using, runs) if runs else set()
+        if not self.earlier:
+            waiting |= {message.pk for message in messages if message.state == State.DEFERRED}
+        return sorted(waiting)
 
     def _moving(self, using: str, ids: Sequence[int]) -> list[Message]:
         return [m for m in _read(using, ids) if m.queue != self.queue] if self.queue else []
@@ -153,10 +204,13 @@ class Target:
         is_strict = config.ordering_mode == OrderingMode.STRICT_FIFO
         return {m.pk: "" if is_strict else m.group_id or m.line or None for m in messages}
 
-    def _move(self, connection: BaseDatabaseWrapper, ids: Sequence[int], queue: str) -> BulkCount:
+    def _move(
+        self, connection: BaseDatabaseWrapper, messages: Sequence[Message], queue: str
+    ) -> BulkCount:
         """Move the messages that can move; return the others."""
-        self.check(connection.alias, ids)  # the queue may have changed since the selection
-        moving, by_line = self._moving(connection.alias, ids), defaultdict(list)
+        # The queue may have changed between the selection and lock().
+        self._check_rules(connection.alias, list(map(copy, messages)))
+        moving, by_line = [m for m in messages if m.queue != queue], defaultdict(list)
         skipped = _immovable(connection, moving, queue)
         kept = set(skipped.kept)
         for id, line in self._new_lines(connection, moving).items():
@@ -172,6 +226,36 @@ class Target:
 def _read(using: str, ids: Sequence[int]) -> list[Message]:
     messages = get_model("Message").objects.using(using).filter(HasId(ids)).only(*FIELDS)
     return sorted(messages, key=lambda message: message.pk)
+
+
+def _without(messages: Iterable[Message], ids: Iterable[int]) -> list[Message]:
+    omitted = set(ids)
+    return [message for message in messages if message.pk not in omitted]
+
+
+def _due_time(message: Message) -> int:
+    return timing.epoch_ms(message.visible_at) if message.visible_at else 0
+
+
+def _has_row_locks(using: str) -> bool:
+    return connections[using].vendor == "postgresql"
+
+
+def _fits(using: str, ids: Collection[int]) -> bool:
+    """Return whether one transaction can move these messages without blocking other writers."""
+    is_short = len(ids) <= MAX_MOVED
+    return _has_row_locks(using) or (is_short and len(within_bytes(using, [*ids])) == len(ids))
+
+
+def _movable_members(using: str, group: OrderingGroup) -> set[int]:
+    """Return the unfinished messages of a group; raise ValueError if it is too large to move."""
+    if not _fits(using, members := changes_store(connections[using]).members(group)):
+        raise ValueError(
+            f"The group of #{min(members)} is too large to move: it has {len(members):,} calls, "
+            f"and SQLite moves at most {MAX_MOVED:,} or {MAX_BATCH_BYTES // 2**20} MiB at once. "
+            "Discard its calls, and retry them into the other queue."
+        )
+    return members
 
 
 def _keys(messages: Iterable[Message]) -> set[str]:
@@ -210,15 +294,21 @@ def _immovable(connection: BaseDatabaseWrapper, moving: list[Message], queue: st
     return BulkCount(duplicates=sorted(duplicates), grouped=sorted(grouped))
 
 
-def _record_run_after(connection: BaseDatabaseWrapper, ids: Sequence[int], at: datetime) -> None:
-    """Update the `run_after` of results, and keep a cancellation lease from recalling a message."""
+def _record_run_after(
+    connection: BaseDatabaseWrapper, messages: Iterable[Message], at: datetime
+) -> None:
+    """Update the `run_after` of results."""
     by_properties = defaultdict(list)
-    for message in _read(connection.alias, ids):
+    for message in messages:
         if message.content_type == TASK and isinstance(message.properties, dict):
             properties = message.properties | {"run_after": at.isoformat()}
             by_properties[encode_json(properties, "properties")].append(message.pk)
     for encoded, calls in by_properties.items():
         changes_store(connection).set_properties(calls, encoded)
+
+
+def _end_recalls(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
+    """Keep the end of a cancellation lease from making these messages due."""
     cancellations = for_connection(connection).cancellations
     recalling = [lease for lease in cancellations.stored() if set(lease.followers) & set(ids)]
     for lease in cancellations.lock(recalling) if recalling else ():

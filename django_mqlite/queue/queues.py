@@ -24,7 +24,7 @@ from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from ..utils.validation import checked_choice, checked_name, checked_text
 from .support.base import checked_connection, require_queue
-from .support.batches import repeat_step
+from .support.batches import repeat_step, within_bytes
 
 if TYPE_CHECKING:
     from ..models import Queue
@@ -153,7 +153,9 @@ def delete_messages(using: str, name: str, *, kind: str, keep_work: bool = False
             if keep_work and store.queues.has_work(name):
                 return 0
             celery_hooks().before_deleting_queue(using, name)
-            return store.queues.empty_queue(name, limit=size)
+            ids = store.queues.first_ids(name, limit=size)
+            store.queues.empty_queue(name, limit=(limit := len(within_bytes(using, ids))))
+            return size if limit < len(ids) else limit
 
     repeat_step(using, step)
 

@@ -25,6 +25,10 @@ SERIES_LIFE_MS = 30 * 24 * 3_600_000
 
 LATEST = "(SELECT message FROM mqlite_dedup WHERE queue = %(queue)s AND key = %(series)s)"
 
+NEXT_DUE = """CASE WHEN visible_at >= debounce_until THEN visible_at
+                   ELSE $least(%(due)s, debounce_until) END"""
+"""The due time after a repeat. It is fixed once it has reached its limit, as by a postponement."""
+
 SET_CONTENTS = """
         UPDATE mqlite_messages
            SET body = %(body)s, content_type = %(content_type)s,
@@ -54,10 +58,9 @@ class Debounce(Subject, Protocol):
 
     # A redriven message has `errors`, and is never replaced.
     REPLACE: Statement = Template(f"""{SET_CONTENTS}
-               visible_at = $least(%(due)s, debounce_until),
+               visible_at = {NEXT_DUE},
                expires_at = CASE WHEN expires_at = 0 THEN 0
-                                 ELSE expires_at - visible_at + $least(%(due)s, debounce_until)
-                            END
+                                 ELSE expires_at - visible_at + {NEXT_DUE} END
          WHERE id = %(id)s AND state || '' = 'scheduled' AND unique_key || '' = %(unique_key)s
            AND visible_at > %(now)s AND debounce_until > %(now)s AND errors IS NULL
         RETURNING $message_columns
@@ -101,12 +104,13 @@ class Debounce(Subject, Protocol):
         "UPDATE mqlite_messages SET line = %(series)s, blocked = true WHERE id = %(id)s"
     )
 
-    # A message that waits for a retry gets one last attempt, by the time its successor is due.
-    # One that is running gets at most one retry.
+    # A message that waits for a retry gets one last attempt, by the time its successor is due,
+    # unless it was postponed. One that is running gets at most one retry.
     CUT_RETRIES: Statement = Statement(f"""
         UPDATE mqlite_messages
            SET max_delivery_count = delivery_count + 1,
-               visible_at = CASE WHEN visible_at < %(due)s THEN visible_at ELSE %(due)s END
+               visible_at = CASE WHEN visible_at < %(due)s OR visible_at = debounce_until
+                                 THEN visible_at ELSE %(due)s END
          WHERE id = {LATEST} AND line || '' = %(series)s AND state || '' IN ('scheduled', 'locked')
            AND delivery_count < coalesce(
                    nullif(max_delivery_count, 0),

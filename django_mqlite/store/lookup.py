@@ -19,6 +19,12 @@ SAMPLE = 1_000
 """The number of a subject's messages that decide whether it is the path of a task."""
 
 
+def _size_of(length: str) -> str:
+    """Return the approximate size of the message `m`, given the function that measures a text."""
+    texts = ("properties", "errors", "result", "progress", "dead_letter_description")
+    return " + ".join(["length(m.body)", *(f"coalesce({length}(m.{text}), 0)" for text in texts)])
+
+
 class Candidate(NamedTuple):
     """A message whose `message_id` is the `given` one, with or without a suffix."""
 
@@ -38,6 +44,7 @@ class Lookup(Subject, Protocol):
     WITH_ANY_SUFFIX: Statement
     TASK_PATHS: Statement
     TOTAL_BYTES: Statement
+    FIRST_BEYOND: Statement
     NEWEST_ID: Statement
 
     def newest_task(self, task_id: str) -> tuple[MessageRow, str | None] | None:
@@ -78,6 +85,15 @@ class Lookup(Subject, Protocol):
     def total_bytes(self, ids: Sequence[int]) -> int:
         """Return the number of bytes of the bodies of these messages."""
         return int(self.TOTAL_BYTES.value(self.connection, ids=self.array(ids)))
+
+    def snapshot(self, ids: Sequence[int]) -> dict[int, object] | None:
+        """Return the whole rows by id; None if locking them would not block other writers."""
+        return None
+
+    def count_within(self, ids: Sequence[int], size: int) -> int:
+        """Return how many of the first messages have at most this size in all."""
+        beyond = self.FIRST_BEYOND.integer(self.connection, ids=self.array(ids), size=size)
+        return len(ids) if beyond is None else beyond
 
     # Served by mqlite_messages_active: claimable messages in claim order, then blocked ones.
     PEEK: Statement = Template("""
@@ -155,6 +171,27 @@ class SQLiteLookup(SQLite, Lookup):
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
     """)
 
+    # length() of a text reads it. Without an ORDER BY, the scan ends at the first row beyond.
+    FIRST_BEYOND = Statement(f"""
+        SELECT position
+          FROM (SELECT listed.key AS position,
+                       sum({_size_of("length")}) OVER (ROWS UNBOUNDED PRECEDING) AS size
+                  FROM json_each(%(ids)s) AS listed
+                 CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value)
+         WHERE size > %(size)s
+         LIMIT 1
+    """)
+
+    ROWS = Statement(f"""
+        SELECT {sqlite.M_COLUMNS}, m.progress, m.interruptions, m.uncounted_retries, m.kept_until,
+               m.turn, m.debounce_until
+          FROM json_each(%(ids)s) AS listed
+         CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = listed.value
+    """)
+
+    def snapshot(self, ids: Sequence[int]) -> dict[int, object] | None:
+        return {row[0]: row for row in self.ROWS.all(self.connection, ids=self.array(ids))}
+
     # sqlite_sequence has one row per table with AUTOINCREMENT, so a scan of it is cheap.
     NEWEST_ID = Statement("SELECT seq FROM sqlite_sequence WHERE name = 'mqlite_messages'")
 
@@ -215,6 +252,18 @@ class PostgreSQLLookup(PostgreSQL, Lookup):
         SELECT coalesce(sum(length(body)), 0)
           FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[])
+    """)
+
+    FIRST_BEYOND = Statement(f"""
+        SELECT position - 1
+          FROM (SELECT position, sum(size) OVER (ORDER BY position) AS size
+                  FROM unnest(%(ids)s::bigint[]) WITH ORDINALITY AS listed (id, position)
+                 CROSS JOIN LATERAL (SELECT {_size_of("pg_column_size")} AS size
+                                       FROM mqlite_messages AS m
+                                      WHERE m.id = listed.id OFFSET 0) AS m) AS sizes
+         WHERE size > %(size)s
+         ORDER BY position
+         LIMIT 1
     """)
 
     NEWEST_ID = Statement(

@@ -102,6 +102,12 @@ class Queues(Subject, Protocol):
         """Pause or resume the queue; return False if nothing changed."""
         return self.PAUSE_QUEUE.run(self.connection, name=name, paused=paused, now=now) > 0
 
+    IDS_OF_QUEUE: Statement = Statement(f"{IDS_IN_ANY_STATE} LIMIT %(limit)s")
+
+    def first_ids(self, queue: str, *, limit: int) -> list[int]:
+        """Return the messages that empty_queue() would delete."""
+        return [id for (id,) in self.IDS_OF_QUEUE.all(self.connection, queue=queue, limit=limit)]
+
     @abstractmethod
     def empty_queue(self, queue: str, *, limit: int) -> int:
         """Delete at most `limit` messages of the queue, in any state; return their number."""
@@ -242,8 +248,6 @@ class PostgreSQLQueues(PostgreSQL, Queues):
         self.lock_configuration()
         self.LOCK_QUEUE.all(self.connection, name=name)
 
-    IDS_OF_QUEUE = Statement(f"{IDS_IN_ANY_STATE} LIMIT %(limit)s")
-
     # The rows are locked in the order of their ids, as by every statement that changes several
     # rows.
     EMPTY_QUEUE = Statement("""
@@ -254,7 +258,7 @@ class PostgreSQLQueues(PostgreSQL, Queues):
     """)
 
     def empty_queue(self, queue: str, *, limit: int) -> int:
-        ids = [id for (id,) in self.IDS_OF_QUEUE.all(self.connection, queue=queue, limit=limit)]
+        ids = self.first_ids(queue, limit=limit)
         lock_groups_of(self.connection, ids)
         self.EMPTY_QUEUE.run(self.connection, queue=queue, ids=ids)
         return len(ids)

@@ -9,9 +9,9 @@ from .base.meta import MetaRows
 from .base.postgresql import IN_ANY_QUEUE, PostgreSQL
 from .base.postgresql_locks import GROUP_IS_FREE
 from .base.rows import NextEvents, Released
-from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY
+from .base.rules import BATCH_ROWS, FREE_DEBOUNCED_KEY, moved_expiry
 from .base.sqlite import SQLite
-from .base.statement import Connection, Statement
+from .base.statement import Connection, Statement, Template
 from .cancellation_leases import CANCELLATION
 from .leases import postgresql, sqlite
 from .leases.common import released_rows
@@ -94,8 +94,10 @@ class Sweeps(MetaRows, Protocol):
     def search_with(self, probes: Probes) -> Statement:
         return self.NEXT_EVENT
 
-    RUN_NOW: Statement = Statement(f"""
-        UPDATE mqlite_messages SET state = 'active', visible_at = %(now)s, {FREE_DEBOUNCED_KEY}
+    RUN_NOW: Statement = Template(f"""
+        UPDATE mqlite_messages
+           SET state = 'active', visible_at = %(now)s, expires_at = {moved_expiry("%(now)s")},
+               {FREE_DEBOUNCED_KEY}
          WHERE id = %(id)s AND state = 'scheduled'
     """)
 

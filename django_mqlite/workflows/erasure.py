@@ -14,30 +14,48 @@ from django.db.models import Case, Exists, OuterRef, Q, Value, When
 from ..message.task_properties import REPLY_TO
 from ..message.typed_json import document_of
 from ..models import Message
+from ..queue.selection.mentions import may_mention
 from ..queue.selection.texts import has_text
 from ..queue.support.batches import BATCH as CHUNK
 from ..queue.support.conditions import among
 from ..transactions import write_transaction
 from ..types import State
+from ..utils.words import Words
 from .models import Step
 from .store import steps_of
 from .store.rows import BATCH, CANCEL, STATE
 from .values import DELETED, UNSTORED_NOTE
 
+OWN_NAMES = Q(name__in=(BATCH, CANCEL, STATE))
+
 
 def containing(text: str) -> Q:
     """Return the condition for the runs that cannot do without a step that has the text."""
-    steps = Step.objects.filter(run=OuterRef("pk")).exclude(name__in=(BATCH, CANCEL, STATE))
-    is_needed = Q(child=None) | ~_of_completed_run()
-    in_value = has_text("value", text) & ~Q(kind="gather") & is_needed  # a gather has digests
-    return Q(Exists(steps.filter(has_text("name", text) | in_value)))
+    steps = Step.objects.filter(run=OuterRef("pk")).exclude(OWN_NAMES)
+    return Q(Exists(steps.filter(has_text("name", text) | has_text("value", text) & _is_needed())))
 
 
-def erase(using: str, text: str, ids: Collection[int] | None) -> None:
-    """Remove the outcomes with this text from all batches and from completed workflows."""
-    rows = Step.objects.using(using).filter(has_text("value", text), child__isnull=False)
-    spare = rows.filter(Q(name=BATCH) | _of_completed_run())
-    children = spare.values_list("child", flat=True)
+def mentioning(using: str, ids: Sequence[int], words: Words) -> set[int]:
+    """Return those of the runs that cannot do without a step that has the words."""
+    runs = set()
+    for start in range(0, len(ids), CHUNK):
+        steps = Step.objects.using(using).filter(run__in=ids[start : start + CHUNK])
+        for column, condition in (("name", Q()), ("value", _is_needed())):
+            read = steps.filter(~OWN_NAMES, may_mention(column, words), condition)
+            runs |= {run for run, s in read.values_list("run", column) if words.are_in_stored(s)}
+    return runs
+
+
+def _is_needed() -> Q:
+    """Return the condition that a replay may read the value. That of a gather has digests."""
+    return ~Q(kind="gather") & (Q(child=None) | ~_of_completed_run())
+
+
+def erase(using: str, words: Words, ids: Collection[int] | None) -> None:
+    """Remove the outcomes with these words from all batches and from completed workflows."""
+    rows = Step.objects.using(using).filter(may_mention("value", words), child__isnull=False)
+    spare = rows.filter(Q(name=BATCH) | _of_completed_run()).values_list("child", "value")
+    children = [child for child, value in spare if words.are_in_stored(value)]
     _remove_outcomes(using, [child for child in children if ids is None or child in ids])
 
 

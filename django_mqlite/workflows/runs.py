@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial, wraps
-from typing import Any, Concatenate, Unpack, overload
+from typing import Any, Concatenate, Unpack, cast, overload
 from uuid import UUID
 
 from django.db import connections
@@ -38,6 +38,7 @@ from .replaying.replay import Replay
 from .replaying.try_blocks import source_of
 from .steps.child_delivery import as_member, prepare_retry
 from .store import steps_of
+from .store.sqlite import SQLiteSteps
 from .validation import require_app
 
 
@@ -196,6 +197,16 @@ def check_new_ids(using: str, ids: Sequence[int]) -> None:
     """Raise RedriveRefused if one of these dead letters is a run."""
     if runs := _dead_runs(using, ids):
         raise RedriveRefused(runs[0])
+
+
+def count_within(using: str, ids: Sequence[int], size: int) -> int:
+    """Return how many of the first messages have at most `size` bytes of steps on SQLite."""
+    return cast("SQLiteSteps", steps_of(connections[using])).count_within(ids, size)
+
+
+def wakeable_runs(using: str, ids: Sequence[int]) -> set[int]:
+    """Return the runs among these that an event or the end of a child can wake at any time."""
+    return steps_of(connections[using]).wakeable(ids)
 
 
 def check_rescheduled(using: str, messages: Sequence[Message]) -> None:

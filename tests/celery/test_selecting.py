@@ -59,7 +59,7 @@ def test_erasure_covers_calls_results_and_ends(task, echo, text):
     waiting = (echo.si(text).set(countdown=60) | echo.si("next")).delay()
     assert tables_with(text) == {"mqlite_celery", "mqlite_messages", "mqlite_settlement_receipts"}
 
-    Message.objects.containing(text).delete()
+    Message.objects.erase(text.upper())
 
     assert tables_with(text) == set()
     drain("celery")

@@ -110,13 +110,13 @@ def test_waiting_calls_are_counted_per_customer(shop):
 def test_person_is_erased_even_from_a_running_call(shop):
     shop.export.enqueue(1, "ann@example.com")
     drain("default")
-    for email in ("ann@example.com", "bob@example.com", "ann@example.com"):
+    for email in ("ann@example.com", "joann@example.com", "Ann@Example.com"):
         shop.export.enqueue(1, email)
     Message.objects.claim("default")
 
-    assert run("containing(")["deleted"] == 3
+    assert run("erase(")["erased"] == 3
 
-    assert [result.args for result in Message.objects.results()] == [[1, "bob@example.com"]]
+    assert [result.args for result in Message.objects.results()] == [[1, "joann@example.com"]]
 
 
 def test_admin_of_an_order_shows_its_tasks(shop):

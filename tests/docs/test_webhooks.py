@@ -140,7 +140,7 @@ def test_dead_and_slow_endpoints_disturb_nobody(walk, endpoints):
 @pytest.mark.exhaustive
 def test_internal_address_is_refused_and_the_calls_can_be_changed(walk, endpoints):
     publish(walk, endpoints, *"abcdefgh")
-    change = python_block("webhooks.md", "reschedule(")
+    change = python_block("webhooks.md", "postpone(")
     count = (
         "\nprint(*(send_webhook.calls.filter(state=s).count() for s in ('failed', 'scheduled')))"
     )

@@ -104,6 +104,13 @@ class Book:
         record.token, record.awaits_token = None, False
         self.last_ready = record.ready_since = self.last_ready + 1
 
+    def move_expiry(self, record: Record, at: int) -> None:
+        """Let the time to live count from the new due time."""
+        has_begun = record.deliveries or record.uncounted or record.awaits_token
+        may_shorten = record.expires_at > record.visible_at > at and not has_begun
+        if record.expires_at > self.now and (at > record.visible_at or may_shorten):
+            record.expires_at += at - max(record.visible_at, self.now)
+
     def make_due(self, record: Record) -> None:
         """Activate a scheduled message. After a wait for a token, it keeps its place."""
         if not record.awaits_token:

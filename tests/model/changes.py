@@ -1,4 +1,4 @@
-"""The methods of query sets: retry, discard, activate, reschedule and delete, on any filter."""
+"""The methods of query sets, such as retry, postpone and delete, on any filter."""
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
@@ -172,6 +172,23 @@ class Changes(DeadLetters):
             return expected_outcome(len(changed), running=ids_in(records, {"locked"}), **skipped)
 
         self.both(lambda: outcome(messages.reschedule(**values)), expected)
+
+    @rule(filter=filters, run_after=st.sampled_from([1_000, 20_000]))
+    def postpone(self, filter: Filter, run_after: int) -> None:
+        messages, records = self.selection(filter, "scheduled")
+
+        def expected() -> tuple:
+            at = self.clock.ms + run_after
+            timed = [m for m in records if m.state in ("active", "scheduled")]
+            later = [m.id for m in timed if m.visible_at > at]
+            for record in timed:
+                if record.id not in later:
+                    self.model.reschedule(record, at, None)
+            running, waiting = ids_in(records, {"locked"}), ids_in(records, {"deferred"})
+            count = len(timed) - len(later)
+            return expected_outcome(count, running=running, waiting=waiting, later=later)
+
+        self.both(lambda: outcome(messages.postpone(seconds(run_after))), expected)
 
     @rule(
         source=queues,

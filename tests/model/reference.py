@@ -141,7 +141,8 @@ class Reference(Turns):
         may_retry = awaits_retry or (older.state == "locked" and older.deliveries < bound)
         if may_retry and self.is_in_group_of_series(older, queue):
             older.new = replace(older.new, bound=older.deliveries + 1)
-            older.visible_at = min(older.visible_at, due)
+            if older.visible_at != older.debounced_until:  # it was not postponed
+                older.visible_at = min(older.visible_at, due)
 
     def replace_blocked(self, queue: str, new: New) -> Record | None:
         record = self.latest(queue, new)
@@ -168,6 +169,7 @@ class Reference(Turns):
             return False
         self.reached["body replaced"] += holder.new.body != new.body
         due = int(min(self.now + (new.debounce or 0), holder.debounced_until))
+        due = holder.visible_at if holder.visible_at >= holder.debounced_until else due
         self.reached["debounce_max reached"] += due == holder.debounced_until
         if holder.expires_at:
             holder.expires_at += due - holder.visible_at
@@ -357,6 +359,7 @@ class Reference(Turns):
         record = self.messages.get(id)
         if record is None or record.state != "scheduled":
             return False
+        self.move_expiry(record, self.now)
         self.make_due(record)
         return True
 
@@ -409,6 +412,8 @@ class Reference(Turns):
         return [self.return_one(*each, into) for each in zip(dead, delays, strict=True)]
 
     def return_one(self, record: Record, delay: int, into: str | None) -> int:
+        if record.reason == "Discarded":
+            delay = max(delay, record.visible_at - self.now)
         if into is not None:
             moved = self.add(into, record.new, delay=delay)
             strict = self.queues[into].ordering_mode == "strict_fifo"
@@ -470,13 +475,15 @@ class Reference(Turns):
 
     def reschedule(self, record: Record, at: int | None, priority: int | None) -> None:
         record.priority = record.priority if priority is None else priority
+        if at is not None:
+            at = max(at, self.now)
+            self.move_expiry(record, at)
         record.awaits_token = False
         self.last_ready = record.ready_since = self.last_ready + 1
         if at is None:
             return
-        at = max(at, self.now)
-        if record.expires_at > self.now:
-            record.expires_at += max(0, at - max(record.visible_at, self.now))
+        if record.debounced_until and at > self.now:
+            record.debounced_until = at
         if record.debounced_until and at == self.now:
             record.new = replace(record.new, unique=None)
         record.ignored_limit |= record.state == "deferred"

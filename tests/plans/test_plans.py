@@ -104,6 +104,8 @@ EXPECTED = {
     "find.FIRST_ID_SINCE": {"INTEGER PRIMARY KEY (rowid>?)"},
     "lookup.PEEK": {"INDEX mqlite_messages_active (queue=?)"},
     "lookup.TOTAL_BYTES": {BY_ID},
+    "lookup.FIRST_BEYOND": {BY_ID},
+    "lookup.ROWS": {BY_ID},
     "dead_letters.PEEK_DEAD_LETTERS": {DEAD},
     "changes.CANCEL": {BY_ID},
     "retention.KEEP_LONGER": {BY_ID},
@@ -270,6 +272,7 @@ EXPECTED = {
         "INDEX mqlite_messages_active (queue=?)",
         "INDEX mqlite_messages_locked (queue=?)",
     },
+    "queues.IDS_OF_QUEUE": EACH_STATE,
     "queues.EMPTY_QUEUE": EACH_STATE | {BY_ID},
     "queues.HAS_OTHERS": {
         f"INDEX mqlite_messages_{state} (queue=?)" for state in ("active", "locked", "scheduled")

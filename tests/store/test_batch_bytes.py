@@ -1,11 +1,14 @@
-"""An operator's bulk action changes large messages in small transactions."""
+"""An operator's bulk action holds SQLite's write lock only briefly."""
 
 import pytest
 from django.db import connection
+from django.db.models import BooleanField
+from django.db.models.expressions import RawSQL
 
-from django_mqlite.models import DeadLetter, Message
-from django_mqlite.operations import bulk
+from django_mqlite.models import DeadLetter, Message, Queue
+from django_mqlite.operations import bulk, reschedule
 from django_mqlite.queue.support import batches
+from tests.support.engines import execute
 
 pytestmark = [
     pytest.mark.sqlite_only("only SQLite has one write lock"),
@@ -43,3 +46,97 @@ def test_transaction_changes_a_limited_number_of_bytes(queue, monkeypatch, name)
     assert ACTIONS[name](ids) == 5
 
     assert (left, unchanged.count()) == ([5, 4, 2], 0)
+
+
+@pytest.mark.parametrize("column", ["properties", "errors", "result", "progress"])
+def test_every_large_column_counts_towards_a_batch(queue, monkeypatch, column):
+    ids = [message.pk for message in Message.objects.enqueue_many("jobs", [b""] * 5)]
+    execute(connection, f"UPDATE mqlite_messages SET {column} = json_array(hex(zeroblob(50)))")
+    monkeypatch.setattr(batches, "MAX_BATCH_BYTES", 250)
+
+    assert batches.within_bytes("default", ids) == ids[:2]
+
+
+def test_deletion_of_a_queue_takes_a_limited_number_of_bytes(queue, monkeypatch):
+    Message.objects.enqueue_many("jobs", [bytes(100)] * 5)
+    monkeypatch.setattr(batches, "MAX_BATCH_BYTES", 250)
+    left, pause = [], batches.yield_to_other_writers
+    monkeypatch.setattr(
+        batches,
+        "yield_to_other_writers",
+        lambda using: left.append(Message.objects.count()) or pause(using),
+    )
+
+    Queue.objects.delete_queue("jobs", everything=True)
+
+    assert (left, Message.objects.count()) == ([5, 3, 1], 0)
+
+
+def selected_by(test):
+    """Return the messages for which this function of the id and the body returns True."""
+    connection.ensure_connection()
+    connection.connection.create_function("is_selected", 2, test)
+    return Message.objects.filter(RawSQL("is_selected(id, body)", [], BooleanField()))
+
+
+@pytest.mark.rule("30.10")
+@pytest.mark.parametrize("method", ["discard", "delete"])
+def test_filter_is_not_tested_under_the_write_lock(queue, method):
+    Message.objects.enqueue_many("jobs", range(3))
+    locked = []
+    messages = selected_by(lambda *_: not locked.append(connection.in_atomic_block))
+
+    getattr(messages, method)()
+
+    assert locked
+    assert not any(locked)
+    assert not Message.objects.filter(state="ready").exists()
+
+
+@pytest.mark.rule("30.10")
+def test_row_that_changes_before_the_lock_is_tested_again(queue, monkeypatch):
+    for key in "abc":
+        Message.objects.enqueue("jobs", b"old", unique_key=key, debounce=60)
+    begin = bulk.write_transaction
+
+    def replace_and_begin(using):
+        Message.objects.enqueue("jobs", b"new", unique_key="a", debounce=60)
+        Message.objects.enqueue("jobs", b"old", unique_key="b", debounce=60, priority=5)
+        return begin(using)
+
+    monkeypatch.setattr(bulk, "write_transaction", replace_and_begin)
+
+    count = selected_by(lambda id, body: body == b"old").discard()
+
+    assert (count, count.changed) == (2, (Message.objects.get(state="scheduled").pk,))
+
+
+@pytest.mark.rule("30.10")
+@pytest.mark.parametrize(("count", "size"), [(5, 1), (3, 100)], ids=["calls", "bytes"])
+def test_group_that_is_too_large_to_move_is_refused(queue, make_queue, monkeypatch, count, size):
+    make_queue("slow")
+    monkeypatch.setattr(reschedule, "MAX_MOVED", 4)
+    monkeypatch.setattr(batches, "MAX_BATCH_BYTES", 250)
+    monkeypatch.setattr(batches, "BATCH", 1)
+    Message.objects.enqueue("jobs", b"")
+    *group, last = Message.objects.enqueue_many("jobs", [bytes(size)] * count, group_id="a")
+
+    with pytest.raises(ValueError, match=f"#{group[0].pk} is too large to move: it has {count}"):
+        Message.objects.all().reschedule(queue="slow")
+
+    assert not Message.objects.filter(queue="slow").exists()
+    last.delete()
+    assert Message.objects.all().reschedule(queue="slow") == 1 + len(group)
+
+
+def test_groups_share_a_transaction_only_within_its_bytes(queue, make_queue, monkeypatch):
+    make_queue("slow")
+    monkeypatch.setattr(batches, "MAX_BATCH_BYTES", 250)
+    for size in (0, 0, 0, 200):
+        for group in "abc":
+            Message.objects.enqueue("jobs", bytes(size), group_id=group)
+    move, progress = reschedule.rescheduling("default", queue="slow"), []
+
+    bulk.select(Message.objects.all(), move).apply(progress.append)
+
+    assert progress == [4, 8, 12]

@@ -83,7 +83,11 @@ CASES = {
     "set progress": (claimed, lambda m: m.set_progress(0.5), {"progress"}),
     "discard": (claimed, lambda m: Message.objects.discard(m.pk), LEASE | DEATH | ERROR),
     "activate": (due, lambda m: activate(), {"state"}),
-    "run now": (scheduled, lambda m: Message.objects.run_now(m.pk), {"state", "visible_at"}),
+    "run now": (
+        scheduled,
+        lambda m: Message.objects.run_now(m.pk),
+        {"state", "visible_at", "expires_at"},
+    ),
     "redrive": (
         dead,
         lambda m: DeadLetter.objects.redrive([m.pk]),

@@ -85,6 +85,8 @@ def use_statements():
     runs = [everything.using(unique=key).enqueue() for key in "ab"]
     restarting.enqueue()
     drain()
+    ids = {message_of_task("default", run.id).pk for run in (*runs, *waiting)}
+    assert steps_of(connection).wakeable([*ids]) == ids
     late = batch([Call(member)])
     late.discard()
     assert claim("default", "default", worker="test") == []  # ahead of the sweep

@@ -148,6 +148,10 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         gettext(
             "Kept because a call of their group is running or is not selected: %(ids)s"
         ): count.grouped,
+        gettext("Kept because they are due later; see “Bring forward”: %(ids)s"): count.later,
+        gettext(
+            "Kept because their wait can end at any time; pause their queue instead: %(ids)s"
+        ): count.waiting,
     }
     for text, ids in texts.items():
         if ids:

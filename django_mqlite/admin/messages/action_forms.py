@@ -11,7 +11,7 @@ from ...extensions.app_hooks import workflow_hooks
 from ...message.mail import MAIL, is_mail_queue
 from ...models import Message, Queue
 from ...monitoring.inspection.plain_states import ALL_RUNS
-from ...operations.reschedule import read_run_after, rescheduling
+from ...operations.reschedule import read_run_after, require_future, rescheduling
 from ...types import OrderingMode
 from ...utils.validation import MAX_INTEGER
 from ..base import BaseAdmin
@@ -54,6 +54,11 @@ class RescheduleForm(ActionForm):
         required=False,
         help_text=_("A duration such as 1h30m, or a time such as 2030-01-31 09:00."),
     )
+    earlier = forms.BooleanField(
+        label=_("Bring forward"),
+        required=False,
+        help_text=_("Also set this time for work that is due later, so that it starts earlier."),
+    )
     priority = forms.IntegerField(
         label=_("Priority"), required=False, min_value=-MAX_INTEGER, max_value=MAX_INTEGER
     )
@@ -62,13 +67,19 @@ class RescheduleForm(ActionForm):
     def clean_run_after(self) -> str:
         text: str = self.cleaned_data["run_after"]
         try:
-            rescheduling(Message.objects.database, run_after=read_run_after(text or "0"))
+            run_after = read_run_after(text or "0")
+            rescheduling(Message.objects.database, run_after=run_after)
         except ValueError as error:
             raise forms.ValidationError(self.fields["run_after"].help_text) from error
+        try:
+            require_future(run_after)
+        except ValueError as error:
+            raise forms.ValidationError(_("This time is in the past.")) from error
         return text
 
     def clean(self) -> None:
-        if not self.errors and all(value in (None, "") for value in self.cleaned_data.values()):
+        values = (self.cleaned_data.get(name) for name in ("run_after", "priority", "into"))
+        if not self.errors and all(value in (None, "") for value in values):
             raise forms.ValidationError(_("Fill in at least one field."))
 
 

@@ -106,11 +106,14 @@ def _reschedule(options: Options) -> Operation:
         run_after=run_after and read_run_after(run_after),
         priority=priority,
         queue=options.get("into") or None,
+        earlier=options.get("earlier", False),
     )
 
 
 def _reschedule_log_text(options: Options) -> str:
     names = {"run_after": " to run after", "priority": " with priority", "into": " into"}
+    if options.get("earlier"):
+        names["run_after"] = " to run exactly after"
     given = {name: value for name, value in options.items() if value not in (None, "")}
     return f"Rescheduled{''.join(f'{names[n]} {given[n]}' for n in names if n in given)}."
 

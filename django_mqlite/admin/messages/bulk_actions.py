@@ -303,7 +303,8 @@ class _Batches:
         now: int,
     ) -> int:
         model_admin, request, into = self.model_admin, self.request, self.options.get("into")
-        batch = list(among(self.matching, ids).only("queue"))
+        # The list's filters are not tested again, because this holds SQLite's write lock.
+        batch = list(among(model_admin.get_queryset(request), ids).only("queue"))
         _require_permission(model_admin, request, self.action, batch)
         if into and model_admin.checks_each_row:
             require_target(model_admin, request, into, batch)

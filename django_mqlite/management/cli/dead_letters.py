@@ -9,7 +9,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, QuerySet
 
 from django_mqlite.extensions.app_hooks import workflow_hooks
-from django_mqlite.message.mail import MAIL, MAIL_QUEUE, is_mail_queue
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
 from django_mqlite.operations.bulk import DEAD, DISCARDED, Selection, select
@@ -91,7 +90,6 @@ def _redrive(options: Options, output: Output) -> None:
     )
     selection = select(matching, retry, options["limit"])
     ids = selection.confirmed
-    _check_destination(into, among(matching, selection.ids))
     advice = "" if is_forced else "\n".join(workflow_hooks().retry_advice(letters.database, ids))
     redriven = _retry_confirmed(selection, options, output)
     _answer_bulk(options, "redriven", redriven, output)
@@ -115,15 +113,6 @@ def _check_resumable(letters: QuerySet[Message]) -> None:
 def _left_alone(discarded: int, output: Output) -> str:
     text = f"{plural(discarded, f'discarded {output.noun}')} left alone."
     return f"{text} To run discarded work, pass --id or --reason {DISCARDED}." if discarded else ""
-
-
-def _check_destination(into: str | None, letters: QuerySet[Message]) -> None:
-    mail = letters.filter(content_type=MAIL).order_by().values_list("pk", flat=True)[:1]
-    if into and not is_mail_queue(into) and mail:
-        raise CommandError(
-            f"Queue {into!r} cannot run #{mail[0]}: mail is sent only from the queues "
-            f"{MAIL_QUEUE} and {MAIL_QUEUE}-*. Nothing was done."
-        )
 
 
 def _retry_confirmed(selection: Selection, options: Options, output: Output) -> BulkCount:

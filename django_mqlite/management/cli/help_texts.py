@@ -109,6 +109,7 @@ DETAILS = {
     "reschedule": f"""
         The tasks keep their ids, their attempts and their order; running ones are not changed. With
         --into, a group moves only if all of its unfinished tasks are selected and none is running.
+        --run-after makes no task start earlier, unless you pass --earlier.
 
         {BATCHES}
     """,

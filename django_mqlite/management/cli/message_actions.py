@@ -12,7 +12,7 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
 from django_mqlite.operations.bulk import Operation, select
 from django_mqlite.operations.changes import ACTIVATE, DISCARD
-from django_mqlite.operations.reschedule import rescheduling
+from django_mqlite.operations.reschedule import require_future, rescheduling
 from django_mqlite.queue.support.conditions import HasId
 from django_mqlite.queue.support.references import format_ids
 from django_mqlite.types import BulkCount, Explanation, State
@@ -157,8 +157,10 @@ def _change_selected(
 def _add_reschedule_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument
     _add_ids_or_filters(parser)
-    text = "run at this time, or after this duration: 2027-01-05T09:00, 1h"
+    text = "postpone them until this time, or for this duration from now: 2030-01-05T09:00, 1h"
     add("--run-after", type=time_or_seconds, metavar="TIME", help=text)
+    text = "with --run-after, also bring forward those that are due later or deferred"
+    add("--earlier", action="store_true", help=text)
     add("--priority", type=int, metavar="N", help="the new priority; higher runs first")
     add("--into", metavar="QUEUE", help="move them to this queue")
     add_yes(parser)
@@ -168,9 +170,16 @@ def _reschedule(options: Options, output: Output) -> None:
     _has_ids(options)
     if not given(options, "run_after", "priority", "into"):
         raise CommandError("Nothing would change: pass --run-after, --priority or --into.")
+    if options["earlier"] and options["run_after"] is None:
+        raise CommandError("--earlier needs --run-after.")
+    require_future(options["run_after"])
     using, into = Message.objects.db_manager(options["database"]).database, options["into"]
     operation = rescheduling(
-        using, run_after=options["run_after"], priority=options["priority"], queue=into
+        using,
+        run_after=options["run_after"],
+        priority=options["priority"],
+        queue=into,
+        earlier=options["earlier"],
     )
     changed = _change_selected(operation, "Reschedule {count}?", "rescheduled", options, output)
     for warning in unserved_warnings(using, [into]) if changed and into else ():

@@ -144,6 +144,8 @@ def kept_lines(count: BulkCount) -> str:
         f"their run has moved on ({len(count.moved_on):,}; see --force)": count.moved_on,
         "unfinished or newer work has their unique key": count.duplicates,
         "a call of their group is running or is not selected": count.grouped,
+        "they are due later (--earlier brings them forward)": count.later,
+        "their wait can end at any time (`mqlite pause` holds their queue back)": count.waiting,
         "they are running": count.running,
         "they have changed in the meantime": count.changed,
     }

@@ -18,7 +18,8 @@ from ...message import CELERY
 from ...message.former_names import all_paths
 from ...message.mail import has_address, recipients_of
 from ...queue.selection.documents import any_of
-from ...queue.selection.texts import Containing
+from ...queue.selection.texts import check_search_length
+from ...queue.selection.texts import containing as contains
 from ...queue.support.base import checked_connection, from_rows, get_model, require_queue
 from ...queue.support.conditions import without_index
 from ...queue.support.message_ids import sequence_number
@@ -148,6 +149,7 @@ def find(  # noqa: PLR0913 - criteria, and a page
     group = optional_text(group, "group")
     _check_search_text(text, "text")
     _check_search_text(containing, "containing")
+    check_search_length(containing or "", "containing")
     if among is not None and not isinstance(among, models.QuerySet):
         raise TypeError(f"among must be a QuerySet of messages, not {safe_repr(among)}")
     connection = checked_connection(messages.db)
@@ -285,7 +287,7 @@ def _matching(
         messages = get_model("Message").objects.using(connection.alias) if among is None else among
         stored = dict.fromkeys([text, text.replace('": ', '":')])  # a page indents JSON
         shown = Q(pk__in=calls_showing(connection.alias, ids, text))
-        among = messages.filter(any_of(map(Containing, stored)) | shown)
+        among = messages.filter(any_of(map(contains, stored)) | shown)
     if among is not None:
         kept &= set(without_index(among).filter(pk__in=ids).values_list("pk", flat=True))
     if address and kept:

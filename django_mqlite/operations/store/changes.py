@@ -4,12 +4,11 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Protocol
 
-from ...message import LAST_VISIBLE_AT
 from ...store import FeatureStore, for_connection
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.postgresql_locks import GROUPS, lock_names
 from ...store.base.rows import OrderingGroup, Released
-from ...store.base.rules import NEW_TURN, OF_WORKER, UNFINISHED
+from ...store.base.rules import NEW_TURN, OF_WORKER, UNFINISHED, moved_expiry
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
@@ -90,18 +89,17 @@ class Changes(Subject, Protocol):
         """Delete those of the locked rows whose message is not running; return their number."""
         return self.DELETE.run(self.connection, ids=self.array(ids))
 
-    # The time to live counts from the time at which a message is due, so what is left of it is
-    # postponed too. A debounced message that becomes due frees its key.
+    # A debounced message that becomes due frees its key. Otherwise its new time is also its
+    # `debounce_until`, so that repeats cannot move it.
     # Setting `state` marks the limit key dirty.
     RESCHEDULE: Statement = Template(f"""
         UPDATE mqlite_messages
            SET state = CASE WHEN {VISIBLE_AT} > %(now)s THEN 'scheduled'
                             WHEN {VISIBLE_AT} <= %(now)s THEN 'active' ELSE state END,
                visible_at = coalesce({VISIBLE_AT}, visible_at),
-               expires_at = CASE WHEN expires_at > %(now)s AND {VISIBLE_AT} > visible_at
-                                 THEN $least(expires_at - $greatest(visible_at, %(now)s)
-                                             + {VISIBLE_AT}, {LAST_VISIBLE_AT})
-                                 ELSE expires_at END,
+               expires_at = {moved_expiry(VISIBLE_AT)},
+               debounce_until = CASE WHEN debounce_until > 0 AND {VISIBLE_AT} > %(now)s
+                                     THEN {VISIBLE_AT} ELSE debounce_until END,
                unique_key = CASE WHEN debounce_until > 0 AND {VISIBLE_AT} <= %(now)s THEN NULL
                                  ELSE unique_key END,
                priority = coalesce(CAST(%(priority)s AS bigint), priority),

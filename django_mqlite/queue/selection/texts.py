@@ -14,6 +14,8 @@ from ...utils.foreign_code import safe_repr
 from ...utils.validation import encode_text
 from .documents import BodyContains, Condition, Contains, If, InDocument, any_of, readable
 
+MAX_SEARCH_LENGTH = 1_000
+
 COLUMNS = (
     *("result", "dead_letter_reason", "dead_letter_description"),
     *("correlation_id", "group_id", "limit_key"),
@@ -63,18 +65,32 @@ class HasRecipient(Condition):
         super().__init__(Value(f"*{glob}*"), Value(regex))
 
 
-class Containing(Condition):
-    """The condition of containing(), which remembers its text."""
+class Whole(Condition):
+    """A condition that neither a negation nor an index takes apart."""
 
     sqlite = postgresql = "$0"
 
-    def __init__(self, text: str) -> None:
-        if not isinstance(text, str):
-            raise TypeError(f"text must be a str, not {safe_repr(text)}")
-        if not encode_text(text, "text"):
-            raise ValueError("text must not be empty: every message contains it.")
-        self.text = text
-        super().__init__(_matches(text))
+
+def containing(text: str) -> Condition:
+    """Return the condition of containing()."""
+    return Whole(_matches(checked_search(text)))
+
+
+def checked_search(text: object) -> str:
+    """Return a text to search for. Raises TypeError or ValueError."""
+    if not isinstance(text, str):
+        raise TypeError(f"text must be a str, not {safe_repr(text)}")
+    check_search_length(text, "text")
+    if not encode_text(text, "text"):
+        raise ValueError("text must not be empty: every message contains it.")
+    return text
+
+
+def check_search_length(text: str, name: str) -> None:
+    if len(text) > MAX_SEARCH_LENGTH:
+        raise ValueError(
+            f"{name} has {len(text):,} characters: search for at most {MAX_SEARCH_LENGTH:,}."
+        )
 
 
 def spellings(text: str) -> list[bytes]:

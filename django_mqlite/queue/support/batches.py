@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from django.db import connections
 
+from ...extensions.app_hooks import workflow_hooks
 from ...store import for_connection
 from ...transactions import yield_to_other_writers
 from ...utils.engines import engine_of
@@ -12,8 +13,8 @@ from ...utils.engines import engine_of
 BATCH = 1_000
 """Maximum messages that are changed in one transaction."""
 
-MAX_BATCH_BYTES = 32 * 1024 * 1024
-"""Maximum size of their bodies on SQLite, which rewrites each row under the write lock."""
+MAX_BATCH_BYTES = 8 * 1024 * 1024
+"""Maximum size of their rows on SQLite, which rewrites each under the write lock."""
 
 
 def batch_sizes(using: str) -> Iterator[int]:
@@ -32,11 +33,17 @@ def batch_sizes(using: str) -> Iterator[int]:
 
 
 def within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
-    """Return the ids, or only the first ones if their bodies are too large for one transaction."""
-    if (connection := connections[using]).vendor == "sqlite":
-        total_bytes = for_connection(connection).lookup.total_bytes
-        while len(ids) > 1 and total_bytes(ids) > MAX_BATCH_BYTES:
-            ids = ids[: len(ids) // 2]
+    """Return the ids, or only the first ones if they are too large for SQLite's write lock."""
+    if connections[using].vendor == "sqlite" and len(ids := first_within_bytes(using, ids)) > 1:
+        return ids[: max(1, workflow_hooks().count_within(using, ids, MAX_BATCH_BYTES))]
+    return ids
+
+
+def first_within_bytes(using: str, ids: Sequence[int]) -> Sequence[int]:
+    """Return as many of the first ids as have MAX_BATCH_BYTES, but at least one."""
+    if len(ids) > 1:
+        lookup = for_connection(connections[using]).lookup
+        return ids[: max(1, lookup.count_within(ids, MAX_BATCH_BYTES))]
     return ids
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from ...message import CELERY, CELERY_RETRY, TASK
+from ...message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ...message.task_properties import REPLY_TO
 from ...types import TEXT_OPTIONS, WORKER_TOKEN
 
@@ -62,6 +62,24 @@ IS_LIMITED = f"(max_in_flight > 0 OR rate_count > 0 OR {TAKES_TURNS})"
 
 FREE_DEBOUNCED_KEY = "unique_key = CASE WHEN debounce_until = 0 THEN unique_key END"
 """The assignment for a message that becomes due: the next debounced enqueue stores a new one."""
+
+
+def moved_expiry(due: str) -> str:
+    """Return the expiry of a waiting message whose due time changes; for a Template.
+
+    A time to live counts from the due time, so what is left of it moves too. It does not move
+    forward for a retry or a wait for a token, which began after that time, nor for Celery, whose
+    `expires` is a fixed time.
+    """
+    return f"""CASE WHEN expires_at > %(now)s
+                     AND ({due} > visible_at
+                          OR {due} < visible_at AND expires_at > visible_at
+                             AND delivery_count + uncounted_retries = 0 AND coalesce(turn, 0) >= 0
+                             AND coalesce(content_type, '') <> '{CELERY}')
+                    THEN $least(expires_at - $greatest(visible_at, %(now)s) + {due},
+                                {LAST_VISIBLE_AT})
+                    ELSE expires_at END"""
+
 
 IS_SUPERSEDED = """(SELECT true FROM mqlite_dedup AS mark
                     WHERE mark.queue = m.queue AND mark.key = 'superseded:' || m.id) IS NOT NULL"""

@@ -8,7 +8,7 @@ from ...exceptions import GroupRequired, LimitKeyRefused, PriorityRefused, Queue
 from ...message import TASK
 from ...types import NewMessage
 from ..base.rows import SenderRules, Stored
-from ..base.rules import TEXTS
+from ..base.rules import TAKES_TURNS, TEXTS
 from ..base.statement import Connection, Statement
 from ..base.subject import Subject
 from ..queues import Queues
@@ -16,6 +16,9 @@ from ..queues import Queues
 INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
         max_delivery_count, {TEXTS}, content_type, properties, body, turn)"""
+
+RULES = f"""SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
+         WHERE name = %(queue)s"""
 
 
 class Enqueue(Subject, Protocol):
@@ -50,13 +53,17 @@ class Enqueue(Subject, Protocol):
         `deduplicated` is True if the deduplication window and former unique keys have been checked.
         """
 
-    def check_rules(self, queue: str, messages: Sequence[NewMessage]) -> SenderRules:
-        """Return the queue's rules. Its ordering and its window cannot change before the commit.
+    READ_RULES: Statement = Statement(RULES)
+
+    def check_rules(
+        self, queue: str, messages: Sequence[NewMessage], *, lock: bool = True
+    ) -> SenderRules:
+        """Return the queue's rules. With `lock`, they cannot change before the commit.
 
         Raises QueueNotFound, and GroupRequired, PriorityRefused or LimitKeyRefused if they reject
         a message.
         """
-        row = self.QUEUE_RULES.one(self.connection, queue=queue)
+        row = (self.QUEUE_RULES if lock else self.READ_RULES).one(self.connection, queue=queue)
         if row is None:
             raise QueueNotFound(queue, self.queues.queue_names())
         ordering_mode, dedup_window_ms, takes_turns = row

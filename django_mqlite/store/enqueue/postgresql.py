@@ -186,11 +186,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         )
         return sorted(Stored(*row) for row in rows)
 
-    QUEUE_RULES = Statement(f"""
-        SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
-         WHERE name = %(queue)s AND {QUEUE_LOCK}
-           FOR KEY SHARE
-    """)
+    QUEUE_RULES = Statement(f"{common.RULES} AND {QUEUE_LOCK} FOR KEY SHARE")
 
 
 def _is_plain(message: NewMessage) -> bool:

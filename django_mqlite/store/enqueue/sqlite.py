@@ -140,10 +140,7 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
         self.REMEMBER_KEYS.run(self.connection, rows=json.dumps(rows), **params)
         return stored
 
-    QUEUE_RULES = Statement(f"""
-        SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
-         WHERE name = %(queue)s
-    """)
+    QUEUE_RULES = Statement(common.RULES)
 
 
 def _values(message: NewMessage, now: int, *, deduplicated: bool = False) -> dict[str, object]:

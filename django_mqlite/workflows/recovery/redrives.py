@@ -11,6 +11,7 @@ from ...message.task_properties import REPLY_TO, workflow_role
 from ...models import Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
 from ...queue.support.conditions import HasId
+from ...timing import epoch_ms
 from ...types import UNFINISHED, State
 from ..models import HasField, Step
 from ..replaying.run_state import RunState
@@ -46,6 +47,17 @@ def reopened_steps(using: str, run: int) -> list[str]:
     last = steps.filter(ordinal=steps.aggregate(last=Max("ordinal"))["last"] or 0)
     reopened = last.filter(Q(state="failed") | Q(kind="gather", state="open"))
     return list(reopened.values_list("name", flat=True))
+
+
+def without_due_time(using: str, due: Mapping[int, int]) -> set[int]:
+    """Return the discarded runs that have to compensate, or whose time is only that of a step.
+
+    Their wait may have ended meanwhile. If it has not, the replay suspends them again.
+    """
+    steps = Step.objects.using(using).filter(run__in=due, position=0)
+    times = steps.filter(due__isnull=False).values_list("run", "due")
+    cancelled = steps.filter(name=CANCEL, state="open").values_list("run", flat=True)
+    return {*cancelled, *(run for run, at in times if epoch_ms(at) == due[run])}
 
 
 def has_ended(using: str, run: int) -> bool:

@@ -11,6 +11,7 @@ from ...types import Lease, RunProgress
 from . import sql
 from .rows import BATCH, CANCEL, EVENT, Counts, Row, RunStatus
 from .sql import COLUMNS, INSERT, RELEASE, RESET, STEP, VALUES
+from .waiting import OPEN_STEPS
 
 
 class Steps(Subject, Protocol):
@@ -90,6 +91,21 @@ class Steps(Subject, Protocol):
     def open_children(self, run: int) -> list[int]:
         """Return the ids of the run's children that have not ended."""
         return self._column(self.OPEN_CHILDREN, run=run)
+
+    # Served by mqlite_steps_waiting and mqlite_steps_unseen.
+    WAKEABLE: Statement = Template(f"""
+        SELECT m.id FROM mqlite_messages AS m
+         WHERE m.id $in_ids AND coalesce(
+               (SELECT true FROM mqlite_steps AS s
+                 WHERE {OPEN_STEPS} AND run + 0 = m.id + 0 AND kind <> 'sleep'
+                   AND (kind <> 'gather' OR {sql.OPEN_CHILD} IS NOT NULL) LIMIT 1),
+               (SELECT true FROM mqlite_steps
+                 WHERE unseen AND run + 0 BETWEEN m.id + 0 AND m.id + 0 ORDER BY run + 0 LIMIT 1))
+    """)
+
+    def wakeable(self, runs: Sequence[int]) -> set[int]:
+        """Return the runs that wait for an event or a child, or that the sweep has yet to wake."""
+        return set(self._column(self.WAKEABLE, ids=self.array(runs)))
 
     def with_spare_outcomes(self, children: Sequence[int]) -> list[int]:
         """Return those of the children that have left an outcome in a run that has completed."""

@@ -40,6 +40,24 @@ class SQLiteSteps(SQLite, common.Steps):
 
     OPEN_CHILDREN = Template(f"SELECT child {FROM_OPEN} AND run + 0 = %(run)s")
 
+    # A row counts as at least 100 bytes. Without an ORDER BY, the scan ends at the first beyond.
+    FIRST_BEYOND = Statement("""
+        SELECT number
+          FROM (SELECT listed.key AS number,
+                       sum(100 + coalesce(length(s.value), 0))
+                           OVER (ROWS UNBOUNDED PRECEDING) AS size
+                  FROM json_each(%(ids)s) AS listed
+                 CROSS JOIN mqlite_steps AS s INDEXED BY sqlite_autoindex_mqlite_steps_1
+                    ON s.run = listed.value)
+         WHERE size > %(size)s
+         LIMIT 1
+    """)
+
+    def count_within(self, runs: Sequence[int], size: int) -> int:
+        """Return how many of the first runs have steps of at most this size in all."""
+        beyond = self.FIRST_BEYOND.integer(self.connection, ids=self.array(runs), size=size)
+        return len(runs) if beyond is None else beyond
+
     CHECK_STEP = Template(sql.CHECK_STEP)
 
     SUSPEND = Statement(f"{sql.RELEASE}, state = %(state)s, visible_at = %(at)s WHERE {FENCE}")

@@ -36,6 +36,7 @@ pytestmark = pytest.mark.rule("1.10")
 MANY = 200
 
 MANAGER_OPERATIONS = [
+    ("erase", ("ann",), {}),
     ("enqueue", ("jobs", 1), {}),
     ("enqueue_many", ("jobs", [1]), {}),
     ("publish", ("prices", 1), {}),
@@ -206,9 +207,12 @@ def test_manager_operation_in_an_event_loop_names_its_twin(queue, name, args, kw
         async_to_sync(call)()
 
 
-@pytest.mark.parametrize("name", ["retry", "discard", "activate", "reschedule", "delete"])
+@pytest.mark.parametrize(
+    "name", ["retry", "discard", "activate", "postpone", "reschedule", "delete", "erase"]
+)
 def test_query_set_operation_in_an_event_loop_names_its_twin(queue, name):
-    options = {"priority": 1} if name == "reschedule" else {}
+    needed = {"reschedule": {"priority": 1}, "postpone": {"run_after": 1}, "erase": {"text": "a"}}
+    options = needed.get(name, {})
 
     async def call():
         await getattr(Message.objects.all(), f"a{name}")(**options)

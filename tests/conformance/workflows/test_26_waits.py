@@ -487,5 +487,8 @@ def test_redrive_after_a_discard_resumes_the_descendants(clock):
 
     redrive(run)
     drain(raise_errors=True)
+    assert done == ["quick"]  # the leaves keep their due time
+    clock.advance(60)
+    drain(raise_errors=True)
 
     assert (value_of(run), done) == (None, ["quick", "leaf", "leaf", "leaf"])

@@ -68,6 +68,24 @@ def test_retrying_calls_are_discarded_without_those_that_are_not_due(queue):
     assert Message.objects.get(state="scheduled") == later
 
 
+def test_reschedule_brings_calls_forward_only_on_request(queue, make_queue):
+    make_queue("slow")
+    enqueue_and_claim("jobs").defer()
+    Message.objects.enqueue("jobs", None)
+    next_week = Message.objects.enqueue("jobs", None, delay=7 * 86_400).visible_at
+    postpone = ("reschedule", "--run-after", "1h", "--yes", "--queue")
+
+    assert mqlite(*postpone, "jobs").splitlines()[:3] == [
+        "1 call of queue jobs rescheduled.",
+        "Kept because they are due later (--earlier brings them forward): #3",
+        "Kept because their wait can end at any time (`mqlite pause` holds their queue back): #1",
+    ]
+    mqlite(*postpone, "jobs", "--into", "slow")
+    assert Message.objects.get(queue="slow", visible_at=next_week).pk == 3
+    mqlite(*postpone, "slow", "--earlier")
+    assert Message.objects.get(pk=3).visible_at == Message.objects.get(pk=2).visible_at < next_week
+
+
 def test_reschedule_reports_what_it_has_kept(queue, make_queue):
     make_queue("slow")
     enqueue_and_claim("jobs", group_id="a")
@@ -92,6 +110,9 @@ def test_reschedule_reports_what_it_has_kept(queue, make_queue):
         ("--priority 1", "Nothing is selected"),
         ("--queue default --priority 101", "#1 cannot be rescheduled: priority must be"),
         ("--queue default --into slw", "no queue 'slw'"),
+        ("--queue default --run-after 2001-01-31T09:00", "is in the past"),
+        ("--queue default --run-after 2001-01-31T09:00 --earlier", "is in the past"),
+        ("--queue default --priority 1 --earlier", "needs --run-after"),
         ("--queue default --run-after soon", "Invalid time 'soon'"),
         ("--task one_or_two --argument frist=1 --priority 1", "did you mean 'first'"),
     ],

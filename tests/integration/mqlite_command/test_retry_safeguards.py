@@ -22,6 +22,7 @@ def _calls(make_queue, clock):
     start("default", "bill", unique_key="a").reject("Down", error=OSError())
     start("default", "bill").abandon(error=OSError(), delay=60)
     mqlite("discard", 2, "--yes")
+    clock.advance(60)
 
 
 @pytest.fixture(autouse=True)

@@ -1,15 +1,18 @@
 """Search for a text, and erase it from every table."""
 
+import json
 from dataclasses import replace
+from email.message import MIMEPart
 from unittest.mock import Mock
 
 import pytest
-from django.core.mail import EmailMessage
+from django.core.mail import EmailMessage, EmailMultiAlternatives
 
 from django_mqlite import task
 from django_mqlite.mail import EmailBackend
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message
+from django_mqlite.operations import erasure
 from django_mqlite.operations.bulk import select
 from django_mqlite.operations.changes import DELETE
 from django_mqlite.testing import drain
@@ -71,7 +74,7 @@ def ids(messages):
 
 
 @pytest.mark.parametrize("index", range(len(TEXTS)))
-def test_no_table_has_the_text_after_its_matches_are_deleted(index, make_queue, settings):
+def test_no_table_has_the_text_after_its_erasure(index, make_queue, settings):
     settings.MQLITE = {"MAIL_BACKEND": "django.core.mail.backends.locmem.EmailBackend"}
     text = TEXTS[index]
     make_queue("jobs", dedup_window=600)
@@ -99,7 +102,7 @@ def test_no_table_has_the_text_after_its_matches_are_deleted(index, make_queue, 
     EmailBackend().send_messages([EmailMessage("Hello", "Text", "shop@example.com", [to])])
     assert tables_with(text) >= {"mqlite_dedup", "mqlite_messages", "mqlite_steps"}
 
-    Message.objects.containing(text).delete()
+    Message.objects.erase(text.swapcase())
 
     assert tables_with(text) == set()
     assert set(kept) <= set(ids(Message.objects.all()))
@@ -112,7 +115,7 @@ def test_batch_keeps_its_counts_and_its_work_after_an_erasure():
     result = batch([Call(look_up, 0), Call(bounce, 0), later], then=Call(count))
     drain("default")
 
-    assert Message.objects.containing(ANN).delete()[0] == 2
+    assert Message.objects.erase(ANN) == 2
     Message.objects.run_now(calls.bare.calls.get().pk)
     drain("default")
 
@@ -139,8 +142,8 @@ def test_deleting_some_matches_leaves_the_keys_of_others(make_queue):
     make_queue("jobs", dedup_window=600)
     enqueue_and_claim("jobs", 1, message_id=ANN).complete()
 
-    Message.objects.filter(queue="default").containing(ANN).delete()
-    DeadLetter.objects.containing(ANN).delete()
+    Message.objects.filter(queue="default").erase(ANN)
+    DeadLetter.objects.erase(ANN)
 
     assert Message.objects.enqueue("jobs", 1, message_id=ANN).duplicate
 
@@ -162,6 +165,7 @@ def test_search_ignores_bookkeeping():
         result.id,
     ):
         assert ids(Message.objects.containing(text)) == [], text
+        assert Message.objects.erase(text) == 0, text
     assert ids(Message.objects.containing("ValueError")) == [result.id]
 
 
@@ -174,27 +178,168 @@ def test_odd_texts_and_rows_do_not_fail_the_search():
         assert ids(Message.objects.containing(text)) == [odd.id]
     assert Message.objects.containing("100%").count() == 2
     assert Message.objects.containing("damaged").count() == 0
+    assert [Message.objects.erase(text) for text in ("100%_\0", "100%", "damaged")] == [1, 1, 1]
 
 
+@pytest.mark.parametrize("method", ["containing", "erase"])
 @pytest.mark.parametrize(("text", "error"), [("", ValueError), (None, TypeError), (42, TypeError)])
-def test_search_needs_a_text(text, error):
+def test_search_needs_a_text(method, text, error):
     with pytest.raises(error, match="text must"):
-        Message.objects.containing(text)
+        getattr(Message.objects, method)(text)
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        lambda text: Message.objects.containing(text).count(),
+        Message.objects.erase,
+        lambda text: len(Message.objects.find(containing=text).ids),
+    ],
+    ids=["containing", "erase", "find"],
+)
+def test_search_refuses_a_text_of_more_than_1000_characters(search):
+    calls.note.enqueue("ü" * 1_000)
+
+    with pytest.raises(ValueError, match="1,001 characters: search for at most 1,000"):
+        search("ü" * 1_001)
+
+    assert search("ü" * 1_000) == 1
+
+
+@pytest.mark.parametrize("text", [" ", "@", '", "'])
+def test_erasure_refuses_a_text_without_a_word(text):
+    with pytest.raises(ValueError, match="must contain a letter or a digit"):
+        Message.objects.erase(text)
+
+
+@pytest.mark.rule("30.9")
+@pytest.mark.parametrize(
+    ("text", "erased", "kept"),
+    [
+        (
+            ANN,
+            [
+                *("Ann@Example.COM", f"Ann <{ANN}>", f"Write to {ANN}.", f"Hello,\n{ANN}"),
+                *(f"?to={ANN}&x=1", f"'{ANN}'", repr(f"Hello,\n{ANN}"), {ANN: 3}),
+            ],
+            [f"{prefix}{ANN}" for prefix in ("jo", "jo.", "jo-", "jo+", "jo_", "o'", "ü")]
+            + [f"{ANN}{suffix}" for suffix in ("munity", ".au", "-shop.org")],
+        ),
+        ("Jörg Müller", ["JÖRG MÜLLER", "Jo\u0308rg Mu\u0308ller's"], ["Jörg Müllers", "Müller"]),
+        ("Οδυσσεύς", ["ΟΔΥΣΣΕΎΣ", json.dumps("οδυσσεύς")], ["Οδυσσεύςα"]),
+        ("4711", [4711, "order-4711", [{"id": 4711}]], [47110, "14711"]),
+        ("nancy", ["SHOP\\nancy"], ["Hi\nancy"]),
+        ("+49 30 1234", ["tel:+49 30 1234"], ["+49 30 12345"]),
+    ],
+    ids=["address", "name", "greek", "number", "backslash", "phone"],
+)
+def test_erasure_matches_whole_words_in_any_case(text, erased, kept):
+    for value in (*erased, *kept):
+        calls.note.enqueue(value)
+
+    assert Message.objects.erase(text) == len(erased)
+
+    assert [result.args[0] for result in Message.objects.results()] == kept
+
+
+def mime_part(charset):
+    part = MIMEPart()
+    part.set_content(f"Grüße an {ANN}", charset=charset, cte="base64", disposition="attachment")
+    return part
+
+
+class SignedEmail(EmailMessage):
+    def message(self, **options):
+        mime = super().message(**options)
+        mime["X-For"] = f"Änn <{ANN}>"
+        return mime
+
+
+MAILS = {
+    "reply_to": lambda: EmailMessage(reply_to=[f"Ann <{ANN}>"]),
+    "sender": lambda: EmailMessage(from_email=ANN),
+    "subject": lambda: EmailMessage(subject=f"From {ANN}"),
+    "header": lambda: EmailMessage(headers={"X-User": ANN}),
+    "long text": lambda: EmailMessage(body="word " * 30_000 + ANN),
+    "html": lambda: EmailMultiAlternatives(alternatives=[(f"<b>{ANN}</b>", "text/html")]),
+    "file": lambda: EmailMessage(attachments=[("a.bin", b"\xff " + ANN.encode(), "x/y")]),
+    "part": lambda: EmailMessage(attachments=[mime_part("utf-16")]),
+    "own rendering": SignedEmail,
+}
+
+
+@pytest.mark.rule("30.9")
+@pytest.mark.parametrize("place", MAILS)
+def test_erasure_reads_all_of_a_mail(place, make_queue, settings):
+    settings.MQLITE = {"MAIL_BACKEND": "django.core.mail.backends.locmem.EmailBackend"}
+    make_queue(MAIL_QUEUE)
+    mail = MAILS[place]()
+    mail.to = ["shop@example.com"]
+    EmailBackend().send_messages([mail, EmailMessage("Hi", f"jo{ANN}", to=["bob@example.com"])])
+
+    assert [Message.objects.erase(text) for text in ("list", "subject", "bytes", ANN)] == [
+        0,
+        0,
+        0,
+        1,
+    ]
+
+    assert b"bob@example.com" in bytes(Message.objects.get().body)
+
+
+def test_erasure_keeps_the_outcomes_and_keys_of_a_longer_address(make_queue):
+    make_queue("jobs", dedup_window=600)
+    enqueue_and_claim("jobs", 1, message_id=ANN).complete()
+    batch([Call(look_up, 0), Call(calls.bare.using(run_after=60))])
+    with_child.enqueue(0, True)
+    drain("default")
+    before = tables_with(ANN), Message.objects.count()
+
+    assert Message.objects.erase(ANN[1:]) == 0
+
+    assert (tables_with(ANN), Message.objects.count()) == before
+
+
+def test_call_that_gets_other_arguments_during_the_search_is_kept(monkeypatch):
+    debounced = calls.note.using(unique="profile", debounce=60)
+    debounced.enqueue(ANN)
+    search = erasure.mentioning
+
+    def search_and_replace(*args, **kwargs):
+        matches = search(*args, **kwargs)
+        monkeypatch.setattr(erasure, "mentioning", search)
+        debounced.enqueue("bob@example.com")
+        return matches
+
+    monkeypatch.setattr(erasure, "mentioning", search_and_replace)
+
+    assert Message.objects.erase(ANN) == 0
+    assert Message.objects.get().state == "scheduled"
+
+
+def test_deletion_after_a_search_deletes_only_the_messages(make_queue):
+    make_queue("jobs", dedup_window=600)
+    Message.objects.enqueue("jobs", 1, message_id=ANN)
+
+    assert Message.objects.containing(ANN).delete()[0] == 1
+
+    assert tables_with(ANN) == {"mqlite_dedup"}
 
 
 @pytest.mark.parametrize(
     "matches",
     [
-        lambda: Message.objects.containing(ANN) | Message.objects.containing("nobody"),
-        lambda: look_up.calls.containing(ANN),
+        Message.objects.all,
+        lambda: look_up.calls,
+        lambda: look_up.calls.order_by("pk")[:1],
     ],
-    ids=["two texts", "one task"],
+    ids=["all", "one task", "a slice"],
 )
 def test_outcome_in_an_unfinished_batch_is_erased_with_its_member(matches):
     batch([Call(look_up, 0), Call(look_up.using(run_after="9d"), 1)])
     drain("default")
 
-    matches().delete()
+    matches().erase(ANN)
 
     assert not tables_with(ANN)
 
@@ -205,7 +350,7 @@ def test_further_filter_erases_only_the_keys_of_its_messages(make_queue):
         enqueue_and_claim(queue, message_id=ANN).reject("Broken")
     Message.objects.filter(queue="other").delete()
 
-    Message.objects.filter(queue="default").containing(ANN).delete()
+    Message.objects.filter(queue="default").erase(ANN)
 
     repeats = [Message.objects.enqueue(q, None, message_id=ANN) for q in ("default", "other")]
     assert [message.duplicate for message in repeats] == [False, True]

@@ -305,7 +305,7 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
                 "or by a worker that does not have the task"
             )
     elif message.has_failed:
-        code, text = "redrive_paced", _("was requeued at a limited rate and is due at %(due)s")
+        code, text = "redrive_paced", _("was requeued and is due at %(due)s")
     elif message.debounce_until:
         return _debounced(message, now)
     elif is_celery and message.reply_to == CELERY_RETRY:

@@ -15,6 +15,7 @@ from tests.integration.admin.pages import (
     text_of,
 )
 from tests.integration.tasks.calls import one_or_two
+from tests.support.erasure import tables_with
 from tests.support.operations import enqueue_and_claim, row_of
 
 pytestmark = pytest.mark.django_db
@@ -74,6 +75,8 @@ def test_groups_move_whole_across_requests(operator, queue, make_queue):
     ("fields", "error"),
     [
         ({}, "Fill in at least one field."),
+        ({"earlier": "on"}, "Fill in at least one field."),
+        ({"run_after": "2001-01-31 09:00", "earlier": "on"}, "This time is in the past."),
         ({"run_after": "soon"}, 'errorlist" id="id_run_after_error'),
         ({"priority": "5"}, "priority cannot be combined with a group_id"),
     ],
@@ -107,3 +110,33 @@ def test_invalid_argument_is_explained_once(operator, text, hint):
     page = text_of(operator.get(f"{MESSAGES}?task={one_or_two.module_path}&argument={text}"))
 
     assert page.count(hint) == 1
+
+
+@pytest.mark.parametrize("earlier", [False, True])
+def test_call_is_brought_forward_only_on_request(operator, queue, earlier):
+    enqueue_and_claim("jobs").defer()
+    for delay in (0, 7 * 86_400):
+        Message.objects.enqueue("jobs", None, delay=delay)
+
+    reschedule(operator, "queue=jobs", run_after="1h", **{"earlier": "on"} if earlier else {})
+
+    text = text_after(operator)
+    at = Message.objects.get(pk=2).visible_at
+    assert Message.objects.filter(visible_at=at, state="scheduled").count() == (3 if earlier else 1)
+    assert (
+        ("“Bring forward”: #3" in text) is ("pause their queue instead: #1" in text) is not earlier
+    )
+
+
+@pytest.mark.rule("30.9")
+def test_form_guard_does_not_store_the_text_of_a_search(operator, queue):
+    Message.objects.enqueue("jobs", None, correlation_id="ann-smith")
+    url = f"{MESSAGES}?correlation_id=ann-smith"
+    fields = hidden_in(text_of(operator.post(url, {"action": "discard", **ACROSS})))
+    fields["csrfmiddlewaretoken"] = "of this page"
+
+    first, repeated = operator.post(url, fields), operator.post(url, fields)
+
+    assert first.url == repeated.url == url
+    assert "It took effect once" in text_after(operator)
+    assert tables_with("ann-smith") == {"mqlite_messages"}
