@@ -65,7 +65,8 @@ def assert_enqueued(
     `args` and `kwargs` match values that the call has by position, by name or as defaults. Together
     they describe the whole call. `args` alone ignores the call's other keyword arguments, and
     `kwargs` alone ignores the parameters before those that it names. Without a task, they
-    match a call of any task. `data` is compared with the data of a message.
+    match a call of any task. With `count=0`, an argument that they omit matches any value. `data`
+    is compared with the data of a message.
 
     Active and scheduled messages wait, and so do suspended workflows and the callbacks of batches;
     locked, deferred and finished messages do not. Raises QueueNotFound, and TypeError for an
@@ -83,7 +84,12 @@ def assert_enqueued(
     if task is not None or args is not ANYTHING or kwargs is not ANYTHING:
         args = args if args is ANYTHING else list(args)
         kwargs = kwargs if kwargs is ANYTHING else dict(kwargs)
-        matching = [message for message in matching if _is_call(message, task, args, kwargs)]
+        matches = _includes_arguments if count == 0 else _has_arguments
+        matching = [
+            message
+            for message in matching
+            if (call := _call_of(message, task)) and matches(message, call, args, kwargs)
+        ]
     if count == 0 and not matching and kwargs is not ANYTHING and (named := type_and_name_of(task)):
         check_names(*named, kwargs)
     if len(matching) == count if count is not None else matching:
@@ -122,15 +128,12 @@ def _waiting(queue: str | None, using: str | None) -> list[Message]:
     ]
 
 
-def _is_call(
-    message: Message, task: Any, args: Sequence[object], kwargs: Mapping[str, object]
-) -> bool:
+def _call_of(message: Message, task: Any) -> Mapping[str, Any] | None:
+    """Return the arguments of a call of the task, or of any task if it is None."""
     if task is not None and (message.content_type, message.subject) != type_and_name_of(task):
-        return False
+        return None
     extension = extension_for(message.content_type)
-    if extension is None or (call := extension.call_of(message)) is None:
-        return False
-    return has_arguments(message, call, args, kwargs)
+    return None if extension is None else extension.call_of(message)
 
 
 def _listing(waiting: Sequence[Message], noun: str) -> str:
@@ -147,7 +150,7 @@ def _describe(message: Message) -> str:
     return f"{message.subject or ''} {str(message.data)[:200]}"
 
 
-def has_arguments(
+def _has_arguments(
     message: Message, call: Mapping[str, Any], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> bool:
     """Return whether the call has these arguments, by position, by name or as defaults."""
@@ -168,11 +171,24 @@ def has_arguments(
         leading = takewhile(lambda key: key not in expected, ordered)
         ignored = set(leading) if args is ANYTHING else set()
     compared = {*by_position, *by_name, *expected} - ignored
-    defaults = {key: p.default for key, p in _keyed(parameters).items() if p.default is not p.empty}
+    defaults = _defaults(parameters)
     actual, expected = defaults | by_position | by_name, defaults | expected
     return all(
         key in actual and key in expected and equals(actual[key], expected[key]) for key in compared
     )
+
+
+def _includes_arguments(
+    message: Message, call: Mapping[str, Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> bool:
+    """Return whether the call has these arguments, whatever its others are."""
+    parameters = _parameters(message, call)
+    actual = _defaults(parameters) | _by_key(parameters, call["args"]) | call["kwargs"]
+    expected = [
+        *_by_key(parameters, () if args is ANYTHING else args).items(),
+        *(() if kwargs is ANYTHING else kwargs.items()),
+    ]
+    return all(key in actual and equals(actual[key], value) for key, value in expected)
 
 
 def equals(stored: object, expected: object) -> bool:
@@ -201,6 +217,10 @@ def _keyed(parameters: Sequence[Parameter]) -> dict[Key, Parameter]:
         for index, p in enumerate(parameters)
         if p.kind not in VARIADIC
     }
+
+
+def _defaults(parameters: Sequence[Parameter]) -> dict[Key, Any]:
+    return {key: p.default for key, p in _keyed(parameters).items() if p.default is not p.empty}
 
 
 def _by_key(parameters: Sequence[Parameter], args: Sequence[Any]) -> dict[Key, Any]:

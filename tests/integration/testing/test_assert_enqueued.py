@@ -65,11 +65,12 @@ def test_task_is_matched_by_arguments_and_queue(make_queue, assert_enqueued):
         (1, {"task": note, "args": [1], "kwargs": {"two": 3}}),
         (1, {"task": note, "args": (1,)}),
         (0, {"task": note, "args": [2]}),
-        (0, {"task": note, "kwargs": {}}),
         (2, {"task": echo}),
         (1, {"task": echo, "queue": "default"}),
     ):
         assert_enqueued(**arguments, count=count)
+    with pytest.raises(AssertionError, match="have 0 matching"):
+        assert_enqueued(note, kwargs={})
     assert_enqueued("default", count=2)
     assert_enqueued("mails", task=echo, count=1)
     assert_enqueued("mails", task=note, count=0)
@@ -190,21 +191,43 @@ def test_misspelled_parameter_is_refused(make_queue, assert_enqueued):
     assert_enqueued(variadic, kwargs={"photo": 1}, count=0)
 
 
+PARTS = [
+    {"args": [1]},
+    {"kwargs": {"photo_id": 1}},
+    {"kwargs": {"photo_id": ANY}},
+    {"args": [2], "kwargs": {}},
+    {"args": [1], "kwargs": {"crop": (0, 0)}},
+]
+
+
 def test_part_of_the_arguments_does_not_match(make_queue, assert_enqueued):
     make_queue("default")
     thumbnail.enqueue(1, "large")
     thumbnail.enqueue(photo_id=2, size="large")
 
     for count, arguments in (
-        (0, {"args": [1]}),
-        (0, {"kwargs": {"photo_id": ANY}}),
-        (0, {"args": [2], "kwargs": {}}),
         (1, {"args": [2]}),
         (2, {"kwargs": {"size": "large"}}),
         (0, {"kwargs": {"size": "small"}}),
         (2, {"args": [ANY], "kwargs": {"size": "large"}}),
     ):
         assert_enqueued(task=thumbnail, **arguments, count=count)
+    for arguments in PARTS:
+        with pytest.raises(AssertionError, match="have 0 matching"):
+            assert_enqueued(thumbnail, **arguments)
+
+
+@pytest.mark.parametrize("arguments", PARTS, ids=str)
+def test_count_of_zero_fails_whatever_the_omitted_arguments_are(
+    make_queue, assert_enqueued, arguments
+):
+    make_queue("default")
+    thumbnail.enqueue(1, "large")
+    thumbnail.enqueue(photo_id=2, size="large")
+
+    for place in (thumbnail, "default"):
+        with pytest.raises(AssertionError, match=r"[12] matching calls, expected 0"):
+            assert_enqueued(place, **arguments, count=0)
 
 
 def test_variadic_and_decorated_tasks_are_matched(make_queue, assert_enqueued):
