@@ -7,7 +7,7 @@ from datetime import timedelta
 from fractions import Fraction
 from typing import Any, Final, Self
 
-from .timing import NUMBER, iso, milliseconds, seconds_in
+from .timing import NUMBER, check_length, iso, milliseconds, seconds_in
 from .utils.foreign_code import safe_repr
 from .utils.validation import integer_from_text
 
@@ -74,6 +74,7 @@ def _parsed_rate(text: str, name: str) -> Rate:
 
     The result is never faster than the text.
     """
+    check_length(text, name)
     match = RATE_TEXT.fullmatch(text.strip())
     seconds = match and seconds_in(f"1{match[2]}" if match[2].isalpha() else match[2])
     if match is None or seconds is None or not match[2][-1].isalpha():
@@ -89,7 +90,7 @@ def _checked_rate(count: int, period_ms: int, name: str) -> Rate:
     if not (0 < count <= MAX_RATE_COUNT and 0 < period_ms <= MAX_RATE_PERIOD_MS):
         raise ValueError(
             f"{name} must be 1 to {MAX_RATE_COUNT:,} attempts in a period of 1 ms to "
-            f"{timedelta(milliseconds=MAX_RATE_PERIOD_MS).days} days, not {count} in "
+            f"{timedelta(milliseconds=MAX_RATE_PERIOD_MS).days} days, not {safe_repr(count)} in "
             f"{period_ms / 1000:g} s"
         )
     return Rate(count=count, period_ms=period_ms)

@@ -145,8 +145,17 @@ UNIT_SECONDS = {
 }
 """Months and years are missing, because their length varies."""
 
+MAX_CHARACTERS = 100
+"""The longest text of a duration or a rate. Searching millions of digits would take seconds."""
+
 NUMBER = r"(?:[0-9]{1,20}(?:\.[0-9]{1,20})?|\.[0-9]{1,20})"
 _PART = re.compile(rf"({NUMBER}) *([a-z]+) *")
+
+
+def check_length(text: str, name: str) -> None:
+    """Raise ValueError if the text is too long for a duration or a rate."""
+    if len(text) > MAX_CHARACTERS:
+        raise ValueError(f"{name} must have at most {MAX_CHARACTERS} characters, not {len(text):,}")
 
 
 def seconds_in(text: str) -> float | None:
@@ -154,6 +163,8 @@ def seconds_in(text: str) -> float | None:
 
     "1h30" and "1M" are refused, because they are ambiguous.
     """
+    if len(text) > MAX_CHARACTERS:
+        return None
     text = text.strip()
     if re.fullmatch(NUMBER, text):
         return float(text)
@@ -188,8 +199,10 @@ def _seconds(value: Duration, name: str) -> float:
         raise TypeError(
             f"{name} must be a timedelta or a number of seconds, not {safe_repr(value)}"
         )
-    seconds = seconds_in(value) if isinstance(value, str) else value
-    if seconds is None:
+    if not isinstance(value, str):
+        return value
+    check_length(value, name)
+    if (seconds := seconds_in(value)) is None:
         raise ValueError(
             f"{name} must be seconds, or numbers that each have one of the units ms, s, m, h, d "
             f'and w, such as "1h30m", not {safe_repr(value)}'

@@ -10,6 +10,7 @@ from cronsim import CronSim
 
 from ..timing import EPOCH, FIRST, Duration, epoch_ms, milliseconds, moment
 from ..utils.foreign_code import safe_repr
+from ..utils.validation import checked_text
 from .cron_spellings import advice, excessive_steps, standard_form
 
 SHORTEST_PERIOD_MS = 1_000
@@ -33,8 +34,7 @@ class Cron:
     @classmethod
     def parse(cls, expression: object, timezone: object, where: str) -> Cron:
         """Return the validated expression; raise TypeError or ValueError that names `where`."""
-        if not isinstance(expression, str):
-            raise TypeError(f"{where}['cron'] must be a str, not {safe_repr(expression)}")
+        expression = checked_text(expression, f"{where}['cron']", min_length=0)
         cron = cls(standard_form(expression), _checked_timezone(timezone, where))
         try:
             first = cron.after(0)
@@ -146,6 +146,7 @@ def check_steps(expression: str, where: str) -> None:
 def _checked_timezone(zone: object, where: str) -> str:
     """Return the name of a time zone, which is a tzinfo or a name in upper or lower case."""
     name = str(zone).strip() if isinstance(zone, str | tzinfo) else ""
+    checked_text(name, f"{where}['timezone']", min_length=0)
     with suppress(KeyError, OSError, ValueError):  # unknown, a directory, or not a relative path
         return ZoneInfo(name).key
     for known in available_timezones():

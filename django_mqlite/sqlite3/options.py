@@ -2,12 +2,12 @@
 
 import re
 from collections.abc import Mapping
-from math import isfinite
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
 from ..timing import seconds_in
+from ..utils.foreign_code import safe_repr
 from ..utils.validation import integer_from_text, suggestion
 from .statements import journal_mode_in
 
@@ -93,8 +93,8 @@ def _choice(value: Any, choices: tuple[str, ...], where: str) -> str | None:
 def _timeout(value: Any, where: str) -> float:
     seconds: Any = seconds_in(value) if isinstance(value, str) else value
     is_number = isinstance(seconds, int | float) and not isinstance(seconds, bool)
-    if not is_number or not isfinite(seconds) or not 0 <= seconds <= 24 * 3600:
-        raise ImproperlyConfigured(f"{where} must be 0 to 86400 seconds, not {value!r}")
+    if not is_number or not 0 <= seconds <= 24 * 3600:  # NaN fails this as well
+        raise ImproperlyConfigured(f"{where} must be 0 to 86400 seconds, not {safe_repr(value)}")
     return float(seconds)
 
 

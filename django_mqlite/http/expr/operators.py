@@ -23,7 +23,8 @@ UNITS = {
     "d": 86_400_000_000_000,
     "w": 604_800_000_000_000,
 }
-DURATION_PART = re.compile(r"([0-9]*\.?[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w)")
+# Without the lookbehind and the possessive `+`, 4,000 digits without a unit take minutes.
+DURATION_PART = re.compile(r"(?<![0-9])((?:[0-9]*+\.)?[0-9]++)(ns|us|µs|μs|ms|s|m|h|d|w)")
 # Methods of Go's time.Time and time.Duration, with their translations.
 METHODS: Mapping[str, Mapping[str, tuple[str, str]]] = {
     "time": {
@@ -261,7 +262,8 @@ def _duration_of_text(name: str, part: Translation) -> Translation:
             f"The filter has an invalid duration {text!r:.100}: use numbers with the units ns, us, "
             "ms, s, m, h, d or w, such as 1d12h."
         )
-    return _duration(sign * sum(int(float(number) * UNITS[unit]) for number, unit in parts))
+    lengths = (min(float(number) * UNITS[unit], MAX_INTEGER + 1) for number, unit in parts)
+    return _duration(sign * sum(map(int, lengths)))
 
 
 def _duration(nanoseconds: int) -> Translation:

@@ -17,7 +17,7 @@ from django_mqlite.models import Message
 from django_mqlite.operations.dead_letters import per_second
 from django_mqlite.queue.support import message_ids
 from django_mqlite.queue.support.states import LISTED_STATES, state_name
-from django_mqlite.timing import MAX_DURATION_MS, milliseconds, seconds_in
+from django_mqlite.timing import MAX_DURATION_MS, check_length, milliseconds, seconds_in
 from django_mqlite.utils.task_terms import NAMES
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
 
@@ -67,8 +67,16 @@ def count(text: str, *, minimum: int = 1, maximum: int = MAX_INTEGER) -> int:
     return int(text)
 
 
+def _check_length(text: str, name: str) -> None:
+    try:
+        check_length(text, name)
+    except ValueError as error:
+        raise ArgumentTypeError(f"{error}.") from None
+
+
 def seconds(text: str, *, minimum_ms: int = 0) -> float:
     """Return the seconds of a duration such as 90, 500ms, 15m, 1h30m, 2d or 1w."""
+    _check_length(text, "A duration")
     value = seconds_in(text)
     if value is None:
         raise ArgumentTypeError(
@@ -93,6 +101,7 @@ def interval(text: str) -> float:
 
 def rate(text: str) -> float:
     """Return a positive number of messages per second, also for a rate such as 100/min."""
+    _check_length(text, "A rate")
     try:
         value = per_second(text) if "/" in text or "per" in text else float(text)
     except ValueError:
