@@ -6,7 +6,6 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from django.db import connections
-from kombu.utils.json import dumps
 
 from .. import timing
 from ..extensions.app_hooks import CeleryHooks
@@ -27,6 +26,7 @@ from .models import Record
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
+from .sizes import encoded_argument
 from .store import ANY_DUE, RETRIES, Records
 lazy from . import transport  # noqa: F401 - for preload(); Kombu imports it for the first call
 lazy from .results import sweep
@@ -65,7 +65,7 @@ class CeleryExtension(CeleryHooks):
             check_envelope(str(letter.subject), data)
 
     def argument_encoders(self) -> list[Callable[[Any, str], str]]:
-        return [lambda value, name: dumps(value, allow_nan=False)]
+        return [encoded_argument]
 
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""

@@ -5,6 +5,7 @@ from typing import Any
 
 from django.db import connections
 from kombu.exceptions import EncodeError
+from kombu.utils.json import dumps
 
 from ..conf import get_settings
 from ..message.body_encoding import body_too_large
@@ -59,6 +60,12 @@ def check_result(result: object, limit: int) -> None:
     except ValueTooLarge as error:
         advice = " Or raise MQLITE['MAX_BODY_BYTES']." if limit < MAX_STORABLE else ""
         raise EncodeError(f"{error}{advice}") from error
+
+
+def encoded_argument(value: object, name: str) -> str:
+    """Return the JSON that a call has for this argument. Raises TypeError or ValueError."""
+    check_size(value, name, size_limit(), _parts_of)
+    return str(dumps(value, allow_nan=False))
 
 
 def _converted(value: object) -> Any:

@@ -60,6 +60,26 @@ def key_without_task(message: NewMessage) -> str | None:
     return message.unique_key[len(prefix) :] if message.unique_key.startswith(prefix) else None
 
 
+def other_keys(message: NewMessage) -> list[str]:
+    """Return the keys that the same call may be stored with, besides the message's unique key.
+
+    They get any suffix that middleware has added. Without it, all hashed keys have the same length.
+    """
+    if (key := message.unique_key) is None:
+        return []
+    if (shared := key_without_task(message)) is not None:
+        return [shared]
+    return [equal + key[len(equal) :] for equal in message.equal_keys.splitlines()]
+
+
+def common_key(message: NewMessage) -> str | None:
+    """Return a unique key that is the same for all ways to write the message's call."""
+    if (key := message.unique_key) is None:
+        return None
+    first = message.equal_keys.partition("\n")[0]
+    return first + key[len(first) :]
+
+
 def key_with_models(key: str, labels: Sequence[str]) -> str:
     """Add the labels of the models whose primary keys a call's unique key contains."""
     return f"{key} (models: {' '.join(labels)})" if labels else key

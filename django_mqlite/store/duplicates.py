@@ -6,13 +6,14 @@ outlives its message, because a repeated request often arrives after the first h
 
 import json
 from abc import abstractmethod
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from hashlib import sha256
 from typing import Any, Protocol
 
 from ..exceptions import DuplicateConflict
 from ..message import TASK
+from ..message.task_properties import common_key
 from ..types import NewMessage
 from .base import postgresql, sqlite
 from .base.postgresql import PostgreSQL
@@ -129,6 +130,10 @@ class Duplicates(Subject, Protocol):
     def remember_call(self, queue: str, key: str, id: int) -> None:
         """Store the id of the message of a key that this transaction has reserved."""
         self.REMEMBER_CALL.run(self.connection, queue=queue, key=key, id=id)
+
+    def lock_calls(self, messages: Iterable[NewMessage]) -> None:
+        """Do nothing: only PostgreSQL has several writers."""
+        return
 
     def holders(
         self, queue: str, keys: Collection[str], former: Collection[str] = ()
@@ -264,6 +269,14 @@ class PostgreSQLDuplicates(PostgreSQL, Duplicates):
          WHERE m.queue = %(queue)s AND m.unique_key = ANY (%(keys)s::text[])
            AND {UNFINISHED}
     """)
+
+    def lock_calls(self, messages: Iterable[NewMessage]) -> None:
+        """Lock the calls that have several possible keys, until the end of the transaction.
+
+        Call this before any key is locked. The names are not keys, so that this order is possible.
+        """
+        names = {(m.queue, f"call:{common_key(m)}") for m in messages if m.equal_keys}
+        lock_names(self.connection, UNIQUE_KEYS, sorted(names))
 
     def holders(
         self, queue: str, keys: Collection[str], former: Collection[str] = ()

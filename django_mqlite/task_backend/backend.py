@@ -50,7 +50,8 @@ from .compat import (
 )
 from .eager import run_when_committed, when_committed
 from .from_messages import named_task, new_result, new_result_id, readable_result, registered_task
-from .keys import check_pattern, formatted_key, hashed_keys, is_pattern
+from .hashed_keys import hashed_keys
+from .keys import check_pattern, formatted_key, is_pattern
 from .options import (
     NAMES,
     MqliteTask,
@@ -403,7 +404,7 @@ def _message_of_call(
     keys: dict[str, Any] = {}
     for option, pattern in patterns.items():
         if pattern is True:
-            key, keys["former_keys"] = hashed_keys(task, (args, kwargs), conversion)
+            key, keys["equal_keys"] = hashed_keys(task, (args, kwargs), conversion)
         else:
             key = formatted_key(task, option, pattern, (args, kwargs), conversion)
             key = key_of_task(task.module_path, key) if option == "unique" else key

@@ -10,17 +10,18 @@ from typing import Any
 
 from django.utils.json import normalize_json
 
+from ..conf import get_settings
 from ..exceptions import MessageTooLarge
 from ..message.body_encoding import body_too_large
 from ..message.strict_json import encode_json
-from ..message.typed_json import TYPES, Note, document_of, has_notes, plain_value
+from ..message.typed_json import Note, document_of, has_notes, plain_value
 from ..utils.expansion import ValueTooLarge, check_size, normalized_parts
 from ..utils.foreign_code import safe_repr
 from ..utils.signatures import signature_of, without_transparent_wrappers
 from ..utils.validation import suggestion_sentence
 from .calls import CallOptions
 from .compat import AnyTask
-from .values import Conversion, Encoder
+from .values import FROZEN, Conversion, Encoder
 
 SCALARS = frozenset((type(None), bool, int, float, str))
 
@@ -29,6 +30,8 @@ FEW_ARGUMENTS = 20
 
 OPTION_NAMES = frozenset((*CallOptions.__annotations__, "countdown", "delay", "eta", "queue"))
 """The options of a call, here and in other task queues."""
+
+_sorted_json = json.JSONEncoder(sort_keys=True).encode
 
 
 def encoded_call(
@@ -78,7 +81,9 @@ def _naming_argument(
 
 def encoded_argument(conversion: Conversion, value: object, name: str) -> str:
     """Return the JSON that a call has for this argument. Raises TypeError or ValueError."""
-    return encode_json(Encoder(conversion, name).plain(value), name)
+    encoder = Encoder(conversion, name)
+    encoder.check_size(value, get_settings().max_body_bytes)
+    return encode_json(encoder.plain(value), name)
 
 
 def encoded_result(value: object, name: str, conversion: Conversion, *, max_bytes: int) -> str:
@@ -178,12 +183,28 @@ def bind_call(
         raise TypeError(text) from None
 
 
-def call_digest(args: Sequence[Any], kwargs: Mapping[str, Any], conversion: Conversion) -> str:
-    """Return a hash of the arguments that does not depend on the order of keys."""
+def stored_form(conversion: Conversion, argument: object) -> tuple[Any, list[Note]]:
+    """Return an argument as plain JSON, and the notes that make it unequal to that."""
+    encoder = Encoder(conversion, "the call")
+    plain = encoder.plain(argument)
+    return plain, [note for note in encoder.notes if note[1:] != FROZEN]
+
+
+def call_digest(
+    args: Sequence[Any], kwargs: Mapping[str, Any], stored: Callable[[Any], tuple[Any, list[Note]]]
+) -> str:
+    """Return a hash of the arguments that does not depend on the order of keys.
+
+    `stored` returns the stored_form() of an argument.
+    """
     parts: list[Any] = [args, kwargs]
     if not _are_scalars(args, kwargs):
-        document = _call_document(args, kwargs, Encoder(conversion, "the call"))
-        parts = list(plain_value(document).values())
-        if has_notes(document):
-            parts.append(sorted(json.dumps(note, sort_keys=True) for note in document[TYPES]))
-    return sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()
+        call: dict[str, Any] = {"args": list(args), "kwargs": dict(kwargs)}
+        notes: list[Note] = []
+        for part, key, _ in _arguments(call):
+            call[part][key], own = stored(call[part][key])
+            notes += [note._replace(path=[part, key, *note.path]) for note in own]
+        parts = list(call.values())
+        if notes:
+            parts.append(sorted(map(_sorted_json, notes)))
+    return sha256(_sorted_json(parts).encode()).hexdigest()

@@ -38,7 +38,7 @@ def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage |
         key = separated_like(new.unique_key, letter.unique_key)
         message = message._replace(
             unique_key=key,
-            former_keys=new.former_keys,
+            equal_keys=new.equal_keys,
             debounce_max_ms=new.debounce_max_ms if key else 0,
         )
     return message._replace(

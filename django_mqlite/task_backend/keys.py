@@ -1,4 +1,4 @@
-"""The keys that `unique`, `limit_key`, `group_id` and `correlation_id` derive from arguments."""
+"""The keys that format strings give to `unique`, `limit_key`, `group_id` and `correlation_id`."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,7 +11,6 @@ from typing import Any
 from django.apps import apps
 
 from ..conf import get_settings
-from ..message.former_names import original_path
 from ..message.task_properties import key_with_models
 from ..utils.signatures import (
     POSITIONAL,
@@ -21,7 +20,7 @@ from ..utils.signatures import (
     positional_names,
     without_transparent_wrappers,
 )
-from .codec import bind_call, call_digest, own_signature
+from .codec import bind_call, own_signature
 from .compat import AnyTask, InvalidTask
 from .value_types import MODEL
 from .values import Conversion, Encoder
@@ -32,57 +31,15 @@ type Arguments = tuple[Sequence[Any], Mapping[str, Any]]
 FORMAT_ERRORS = (LookupError, AttributeError, TypeError, ValueError)
 
 
-def hashed_keys(task: AnyTask, call: Arguments, conversion: Conversion) -> tuple[str, str]:
-    """Return the key of `unique=True`, and the `former_keys` of its message.
-
-    The key is the task's path and a hash of the arguments, with as many as possible by position.
-    Up to version 0.5.0, those in a wrapper's `**kwargs` stayed there.
-    """
-    path = original_path(task.module_path)
-    key, *former = (f"{path}:{call_digest(*form, conversion)}" for form in _spellings(task, call))
-    return key, "\n".join(former)
-
-
-def _spellings(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
-    """Yield the forms in which a wrapper can get the call, the one with the fewest names first."""
-    bound = bind_call(task.func, *call, takes_context=task.takes_context)
-    args, kwargs = list(bound.args[int(task.takes_context) :]), bound.kwargs
-    names = {
-        index: p.name
-        for index, p in enumerate(_known_positions(task, (args, kwargs)))
-        if p.kind == p.POSITIONAL_OR_KEYWORD and p.name not in bound.signature.parameters
-    }
-    while (name := names.get(len(args))) and name in kwargs:
-        args.append(kwargs.pop(name))
-    yield args, kwargs
-    while (name := names.get(len(args) - 1)) and name not in kwargs:
-        args, kwargs = args[:-1], {**kwargs, name: args[-1]}
-        yield args, kwargs
-
-
-def _known_positions(task: AnyTask, call: Arguments) -> list[Parameter]:
-    """Return the leading parameters whose arguments can be moved without changing the call.
-
-    If a wrapper shifts the arguments, moving a later, optional one would give another valid call.
-    """
-    first, *others = parameter_lists(task.func, task.takes_context)
-    if not others:
-        return list(first.values())
-    if not _is_complete(first, call):
-        for parameters in others:
-            is_added = (first.keys() - parameters.keys()).isdisjoint(call[1])
-            if is_added and _is_complete(parameters, call):
-                return _required(parameters)
-    return list(first.values())[: len(_required(first)) + 1]
-
-
-def _required(parameters: Parameters) -> list[Parameter]:
+def required_parameters(parameters: Parameters) -> list[Parameter]:
+    """Return the positional parameters without a default."""
     return [p for p in parameters.values() if p.kind in POSITIONAL and p.default is p.empty]
 
 
-def _is_complete(parameters: Parameters, call: Arguments) -> bool:
+def is_complete(parameters: Parameters, call: Arguments) -> bool:
+    """Return whether the call fills those parameters."""
     args, kwargs = call
-    return all(parameter.name in kwargs for parameter in _required(parameters)[len(args) :])
+    return all(p.name in kwargs for p in required_parameters(parameters)[len(args) :])
 
 
 def formatted_key(
@@ -129,7 +86,7 @@ def _shortened_calls(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
     named = len(positional_names(others[-1]) if others else args)  # the wrappers' own parameters
     for end in range(named + 1, len(args)):
         rest = [*args[:named], *args[end:]]
-        if _is_complete(parameters, (rest, kwargs)):
+        if is_complete(parameters, (rest, kwargs)):
             yield rest, kwargs
 
 

@@ -15,6 +15,11 @@ def test_argument_is_refused(add, name):
         add.delay(SHARED[name](), 1)
 
 
+def test_value_of_a_search_is_refused(add):
+    with pytest.raises(ValueError, match="at least"):
+        Message.objects.with_arguments(a=doubled())
+
+
 @pytest.mark.parametrize("use", ["stored", "chain", "chord", "ignored"])
 def test_result_fails_its_task_unless_nothing_needs_it(task, total, use):
     @task(ignore_result=use != "stored")

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ...message.task_properties import key_without_task
+from ...message.task_properties import other_keys
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.postgresql import PostgreSQL
 from ..base.postgresql_locks import GROUPS, LISTENERS, QUEUE_LOCK, QUEUES
@@ -77,8 +77,8 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         if is_tried and (stored := self._insert_plain(params)):
             return stored
         statement = self.ENQUEUE
-        if not deduplicated and (shared_key := key_without_task(message)) is not None:
-            statement, params["shared_key"] = self.ENQUEUE_UNLESS_SHARED, shared_key
+        if not deduplicated and (keys := other_keys(message)):
+            statement, params["other_keys"] = self.ENQUEUE_UNLESS_HELD, keys
         ((result,),) = statement.rows(self.connection, params)
         if is_tried and result is not None:  # otherwise the queue may not exist yet
             _function_queues.append(message.queue)
@@ -88,11 +88,12 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
 
     ENQUEUE = Statement(f"SELECT mqlite_enqueue({ARGUMENTS})")
 
-    # A waiting call may have the unique key that all tasks shared up to version 0.8.0.
-    ENQUEUE_UNLESS_SHARED = Statement(f"""
+    # The same call may be waiting with another unique key.
+    ENQUEUE_UNLESS_HELD = Statement(f"""
         SELECT CASE WHEN NOT EXISTS (
                    SELECT FROM mqlite_messages
-                    WHERE queue = %(queue)s AND unique_key = %(shared_key)s AND {UNFINISHED})
+                    WHERE queue = %(queue)s AND unique_key = ANY (%(other_keys)s::text[])
+                      AND {UNFINISHED})
                THEN mqlite_enqueue({ARGUMENTS}) END
     """)
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from operator import attrgetter
 
-from ...message.task_properties import key_without_task
+from ...message.task_properties import other_keys
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.rows import Stored
 from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
@@ -26,7 +26,7 @@ _texts_of = attrgetter(*TEXT_OPTIONS)
 class SQLiteEnqueue(SQLite, common.Enqueue):
     # One statement checks the queue's rules and stores the message. It returns no row if a rule
     # rejects the message, if the deduplication window must be checked first, or if an unfinished
-    # message has its unique key or the one that all tasks shared up to version 0.8.0.
+    # message has its unique key or another key of the same call.
     #
     # `blocked` starts at 1 in a group; the trigger mqlite_line_join clears it for the head.
     ENQUEUE = Statement(f"""
@@ -52,9 +52,9 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
            AND (%(unique_key)s IS NULL OR NOT EXISTS (
                    SELECT 1 FROM mqlite_messages
                     WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND {UNFINISHED}))
-           AND (%(shared_key)s IS NULL OR NOT EXISTS (
-                   SELECT 1 FROM mqlite_messages
-                    WHERE queue = %(queue)s AND unique_key = %(shared_key)s AND {UNFINISHED}))
+           AND (%(other_keys)s IS NULL OR NOT EXISTS (
+                   SELECT 1 FROM json_each(%(other_keys)s) AS other CROSS JOIN mqlite_messages
+                    WHERE queue = %(queue)s AND unique_key = other.value AND {UNFINISHED}))
         RETURNING id, state, line, enqueued_at, expires_at
     """)
 
@@ -146,7 +146,8 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
 def _values(message: NewMessage, now: int, *, deduplicated: bool = False) -> dict[str, object]:
     values = message._asdict()
     values.update(now=now, deduplicated=int(deduplicated), visible_from=message.visible_from(now))
-    values["shared_key"] = None if deduplicated else key_without_task(message)
+    keys = None if deduplicated or message.unique_key is None else other_keys(message)
+    values["other_keys"] = json.dumps(keys) if keys else None
     return values
 
 

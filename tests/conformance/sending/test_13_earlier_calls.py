@@ -62,7 +62,7 @@ def test_request_for_a_missing_queue_is_refused():
 def test_former_key_matches_with_the_same_suffix(send, suffix, is_duplicate):
     old = send(call("old:a"))
 
-    new = send(call(f"new{suffix}", former_keys="1st\nold"))
+    new = send(call(f"new{suffix}", equal_keys="1st\nold"))
 
     assert (new.duplicate, new == old) == (is_duplicate, is_duplicate)
 
@@ -70,7 +70,7 @@ def test_former_key_matches_with_the_same_suffix(send, suffix, is_duplicate):
 def test_debounced_call_replaces_the_holder_of_a_former_key(send):
     old = send(call("old", b"1", **DEBOUNCED))
 
-    new = send(call("new", b"2", former_keys="old", **DEBOUNCED))
+    new = send(call("new", b"2", equal_keys="old", **DEBOUNCED))
 
     old.refresh_from_db()
     assert (new, new.replaced, bytes(old.body)) == (old, True, b"2")

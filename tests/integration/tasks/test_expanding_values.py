@@ -46,6 +46,12 @@ def test_argument_is_refused_by_name(set_tasks, name, option):
         take.using(unique=True).enqueue(1, VALUES[name]())
 
 
+@pytest.mark.parametrize("name", SHARED)
+def test_value_of_a_search_is_refused_by_name(name):
+    with pytest.raises(ValueError, match=r"^order would take at least .* limit of 1,048,576"):
+        Message.objects.with_arguments(order=SHARED[name]())
+
+
 def test_string_in_many_arguments_refuses_all_calls():
     with pytest.raises(MessageTooLarge):
         enqueue_tasks([Call(take, 1), Call(take, *SHARED["string"]())])
