@@ -36,6 +36,8 @@ jobs:
     timeout-minutes: 45 # above the limit in .ci/run, which reports a lane that hangs
     steps:
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # the code of the previous release comes from the history
       - uses: ./.github/actions/setup
       - run: .ci/run ${{ matrix.lane }}
 

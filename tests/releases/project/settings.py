@@ -45,5 +45,8 @@ if "MQLITE_TEST_VERSION_0_8" in os.environ:
 if "MQLITE_TEST_VERSION_0_9" in os.environ:
     MQLITE["QUEUES"]["accounts"] = {"dedup_window": 3_600}
     MQLITE["QUEUES"]["mqlite-mail-inline"] = {}
+if "MQLITE_TEST_NEW_FORMS" in os.environ:
+    TASKS["typed"] = {**TASKS["default"], "OPTIONS": {"TYPED_ARGUMENTS": True}}
+    MQLITE["QUEUES"] |= {"waiting": {}, "started": {}}
 if "MQLITE_TEST_HEALTH_MAX_AGE" in os.environ:
     MQLITE["HEALTH_MAX_AGE"] = int(os.environ["MQLITE_TEST_HEALTH_MAX_AGE"])

@@ -1,0 +1,59 @@
+"""The previous release takes over waiting work in every new stored form, and the reverse.
+
+Its code comes from the git history. `project/new_forms.py` lists the forms.
+"""
+
+import json
+import re
+
+import pytest
+
+from tests.releases.releases import PREVIOUS, check_out, environment_for, restored
+from tests.support.source import ROOT
+
+pytestmark = [pytest.mark.rule("11.4"), pytest.mark.usefixtures("subprocesses", "routed")]
+
+MIGRATE = "call_command('migrate', verbosity=0)"
+EXPECT = "print('expected', json.dumps([values for form in FORMS for values in form.records]))"
+
+
+@pytest.fixture
+def previous(tmp_path):
+    return check_out(PREVIOUS, tmp_path)
+
+
+@pytest.fixture
+def run(tmp_path):
+    """A function that runs statements of new_forms.py with a release, and returns the output."""
+    with restored(PREVIOUS, tmp_path) as database:
+
+        def run(code, *statements):
+            program = "\n".join(["from tests.releases.project.new_forms import *", *statements])
+            environment = environment_for(code) | {"MQLITE_TEST_NEW_FORMS": "1"}
+            process = database.run("shell", "-c", program, cwd=code, **environment)
+            assert process.ended_well()
+            return process.output
+
+        yield run
+
+
+def assert_each_ran_once(output):
+    (expected,) = re.findall("^expected (.*)", output, re.MULTILINE)
+    records = map(json.loads, re.findall("^ran (.*)", output, re.MULTILINE))
+    assert sorted(records, key=repr) == sorted(json.loads(expected), key=repr)
+
+
+def test_going_back_repeats_and_loses_nothing(run, previous):
+    output = run(ROOT, MIGRATE, "leave_waiting()", f"migrate_to({str(previous)!r})")
+
+    output += run(previous, "repeat_and_finish()", EXPECT)
+
+    assert_each_ran_once(output)
+
+
+def test_upgrade_repeats_and_loses_nothing(run, previous):
+    output = run(previous, MIGRATE, "[form.enqueue() for form in FORMS]", "drain(STARTED)")
+
+    output += run(ROOT, MIGRATE, "repeat_and_finish()", EXPECT)
+
+    assert_each_ran_once(output)
