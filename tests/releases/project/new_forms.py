@@ -60,6 +60,15 @@ def compare(flow):
     record("compared", own[7], fetched[7])
 
 
+@task(queue_name=WAITING, unique="{article}", debounce=5, debounce_max=60)
+def reindex(article):
+    record(article)
+
+
+def discard_and_retry(calls):
+    assert (calls.postpone("7d"), calls.discard(), calls.retry(discarded=True)) == (1, 1, 1)
+
+
 class Form(NamedTuple):
     enqueue: Callable[[], object]
     """Enqueue a unique call. Both releases do this, and the second call must be a duplicate."""
@@ -80,6 +89,16 @@ FORMS = [
         compare.enqueue,
         [["step"], ["child"], ["compared", {"net": 5}, {"net": 5}]],
         advance=lambda: drain(STARTED),
+    ),
+    Form(
+        lambda: reindex.enqueue("postponed"),
+        [["postponed"]],
+        advance=lambda: reindex.calls.postpone("1h"),
+    ),
+    Form(
+        lambda: charge.enqueue("retried"),
+        [["retried", 500, "EUR"]],
+        advance=lambda: discard_and_retry(charge.calls.with_arguments(order="retried")),
     ),
 ]
 
