@@ -1,7 +1,7 @@
 """Change the time, the priority or the queue of waiting messages, which keep their ids."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
@@ -20,16 +20,15 @@ from ..extensions.app_hooks import workflow_hooks
 from ..message import TASK, encode_json, new_message
 from ..message.task_properties import workflow_role
 from ..queue.support.base import get_model, require_queue
-from ..queue.support.batches import MAX_BATCH_BYTES, within_bytes
 from ..queue.support.conditions import HasId
 from ..store import for_connection
-from ..store.base.rows import OrderingGroup
 from ..transactions.notifier import notify_after_commit
-from ..types import BulkCount, NewMessage, OrderingMode, State
+from ..types import BulkCount, NewMessage, State
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import aware_time
 from ..utils.validation import optional_text
 from .bulk import Operation, lock_messages
+from .queue_moves import Move
 from .store.changes import changes_store
 
 if TYPE_CHECKING:
@@ -41,9 +40,6 @@ FIELDS = (
     "queue", "line", "group_id", "limit_key", "unique_key", "priority", "subject", "content_type",
     "reply_to", "properties", "state", "visible_at",
 )  # fmt: skip
-
-MAX_MOVED = 5_000
-"""Maximum messages of a group that SQLite moves, because it holds its write lock for all."""
 
 
 def read_run_after(text: str) -> datetime | float:
@@ -111,15 +107,15 @@ class Target:
         """Raise for a group that is too large to move, and the errors of an enqueue."""
         if self.priority is not None or self.queue is not None:
             messages = _read(using, ids)
-            for group in _groups(m for m in messages if self.queue not in (None, m.queue)):
-                _movable_members(using, group)
+            if self.queue is not None:
+                Move(connections[using], self.queue).check_sizes(messages)
             self._check_rules(using, messages)
         return BulkCount()
 
     def _check_rules(self, using: str, messages: Sequence[Message]) -> None:
         """Give the messages the new priority and queue, and raise if an enqueue would."""
         connection, by_queue = connections[using], defaultdict(list)
-        lines = self._new_lines(connection, messages)
+        lines = Move(connection, self.queue).new_lines(messages) if self.queue else {}
         for message in messages:
             message.line = lines.get(message.pk, message.line)
             message.queue = self.queue or message.queue
@@ -135,27 +131,11 @@ class Target:
             extension.check_rescheduled(using, messages)
 
     def whole_groups(self, using: str, ids: Sequence[int]) -> set[int] | None:
-        """Return a batch of about this size that has all messages of the groups that move."""
-        if not (groups := _groups(self._moving(using, ids))):
-            return None
-        parts = [ungrouped] if (ungrouped := set(ids).difference(*groups.values())) else []
-        size = len(ungrouped)
-        for group, selected in groups.items():
-            parts.append(selected | _movable_members(using, group))
-            if (size := size + len(parts[-1])) >= len(ids):
-                break
-        fitting = set(within_bytes(using, [id for part in parts for id in part][:MAX_MOVED]))
-        return parts[0].union(*(part for part in parts if part <= fitting))
+        return Move(connections[using], self.queue).batch(_read(using, ids)) if self.queue else None
 
     def lock(self, connection: BaseDatabaseWrapper, ids: Sequence[int]) -> None:
-        """Take the locks of an enqueue into the new queue, and then those of the messages."""
-        if self.queue is not None and _has_row_locks(connection.alias):
-            store, moving = for_connection(connection), self._moving(connection.alias, ids)
-            store.enqueue.check_rules(self.queue, [])
-            store.duplicates.holders(self.queue, _keys(moving))
-            lines = set(self._new_lines(connection, moving).values())
-            joined = {OrderingGroup(self.queue, line) for line in lines if line is not None}
-            changes_store(connection).lock_groups({*_groups(moving), *joined})
+        if self.queue is not None and connection.vendor == "postgresql":
+            Move(connection, self.queue).lock(_read(connection.alias, ids))
         lock_messages(connection, ids)
 
     def change(self, connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
@@ -163,7 +143,9 @@ class Target:
         skipped = BulkCount(waiting=self._waiting(connection.alias, messages, now))
         messages = _without(messages, skipped.kept)
         if self.queue is not None:
-            skipped = skipped.plus(self._move(connection, messages, self.queue))
+            # The queue may have changed between the selection and lock().
+            self._check_rules(connection.alias, list(map(copy, messages)))
+            skipped = skipped.plus(Move(connection, self.queue).apply(messages))
             messages = _without(messages, skipped.kept)
         reschedule = partial(changes_store(connection).reschedule, priority=self.priority, now=now)
         count, untimed = 0, [message.pk for message in messages]
@@ -191,37 +173,6 @@ class Target:
             waiting |= {message.pk for message in messages if message.state == State.DEFERRED}
         return sorted(waiting)
 
-    def _moving(self, using: str, ids: Sequence[int]) -> list[Message]:
-        return [m for m in _read(using, ids) if m.queue != self.queue] if self.queue else []
-
-    def _new_lines(
-        self, connection: BaseDatabaseWrapper, messages: Iterable[Message]
-    ) -> dict[int, str | None]:
-        """Return the ordering groups in the new queue. A debounced message keeps its series."""
-        config = self.queue and for_connection(connection).queues.queue_config(self.queue)
-        if not config:
-            return {}
-        is_strict = config.ordering_mode == OrderingMode.STRICT_FIFO
-        return {m.pk: "" if is_strict else m.group_id or m.line or None for m in messages}
-
-    def _move(
-        self, connection: BaseDatabaseWrapper, messages: Sequence[Message], queue: str
-    ) -> BulkCount:
-        """Move the messages that can move; return the others."""
-        # The queue may have changed between the selection and lock().
-        self._check_rules(connection.alias, list(map(copy, messages)))
-        moving, by_line = [m for m in messages if m.queue != queue], defaultdict(list)
-        skipped = _immovable(connection, moving, queue)
-        kept = set(skipped.kept)
-        for id, line in self._new_lines(connection, moving).items():
-            if id not in kept:
-                by_line[line].append(id)
-        for line, members in by_line.items():
-            changes_store(connection).move(members, queue, line)
-            if line is not None:
-                for_connection(connection).groups.promote_first(OrderingGroup(queue, line))
-        return skipped
-
 
 def _read(using: str, ids: Sequence[int]) -> list[Message]:
     messages = get_model("Message").objects.using(using).filter(HasId(ids)).only(*FIELDS)
@@ -235,63 +186,6 @@ def _without(messages: Iterable[Message], ids: Iterable[int]) -> list[Message]:
 
 def _due_time(message: Message) -> int:
     return timing.epoch_ms(message.visible_at) if message.visible_at else 0
-
-
-def _has_row_locks(using: str) -> bool:
-    return connections[using].vendor == "postgresql"
-
-
-def _fits(using: str, ids: Collection[int]) -> bool:
-    """Return whether one transaction can move these messages without blocking other writers."""
-    is_short = len(ids) <= MAX_MOVED
-    return _has_row_locks(using) or (is_short and len(within_bytes(using, [*ids])) == len(ids))
-
-
-def _movable_members(using: str, group: OrderingGroup) -> set[int]:
-    """Return the unfinished messages of a group; raise ValueError if it is too large to move."""
-    if not _fits(using, members := changes_store(connections[using]).members(group)):
-        raise ValueError(
-            f"The group of #{min(members)} is too large to move: it has {len(members):,} calls, "
-            f"and SQLite moves at most {MAX_MOVED:,} or {MAX_BATCH_BYTES // 2**20} MiB at once. "
-            "Discard its calls, and retry them into the other queue."
-        )
-    return members
-
-
-def _keys(messages: Iterable[Message]) -> set[str]:
-    return {message.unique_key for message in messages if message.unique_key is not None}
-
-
-def _groups(messages: Iterable[Message]) -> dict[OrderingGroup, set[int]]:
-    groups = defaultdict(set)
-    for message in messages:
-        if message.line is not None:
-            groups[OrderingGroup(message.queue, message.line)].add(message.pk)
-    return groups
-
-
-def _immovable(connection: BaseDatabaseWrapper, moving: list[Message], queue: str) -> BulkCount:
-    """Return the messages that would run beside another one with their key or of their group.
-
-    That includes a discarded call whose code has yet to stop.
-    """
-    store, duplicates = for_connection(connection), set()
-    stopping = store.cancellations.stored()
-    taken = {row.unique_key for row in store.duplicates.holders(queue, _keys(moving))}
-    held = {(lease.queue, lease.unique_key) for lease in stopping}
-    for message in moving:
-        if (key := message.unique_key) is not None:
-            if key in taken or (message.queue, key) in held:
-                duplicates.add(message.pk)
-            taken.add(key)
-    busy = {(lease.queue, lease.line) for lease in stopping}
-    grouped = {
-        id
-        for group, ids in _groups(moving).items()
-        if group in busy or changes_store(connection).members(group) != ids - duplicates
-        for id in ids - duplicates
-    }
-    return BulkCount(duplicates=sorted(duplicates), grouped=sorted(grouped))
 
 
 def _record_run_after(

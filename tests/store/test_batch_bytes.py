@@ -6,7 +6,7 @@ from django.db.models import BooleanField
 from django.db.models.expressions import RawSQL
 
 from django_mqlite.models import DeadLetter, Message, Queue
-from django_mqlite.operations import bulk, reschedule
+from django_mqlite.operations import bulk, queue_moves, reschedule
 from django_mqlite.queue.support import batches
 from tests.support.engines import execute
 
@@ -115,7 +115,7 @@ def test_row_that_changes_before_the_lock_is_tested_again(queue, monkeypatch):
 @pytest.mark.parametrize(("count", "size"), [(5, 1), (3, 100)], ids=["calls", "bytes"])
 def test_group_that_is_too_large_to_move_is_refused(queue, make_queue, monkeypatch, count, size):
     make_queue("slow")
-    monkeypatch.setattr(reschedule, "MAX_MOVED", 4)
+    monkeypatch.setattr(queue_moves, "MAX_MOVED", 4)
     monkeypatch.setattr(batches, "MAX_BATCH_BYTES", 250)
     monkeypatch.setattr(batches, "BATCH", 1)
     Message.objects.enqueue("jobs", b"")
