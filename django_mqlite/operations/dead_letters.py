@@ -19,12 +19,13 @@ from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
 from ..store import for_connection
-from ..timing import Duration, epoch_ms, milliseconds, moment
+from ..timing import Duration, milliseconds, moment
 from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, BulkCount, ErrorCount
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import optional_text
 from .bulk import DEAD, DISCARDED, Operation, apply_to_ids, check
+from .reschedule import own_due_time
 from .store.dead_letters import dead_letters_store
 from .store.dead_letters.common import Redelivery
 
@@ -104,13 +105,13 @@ def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int
     """Return the due times of the dead letters that were discarded before they were due."""
     letters = get_model("Message").objects.using(using).filter(dead_letter_reason=DISCARDED)
     rows = among(letters.filter(visible_at__gt=moment(now)), ids)
-    due, runs = {}, []
-    for id, at, properties in rows.values_list("pk", "visible_at", "properties"):
-        due[id] = epoch_ms(at)
-        if workflow_role(properties) in ("run", "batch"):
-            runs.append(id)
-    at_once = runs and workflow_hooks().without_due_time(using, {id: due[id] for id in runs})
-    return {id: at for id, at in due.items() if id not in (at_once or ())}
+    due, of_runs = {}, {}
+    for letter in rows.only("visible_at", "turn", "properties"):
+        due[letter.pk] = own_due_time(letter)
+        if workflow_role(letter.properties) in ("run", "batch"):
+            of_runs[letter.pk] = due[letter.pk]
+    at_once = workflow_hooks().without_due_time(using, of_runs) if of_runs else ()
+    return {id: at for id, at in due.items() if at and id not in at_once}
 
 
 def _check_destination(using: str, ids: Sequence[int], into: str) -> BulkCount:

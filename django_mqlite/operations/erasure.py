@@ -37,10 +37,15 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     ids = sorted(mentioning(using, list(read), words), reverse=True)
     # Each batch searches again, because a debounced call can get other arguments meanwhile.
     test = partial(mentioning, using, words=words)
-    Selection(using, DISCARD, deque(ids), test=test).apply()
-    count = Selection(using, delete, deque(ids), test=test).apply()
-    deleted = set(ids) - {*count.kept, *count.changed} if is_filtered else None
-    _erase_records(using, words, deleted)
+    first = Selection(using, delete, deque(ids), test=test).apply()
+    # Only what is left is discarded, because discarding a run also discards other people's calls.
+    left = sorted(mentioning(using, ids, words), reverse=True)
+    Selection(using, DISCARD, deque(left), test=test).apply()
+    count = Selection(using, delete, deque(left), test=test).apply()
+    count = count.plus(BulkCount(first, changed=sorted({*first.changed} - {*left})))
+    erased = set(ids) - {*count.kept, *count.changed}
+    deleted = erased if is_filtered else None
+    _erase_records(using, words, erased, of_others=not is_filtered)
     for extension in extensions.values():
         extension.erase(using, words, deleted)
     if deleted is None:
@@ -48,8 +53,11 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     return count
 
 
-def _erase_records(using: str, words: Words, ids: Collection[int] | None) -> None:
-    """Delete the deduplication keys and the receipts of rejections whose messages are gone."""
+def _erase_records(using: str, words: Words, erased: Collection[int], *, of_others: bool) -> None:
+    """Delete the deduplication keys and the receipts of rejections whose messages are gone.
+
+    In those of an erased message, the words need not stand alone: `welcome-ann@example.com`.
+    """
     is_gone = ~Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
     for name, kind, column in (
         ("Dedup", Q(key__startswith="id:"), "key"),
@@ -58,7 +66,9 @@ def _erase_records(using: str, words: Words, ids: Collection[int] | None) -> Non
         records = apps.get_model("django_mqlite", name).objects.using(using).filter(kind, is_gone)
         read = records.filter(may_mention(column, words)).values_list("message", "pk", column)
         for id, pk, text in read:
-            if (ids is None or id in ids) and words.are_in_stored(text):
+            if (id in erased and words.are_part_of(text)) or (
+                (of_others or id in erased) and words.are_in_stored(text)
+            ):
                 records.filter(pk=pk).delete()
 
 

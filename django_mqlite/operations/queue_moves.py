@@ -1,23 +1,28 @@
-"""Move waiting messages to another queue, each ordering group whole or not at all."""
+"""Move waiting messages to another queue, and keep the order of their groups."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from heapq import nsmallest
 from typing import TYPE_CHECKING
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..queue.support.base import get_model
 from ..queue.support.batches import MAX_BATCH_BYTES, within_bytes
 from ..store import for_connection
 from ..store.base.rows import OrderingGroup
-from ..types import BulkCount, OrderingMode
+from ..types import BulkCount, OrderingMode, State
 from .store.changes import changes_store
 
 if TYPE_CHECKING:
     from ..models import Message
 
-MAX_MOVED = 5_000
-"""Maximum messages of a group that SQLite moves, because it holds its write lock for all."""
+MAX_MOVED = 3_000
+"""Maximum messages of a group that SQLite moves at once, because it holds its write lock for all.
+
+A larger group moves in parts, oldest first. Its queue must be paused, or the rest would start.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,8 +35,8 @@ class Move:
     def check_sizes(self, messages: Sequence[Message]) -> None:
         """Raise ValueError if the group of one of the messages is too large to move."""
         if self.connection.vendor == "sqlite":
-            for group in _groups(self._moving(messages)):
-                self._members(group)
+            for group, selected in _groups(self._moving(messages)).items():
+                self._part(group, selected)
 
     def batch(self, messages: Sequence[Message]) -> set[int] | None:
         """Return a batch of about this size that has all messages of the groups that move."""
@@ -40,7 +45,7 @@ class Move:
         ungrouped = {message.pk for message in messages}.difference(*groups.values())
         parts, size = [ungrouped] if ungrouped else [], len(ungrouped)
         for group, selected in groups.items():
-            parts.append(selected | self._members(group))
+            parts.append(self._part(group, selected))
             if (size := size + len(parts[-1])) >= len(messages):
                 break
         ids = [id for part in parts for id in part][:MAX_MOVED]
@@ -59,7 +64,7 @@ class Move:
     def apply(self, messages: Sequence[Message]) -> BulkCount:
         """Move the messages that can move; return the others."""
         moving, by_line = self._moving(messages), defaultdict(list)
-        skipped = _immovable(self.connection, moving, self.queue)
+        skipped, in_parts = _immovable(self.connection, moving, self.queue)
         kept = set(skipped.kept)
         for id, line in self.new_lines(moving).items():
             if id not in kept:
@@ -69,6 +74,8 @@ class Move:
             changes_store(self.connection).move(members, self.queue, line)
             if line is not None:
                 groups.promote_first(OrderingGroup(self.queue, line))
+        for group in in_parts:
+            groups.promote_first(group)
         return skipped
 
     def new_lines(self, messages: Iterable[Message]) -> dict[int, str | None]:
@@ -81,18 +88,18 @@ class Move:
     def _moving(self, messages: Iterable[Message]) -> list[Message]:
         return [message for message in messages if message.queue != self.queue]
 
-    def _members(self, group: OrderingGroup) -> set[int]:
-        """Return the unfinished messages of a group; raise ValueError if it is too large."""
+    def _part(self, group: OrderingGroup, selected: set[int]) -> set[int]:
+        """Return the messages that move together with the selected ones. Raises ValueError."""
         ids = changes_store(self.connection).members(group)
-        if self.connection.vendor == "sqlite" and (
-            len(ids) > MAX_MOVED or len(within_bytes(self.connection.alias, [*ids])) < len(ids)
-        ):
+        if not _is_too_large(self.connection, ids):
+            return selected | ids
+        if not _is_paused(self.connection, group.queue):
             raise ValueError(
                 f"The group of #{min(ids)} is too large to move: it has {len(ids):,} calls, and "
                 f"SQLite moves at most {MAX_MOVED:,} or {MAX_BATCH_BYTES // 2**20} MiB at once. "
-                "Discard its calls, and retry them into the other queue."
+                f"Pause the queue {group.queue!r} first, so that the group can move in parts."
             )
-        return ids
+        return selected
 
 
 def _keys(messages: Iterable[Message]) -> set[str]:
@@ -107,10 +114,24 @@ def _groups(messages: Iterable[Message]) -> dict[OrderingGroup, set[int]]:
     return groups
 
 
-def _immovable(connection: BaseDatabaseWrapper, moving: list[Message], queue: str) -> BulkCount:
+def _is_too_large(connection: BaseDatabaseWrapper, ids: set[int]) -> bool:
+    return connection.vendor == "sqlite" and (
+        len(ids) > MAX_MOVED or len(within_bytes(connection.alias, [*ids])) < len(ids)
+    )
+
+
+def _is_paused(connection: BaseDatabaseWrapper, queue: str) -> bool:
+    paused = get_model("Queue").objects.using(connection.alias).filter(name=queue, paused=True)
+    return bool(paused.exists())
+
+
+def _immovable(
+    connection: BaseDatabaseWrapper, moving: list[Message], queue: str
+) -> tuple[BulkCount, list[OrderingGroup]]:
     """Return the messages that would run beside another one with their key or of their group.
 
-    That includes a discarded call whose code has yet to stop.
+    That includes a discarded call whose code has yet to stop. Also return the groups of which only
+    the first part moves.
     """
     store, duplicates = for_connection(connection), set()
     stopping = store.cancellations.stored()
@@ -122,10 +143,27 @@ def _immovable(connection: BaseDatabaseWrapper, moving: list[Message], queue: st
                 duplicates.add(message.pk)
             taken.add(key)
     busy = {(lease.queue, lease.line) for lease in stopping}
-    grouped = {
-        id
-        for group, ids in _groups(moving).items()
-        if group in busy or changes_store(connection).members(group) != ids - duplicates
-        for id in ids - duplicates
-    }
-    return BulkCount(duplicates=sorted(duplicates), grouped=sorted(grouped))
+    grouped, in_parts = set(), []
+    for group, selected in _groups(moving).items():
+        ids, members = selected - duplicates, changes_store(connection).members(group)
+        if group in busy or (
+            ids != members and not _is_first_part(connection, group, ids, members)
+        ):
+            grouped |= ids
+        elif ids != members:
+            in_parts.append(group)
+    return BulkCount(duplicates=sorted(duplicates), grouped=sorted(grouped)), in_parts
+
+
+def _is_first_part(
+    connection: BaseDatabaseWrapper, group: OrderingGroup, ids: set[int], members: set[int]
+) -> bool:
+    return (
+        set(nsmallest(len(ids), members)) == ids
+        and _is_too_large(connection, members)
+        and _is_paused(connection, group.queue)
+        and not get_model("Message")
+        .objects.using(connection.alias)
+        .filter(queue=group.queue, line=group.line, state=State.LOCKED)
+        .exists()
+    )

@@ -38,7 +38,7 @@ WAITING = (State.ACTIVE, State.SCHEDULED, State.DEFERRED)
 
 FIELDS = (
     "queue", "line", "group_id", "limit_key", "unique_key", "priority", "subject", "content_type",
-    "reply_to", "properties", "state", "visible_at",
+    "reply_to", "properties", "state", "visible_at", "turn",
 )  # fmt: skip
 
 
@@ -52,6 +52,12 @@ def read_run_after(text: str) -> datetime | float:
         f"Invalid time {safe_repr(text)}: use a time such as 2030-01-31T09:00, or a duration such "
         "as 2h."
     )
+
+
+def own_due_time(message: Message) -> int:
+    """Return when it is due; 0 if it only waits for a token, which can come earlier."""
+    at = timing.epoch_ms(message.visible_at) if message.visible_at else 0
+    return 0 if message.turn == -at else at
 
 
 def require_future(run_after: object) -> None:
@@ -152,7 +158,7 @@ class Target:
         if (at := self.run_after) is not None:
             _end_recalls(connection, untimed)
             due = max(now, timing.epoch_ms(at))
-            untimed = [m.pk for m in messages if not self.earlier and _due_time(m) > due]
+            untimed = [m.pk for m in messages if not self.earlier and own_due_time(m) > due]
             timed = _without(messages, untimed)
             _record_run_after(connection, timed, at)
             count = reschedule([message.pk for message in timed], visible_at=due)
@@ -182,10 +188,6 @@ def _read(using: str, ids: Sequence[int]) -> list[Message]:
 def _without(messages: Iterable[Message], ids: Iterable[int]) -> list[Message]:
     omitted = set(ids)
     return [message for message in messages if message.pk not in omitted]
-
-
-def _due_time(message: Message) -> int:
-    return timing.epoch_ms(message.visible_at) if message.visible_at else 0
 
 
 def _record_run_after(

@@ -8,6 +8,9 @@ from unicodedata import normalize
 
 ESCAPE = re.compile(r"\\+(?:u([0-9a-fA-F]{4})|x([0-9a-fA-F]{2})|([bfnrt]))?")
 
+SPACED = r"[^\W\u0e00-\u0eff\u2e80-\ud7af]"
+"""A character of a word, except in the scripts of East Asia, which put no space before a name."""
+
 
 class Words:
     """A text that does not match within a longer word, nor an address within a longer address."""
@@ -16,10 +19,9 @@ class Words:
         self._text = _folded(text.strip())
         if not any(map(str.isalnum, self._text)):
             raise ValueError(f"text must contain a letter or a digit, not only {text!r}.")
-        before = r"(?<!\w)" * _is_word(self._text[0])
-        after = r"(?!\w)" * _is_word(self._text[-1])
+        before, after = f"(?<!{_continuing(self._text[0])})", f"(?!{_continuing(self._text[-1])})"
         if "@" in self._text.strip("@"):
-            before, after = before + r"(?<!\w[-.+'])", after + r"(?![-.]\w)"
+            before, after = f"{before}(?<!{SPACED}[-.+'])", f"{after}(?![-.]{SPACED})"
         self._pattern = re.compile(before + re.escape(self._text) + after)
         self.ascii_parts = sorted({*re.findall("[a-z0-9]+", self._text)}, key=len, reverse=True)
         """The runs of letters and digits that no escape changes, longest first."""
@@ -34,6 +36,10 @@ class Words:
     def _search(self, text: str) -> bool:
         text = _folded(text)
         return self._text in text and self._pattern.search(text) is not None
+
+    def are_part_of(self, text: str) -> bool:
+        """Return whether the text has the words, even within longer ones."""
+        return self._text in _folded(text)
 
     def are_in_stored(self, stored: str | bytes | None) -> bool:
         """Return whether a column has the words; if it is JSON, in a key or a value."""
@@ -74,8 +80,9 @@ def _folded(text: str) -> str:
     return normalize("NFC", text).lower().replace("ς", "σ")  # noqa: RUF001 - the final sigma
 
 
-def _is_word(character: str) -> bool:
-    return character.isalnum() or character == "_"
+def _continuing(character: str) -> str:
+    """Return the pattern of a neighbor with which the character is part of a longer word."""
+    return SPACED if re.match(SPACED, character) else r"\w" if character.isalnum() else "(?!)"
 
 
 def _unescaped(text: str) -> str:

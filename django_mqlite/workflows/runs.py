@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from typing import Any, Concatenate, Unpack, cast, overload
 from uuid import UUID
 
@@ -12,7 +12,7 @@ from django.tasks import Task
 
 from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role, workflow_role
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, workflow_role
 from ..models import DeadLetter, Message
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
@@ -220,16 +220,19 @@ def check_rescheduled(using: str, messages: Sequence[Message]) -> None:
 
 def blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
     """Return a message that shares its ordering group with an unfinished ancestor or child."""
-    steps, stored = steps_of(connections[using]), Message.objects.using(using)
-    places = {message.pk: (message.queue, message.line) for message in messages}
+    steps, relatives = steps_of(connections[using]), {}
+    ancestors = cache(lambda run: [run, *steps.ancestors(run)])
     for message in messages:
-        if message.line is None or not has_workflow_role(message):
-            continue
-        relatives = [*steps.open_children(message.pk), *steps.ancestors(message.pk)]
-        rows = stored.filter(HasId(relatives), finished_at=None).values_list("pk", "queue", "line")
-        if any(places.get(row[0], row[1:]) == places[message.pk] for row in rows):
-            return message
-    return None
+        if message.line is not None and (role := workflow_role(message.properties)):
+            parent = steps.parent(message.pk) if message.reply_to else None
+            children = [] if role == "child" else steps.open_children(message.pk)
+            relatives[message] = [*children, *(ancestors(parent[0]) if parent else ())]
+    if not (ids := {id for ids in relatives.values() for id in ids}):
+        return None
+    rows = Message.objects.using(using).filter(HasId(ids), finished_at=None)
+    places = {id: (queue, line) for id, queue, line in rows.values_list("pk", "queue", "line")}
+    places |= {m.pk: (m.queue, m.line) for m in messages if m.pk in places}
+    return next((m for m in relatives if (m.queue, m.line) in map(places.get, relatives[m])), None)
 
 
 def discard_open_children(using: str, ids: Sequence[int]) -> None:

@@ -180,7 +180,7 @@ class Changes(DeadLetters):
         def expected() -> tuple:
             at = self.clock.ms + run_after
             timed = [m for m in records if m.state in ("active", "scheduled")]
-            later = [m.id for m in timed if m.visible_at > at]
+            later = [m.id for m in timed if m.visible_at > at and not m.awaits_token]
             for record in timed:
                 if record.id not in later:
                     self.model.reschedule(record, at, None)

@@ -412,7 +412,7 @@ class Reference(Turns):
         return [self.return_one(*each, into) for each in zip(dead, delays, strict=True)]
 
     def return_one(self, record: Record, delay: int, into: str | None) -> int:
-        if record.reason == "Discarded":
+        if record.reason == "Discarded" and not record.awaits_token:
             delay = max(delay, record.visible_at - self.now)
         if into is not None:
             moved = self.add(into, record.new, delay=delay)

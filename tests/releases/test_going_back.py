@@ -46,7 +46,7 @@ def assert_each_ran_once(output):
 def test_going_back_repeats_and_loses_nothing(run, previous):
     output = run(ROOT, MIGRATE, "leave_waiting()", f"migrate_to({str(previous)!r})")
 
-    output += run(previous, "repeat_and_finish()", EXPECT)
+    output += run(previous, "assert_postponed()", "repeat_and_finish()", EXPECT)
 
     assert_each_ran_once(output)
 

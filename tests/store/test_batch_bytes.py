@@ -140,3 +140,62 @@ def test_groups_share_a_transaction_only_within_its_bytes(queue, make_queue, mon
     bulk.select(Message.objects.all(), move).apply(progress.append)
 
     assert progress == [4, 8, 12]
+
+
+@pytest.fixture
+def large_group(queue, make_queue, monkeypatch):
+    """Seven messages in a paused queue, of which SQLite moves three at once."""
+    make_queue("slow")
+    monkeypatch.setattr(queue_moves, "MAX_MOVED", 3)
+    monkeypatch.setattr(batches, "BATCH", 2)
+    group = Message.objects.enqueue_many("jobs", range(7), group_id="a")
+    return [message.pk for message in group]
+
+
+def run_in_order(queue):
+    ids = []
+    while claimed := Message.objects.claim(queue, limit=10):
+        (message,) = claimed
+        message.complete()
+        ids.append(message.pk)
+    return ids
+
+
+@pytest.mark.rule("30.7")
+def test_large_group_leaves_a_paused_queue_in_parts(large_group):
+    Queue.objects.get(name="jobs").pause()
+    move, progress = reschedule.rescheduling("default", queue="slow"), []
+
+    bulk.select(Message.objects.all(), move).apply(progress.append)
+
+    assert (progress, run_in_order("slow")) == ([2, 4, 7], large_group)
+
+
+@pytest.mark.rule("30.7")
+def test_large_group_moves_only_up_to_a_message_that_stays(large_group):
+    Queue.objects.get(name="jobs").pause()
+
+    count = Message.objects.exclude(pk=large_group[2]).reschedule(queue="slow")
+
+    assert (count, count.grouped) == (2, tuple(large_group[3:]))
+    Queue.objects.get(name="jobs").resume()
+    assert (run_in_order("slow"), run_in_order("jobs")) == (large_group[:2], large_group[2:])
+
+
+@pytest.mark.rule("30.7")
+@pytest.mark.parametrize("running", [0, 6])
+def test_large_group_stays_while_one_of_its_messages_is_running(large_group, running):
+    earlier = Message.objects.filter(pk__in=large_group[:running])
+    earlier.discard()
+    Message.objects.claim("jobs")
+    earlier.retry(discarded=True)
+    Queue.objects.get(name="jobs").pause()
+
+    assert Message.objects.all().reschedule(queue="slow") == 0
+
+
+def test_small_group_does_not_leave_a_paused_queue_in_parts(large_group):
+    Message.objects.filter(pk__in=large_group[3:]).delete()
+    Queue.objects.get(name="jobs").pause()
+
+    assert Message.objects.filter(pk=large_group[0]).reschedule(queue="slow") == 0

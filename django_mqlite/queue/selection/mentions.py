@@ -4,6 +4,7 @@ SQL only narrows the rows down, because the databases know neither the words nor
 script, and parts of a mail are stored as base64.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -24,6 +25,9 @@ DOCUMENTS = ("errors", "progress", "properties")
 
 GENERATED = ("message_id", "reply_to", "subject")
 """The columns that a task has from the package, or also in its properties."""
+
+FRAME = re.compile(r'^([ |]*)  File ".*", line \d+.*(?:\n\1    .*)*', re.MULTILINE)
+"""The lines of a traceback that are about code: its path, its line number and its source."""
 
 MAX_PARTS = 3
 """Maximum parts of the words that SQL looks for."""
@@ -87,4 +91,4 @@ def _strings_in(document: object) -> Iterator[str]:
     for entry in document if isinstance(document, list) else [document]:
         for key, value in entry.items() if isinstance(entry, dict) else [("", entry)]:
             if key not in BOOKKEEPING and not isinstance(value, int | float):
-                yield from texts_in(value)
+                yield from texts_in(FRAME.sub("", str(value)) if key == "traceback" else value)

@@ -7,7 +7,7 @@ import pytest
 from django_mqlite import enqueue, timing
 from django_mqlite.message import CELERY
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
 from tests.support.operations import (
     activate,
@@ -173,3 +173,31 @@ def test_repeat_does_not_bring_a_postponed_retry_forward(clock):
     enqueue("jobs", 2, unique_key="k", debounce=5)
 
     assert seconds_until(pk=first.pk) == HOUR
+
+
+@pytest.fixture
+def awaits_token(make_queue):
+    """A message that is scheduled for the next token of its key, in an hour."""
+    make_queue("keyed", rate_per_key="1/h")
+    _, message = Message.objects.enqueue_many("keyed", [0, 1], limit_key="k")
+    claim_one("keyed").complete()
+    assert (claim_ids("keyed"), claim_ids("keyed"), seconds_until()) == ([], [], HOUR)
+    return message
+
+
+def test_wait_for_a_token_does_not_replace_a_postponement(clock, awaits_token):
+    assert Message.objects.all().postpone("30m") == 1
+
+    Queue.objects.configure("keyed", rate_per_key="100/s")
+    clock.advance(1_799)
+    activate()
+    assert claim_ids("keyed") == []
+
+
+def test_retry_does_not_keep_the_time_of_a_token(make_queue, awaits_token):
+    make_queue("fair", fair=True)
+    Message.objects.all().discard()
+
+    Message.objects.all().retry(discarded=True, into="fair")
+
+    assert len(claim_ids("fair")) == 1

@@ -176,3 +176,10 @@ def test_steps_of_runs_count_towards_the_size_of_a_transaction(monkeypatch):
     select(Message.objects.all(), DELETE).apply(progress.append)
 
     assert progress == [2, 4, len(runs)]
+
+
+def test_move_of_members_reads_their_batch_once(django_assert_max_num_queries):
+    batch([noted("work", group_id="a")] * 50)
+
+    with django_assert_max_num_queries(2 * 50 + 50):
+        assert Message.objects.filter(group_id="a").reschedule(queue="slow") == 50

@@ -186,7 +186,9 @@ def test_old_key_does_not_keep_a_call_from_being_edited():
 
 
 def test_debounced_repeat_waits_for_the_edited_call(clock):
-    edit(failed(debounced, 17), 18)
+    letter = failed(debounced, 17)
+    clock.advance(11)  # past the due time that it had when it was discarded
+    edit(letter, 18)
     running = claim_one("default")
     debounced.enqueue(18)
     clock.advance(11)

@@ -1,6 +1,7 @@
 """Search for a text, and erase it from every table."""
 
 import json
+import re
 from dataclasses import replace
 from email.message import MIMEPart
 from unittest.mock import Mock
@@ -221,6 +222,7 @@ def test_erasure_refuses_a_text_without_a_word(text):
             [
                 *("Ann@Example.COM", f"Ann <{ANN}>", f"Write to {ANN}.", f"Hello,\n{ANN}"),
                 *(f"?to={ANN}&x=1", f"'{ANN}'", repr(f"Hello,\n{ANN}"), {ANN: 3}),
+                f"请联系{ANN}谢谢",
             ],
             [f"{prefix}{ANN}" for prefix in ("jo", "jo.", "jo-", "jo+", "jo_", "o'", "ü")]
             + [f"{ANN}{suffix}" for suffix in ("munity", ".au", "-shop.org")],
@@ -229,9 +231,10 @@ def test_erasure_refuses_a_text_without_a_word(text):
         ("Οδυσσεύς", ["ΟΔΥΣΣΕΎΣ", json.dumps("οδυσσεύς")], ["Οδυσσεύςα"]),
         ("4711", [4711, "order-4711", [{"id": 4711}]], [47110, "14711"]),
         ("nancy", ["SHOP\\nancy"], ["Hi\nancy"]),
+        ("张伟", ["张伟", "你好，张伟。"], ["张伟明"]),  # noqa: RUF001
         ("+49 30 1234", ["tel:+49 30 1234"], ["+49 30 12345"]),
     ],
-    ids=["address", "name", "greek", "number", "backslash", "phone"],
+    ids=["address", "name", "greek", "number", "backslash", "chinese", "phone"],
 )
 def test_erasure_matches_whole_words_in_any_case(text, erased, kept):
     for value in (*erased, *kept):
@@ -315,6 +318,49 @@ def test_call_that_gets_other_arguments_during_the_search_is_kept(monkeypatch):
 
     assert Message.objects.erase(ANN) == 0
     assert Message.objects.get().state == "scheduled"
+
+
+def test_erasure_ignores_the_code_in_a_traceback():
+    bounce.enqueue(0)
+    drain("default")
+    (error,) = Message.objects.get().errors
+    line = re.findall(r"line (\d+), in bounce", error["traceback"])[-1]
+
+    assert [Message.objects.erase(text) for text in (line, "test_erasure", "TEXTS")] == [0, 0, 0]
+    assert Message.objects.erase("most recent call last") == 1
+
+
+def test_erasure_deletes_a_longer_key_only_with_its_call(make_queue):
+    make_queue("jobs", dedup_window=600)
+    keys = {ANN: f"welcome-{ANN}", f"mary-{ANN}": f"welcome-mary-{ANN}"}
+    for to, key in keys.items():
+        Message.objects.enqueue("jobs", to, message_id=key)
+    Message.objects.filter(message_id=keys[f"mary-{ANN}"]).delete()
+
+    assert Message.objects.erase(ANN) == 1
+
+    repeats = [Message.objects.enqueue("jobs", to, message_id=key) for to, key in keys.items()]
+    assert [message.duplicate for message in repeats] == [False, True]
+
+
+def test_erasure_of_a_batch_leaves_the_calls_of_other_people():
+    batch([Call(calls.note.using(run_after=60), "bob")], then=Call(calls.note, ANN))
+    drain("default")
+
+    assert Message.objects.erase(ANN) == 1
+
+    drain("default")
+    assert (Message.objects.get().state, tables_with(ANN)) == ("scheduled", set())
+
+
+def test_erasure_stops_a_running_call():
+    for _ in range(2):
+        calls.note.enqueue(ANN)
+    Message.objects.claim("default")
+
+    count = Message.objects.erase(ANN)
+
+    assert (count, count.skipped, tables_with(ANN)) == (2, {}, set())
 
 
 def test_deletion_after_a_search_deletes_only_the_messages(make_queue):

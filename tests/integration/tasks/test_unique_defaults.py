@@ -16,6 +16,7 @@ from django_mqlite.task_backend import Call, Draft, enqueue_tasks
 from tests.support.engines import Running, execute
 from tests.support.expanding import doubled
 from tests.support.middleware import middleware
+from tests.support.operations import activate, claim_ids
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.rule("13.9"), pytest.mark.usefixtures("tasks_queue")]
@@ -95,6 +96,18 @@ def test_debounced_call_replaces_an_equal_one():
     debounced = charge.using(debounce=5)
 
     assert debounced.enqueue(17, 500).id == debounced.enqueue(17).id
+
+
+@pytest.mark.parametrize(("first", "second"), [((17,), (17, 500)), ((17, 500), (17,))])
+def test_debounced_call_waits_for_an_equal_one_that_is_running(clock, first, second):
+    claimed = []
+    for args in (first, second):
+        charge.using(debounce=5).enqueue(*args)
+        clock.advance(5)
+        activate()
+        claimed.append(len(claim_ids("default")))
+
+    assert claimed == [1, 0]
 
 
 def test_key_has_the_arguments_as_passed():

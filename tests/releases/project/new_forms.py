@@ -76,6 +76,8 @@ class Form(NamedTuple):
     """The values of each record() that the call makes, in either release."""
     advance: Callable[[], object] = lambda: None
     """Bring the call into the new form. Only the release that has stored it does this."""
+    is_postponed: bool = False
+    """True if the call is then due in an hour or later."""
 
 
 FORMS = [
@@ -94,11 +96,13 @@ FORMS = [
         lambda: reindex.enqueue("postponed"),
         [["postponed"]],
         advance=lambda: reindex.calls.postpone("1h"),
+        is_postponed=True,
     ),
     Form(
         lambda: charge.enqueue("retried"),
         [["retried", 500, "EUR"]],
         advance=lambda: discard_and_retry(charge.calls.with_arguments(order="retried")),
+        is_postponed=True,
     ),
 ]
 
@@ -115,6 +119,12 @@ def migrate_to(code):
         if app.name.startswith("django_mqlite"):
             last = max(Path(code, *app.name.split("."), "migrations").glob("[0-9]*.py"))
             call_command("migrate", app.label, last.stem, verbosity=0)
+
+
+def assert_postponed():
+    later = Message.objects.filter(visible_at__gt=datetime.now(UTC) + timedelta(minutes=30))
+    count = later.filter(queue=WAITING, state="scheduled").count()
+    assert count == sum(form.is_postponed for form in FORMS), count
 
 
 def repeat_and_finish():
