@@ -1,23 +1,23 @@
 """The transaction on `default` of atomic code whose queue is in a second database."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..sqlite3.statements import WRITE
 from ..utils.foreign_code import own_wrapper
-from .django_internals import own_savepoints
 
 
 @contextmanager
-def atomic_without_lock(queue_alias: str) -> Iterator[None]:
-    """Enter atomic() on `default`, but hold back SQLite's BEGIN until a write or inner atomic().
+def atomic_without_lock(queue_alias: str) -> Iterator[Callable[[], None]]:
+    """Enter atomic() on `default`, but hold back SQLite's BEGIN until the first query.
 
-    Django is in the block from the start, so on_commit() and select_for_update() work as usual.
-    BEGIN DEFERRED would not do: after a read, its first write fails if anybody else has written.
+    Django is in the block from the start, so on_commit() works as usual. A read needs the lock too:
+    select_for_update() has no effect on SQLite, so save() would overwrite another writer's update.
+
+    Yields a function that raises if atomic() would silently roll back, as after a caught error.
     """
     connection, queue = connections[DEFAULT_DB_ALIAS], connections[queue_alias]
     held: list[str] = []
@@ -27,11 +27,18 @@ def atomic_without_lock(queue_alias: str) -> Iterator[None]:
 
     @own_wrapper
     def begin(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        if held and (own_savepoints(connection) or sql.startswith("SAVEPOINT") or WRITE.match(sql)):
+        if held:
             with _giving_way(connection.connection, queue):
                 execute(held[0], None, False, context)
             held.clear()
         return execute(sql, params, many, context)
+
+    def check_transaction() -> None:
+        if held:  # a query would take the lock
+            connection.validate_no_broken_transaction()
+            return
+        with connection.cursor() as cursor:
+            cursor.execute(f"SELECT 1{connection.features.bare_select_suffix}")
 
     with ExitStack() as stack:
         if connection.vendor != "sqlite":
@@ -41,7 +48,7 @@ def atomic_without_lock(queue_alias: str) -> Iterator[None]:
             with connection.execute_wrapper(hold):
                 stack.enter_context(transaction.atomic())
             stack.enter_context(connection.execute_wrapper(begin))
-        yield
+        yield check_transaction
 
 
 @contextmanager

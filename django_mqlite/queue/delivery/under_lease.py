@@ -219,7 +219,7 @@ def run_atomically[V, T](
 
     with ExitStack() as on_default, ExitStack() as atomic:
         if has_second := is_beside_default(using):
-            _begin_on_default(message, on_default)
+            check_default = _begin_on_default(message, on_default)
             transaction.on_commit(commit_queue)  # the project's hooks may be slow, or raise
         retrying(message, lambda: atomic.enter_context(write_transaction(using)), lock_timeout=None)
         transaction.on_commit(end_commit, using=using)
@@ -229,31 +229,23 @@ def run_atomically[V, T](
             now = committing.enter_context(limited_end(using))
             result = record(value, now)
             if has_second:
-                _commit_on_default(on_default)
+                check_default()
+                on_default.close()
             else:
                 commit_queue()
     return result
 
 
-def _begin_on_default(message: Message, stack: ExitStack) -> None:
+def _begin_on_default(message: Message, stack: ExitStack) -> Callable[[], None]:
     """Connect before the queue is locked, because that may have to wait for an outage to end."""
 
-    def begin() -> None:
-        stack.enter_context(atomic_without_lock(str(message._state.db)))
+    def begin() -> Callable[[], None]:
+        return stack.enter_context(atomic_without_lock(str(message._state.db)))
 
     if message.delivery.claim.is_in_worker:
         with message.delivery.querying():
-            _repeat(message, DEFAULT_DB_ALIAS, begin, None)
-    else:
-        begin()
-
-
-def _commit_on_default(stack: ExitStack) -> None:
-    """Query first, because atomic() silently rolls back if the code has caught a database error."""
-    connection = connections[DEFAULT_DB_ALIAS]
-    with connection.cursor() as cursor:
-        cursor.execute(f"SELECT 1{connection.features.bare_select_suffix}")
-    stack.close()
+            return _repeat(message, DEFAULT_DB_ALIAS, begin, None)
+    return begin()
 
 
 def settle_in_transaction(settlement: Settlement, *, now: int) -> None:

@@ -1,17 +1,22 @@
 """With the queue in a second database, atomic code also has a transaction on `default`."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.contrib.auth.models import Group
 from django.core.management import call_command
 from django.db import DatabaseError, connections, transaction
+from django.db.models import F, Value
+from django.db.models.functions import Concat
 from django.db.utils import load_backend
 from django.tasks.backends.immediate import ImmediateBackend
 
 from django_mqlite import task
 from django_mqlite.handlers import Handler
+from django_mqlite.models import Queue
 from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.state import ClaimState
 from django_mqlite.routers import MqliteOnlyRouter
@@ -22,7 +27,7 @@ from django_mqlite.workflows import StepFailed
 from tests.support.engines import execute
 from tests.support.operations import outage
 from tests.support.runs import start, value_of
-from tests.support.transactions import another_writer_gets_in
+from tests.support.transactions import another_connection, another_writer_gets_in
 from tests.support.workers import ALIAS
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("3.10")]
@@ -146,19 +151,23 @@ def run(database, function):
     return handle(handler, database.claim("jobs")[0], ALIAS).error
 
 
+def read():
+    Group.objects.count()
+
+
 def read_in_own_block():
     with transaction.atomic(savepoint=False):
-        Group.objects.count()
+        read()
 
 
 @pytest.mark.sqlite_only("has one write lock")
 @pytest.mark.parametrize("is_immediate", [False, True])
-@pytest.mark.parametrize("lock", [write, read_in_own_block])
-def test_default_database_is_locked_only_from_the_first_write(
+@pytest.mark.parametrize("lock", [write, read, read_in_own_block])
+def test_default_database_is_locked_only_from_the_first_query(
     database, set_tasks, lock, is_immediate
 ):
     set_tasks(BACKEND=f"{ImmediateBackend.__module__}.ImmediateBackend")
-    steps[:] = [Group.objects.count, lock, write_other]
+    steps[:] = [Queue.objects.count, lock, write_other]
     was_free.clear()
 
     task(take_steps, atomic=True).enqueue() if is_immediate else run(database, take_steps)
@@ -178,6 +187,91 @@ def take_steps():
 
 def write_other():
     Group.objects.create(name="other")
+
+
+@pytest.mark.sqlite_only("has one write lock")
+def test_handler_without_a_query_completes_while_the_default_database_is_locked(database):
+    with another_connection() as other:
+        other.execute("BEGIN IMMEDIATE")
+
+        assert run(database, str) is None
+
+    assert database.left() == 0
+
+
+def test_handler_that_marks_a_rollback_without_a_query_is_not_completed(database):
+    assert run(database, lambda: transaction.set_rollback(True)) is not None
+
+    assert database.left() == 1
+
+
+def select_for_update():
+    return Group.objects.select_for_update().get()
+
+
+def select_in_coroutine():
+    return async_to_sync(Group.objects.select_for_update().aget)()
+
+
+def update_in_request():
+    try:
+        Group.objects.update(name=Concat(F("name"), Value(" request")))
+    finally:
+        connections.close_all()
+
+
+def update_beside_request():
+    select, start_request = steps
+    group = select()
+    start_request()
+    group.name += " task"
+    group.save()
+
+
+@task(atomic=True)
+def atomic_task():
+    update_beside_request()
+
+
+def atomic_step(flow):
+    flow.atomic_step("update", update_beside_request)
+
+
+@pytest.mark.parametrize(
+    ("kind", "select"),
+    [
+        *((kind, select_for_update) for kind in ("handler", "task", "immediate", "step")),
+        ("task", select_in_coroutine),
+    ],
+)
+def test_select_for_update_keeps_the_update_of_a_request(
+    database, settings, set_tasks, kind, select
+):
+    def start_request():
+        can_update = connections["default"].vendor == "sqlite" and another_writer_gets_in()
+        requests.append(pool.submit(update_in_request))
+        if can_update:
+            requests[0].result()
+
+    Group.objects.create(name="start")
+    settings.MQLITE = {"DATABASE": ALIAS, "QUEUES": {"default": {}}}
+    steps[:], requests = [select, start_request], []
+    if kind == "immediate":
+        set_tasks(BACKEND=f"{ImmediateBackend.__module__}.ImmediateBackend")
+
+    with ThreadPoolExecutor() as pool:
+        if kind == "handler":
+            run(database, update_beside_request)
+        elif kind == "step":
+            start(atomic_step)
+        else:
+            atomic_task.enqueue()
+        if kind in ("step", "task"):
+            call_command("migrate", "mqlite_workflows", database=ALIAS, verbosity=0)
+            drain()
+
+    requests[0].result()
+    assert Group.objects.get().name == "start task request"
 
 
 def test_own_blocks_and_hooks_before_the_first_write_are_rolled_back(database):
