@@ -6,8 +6,10 @@ from typing import Any
 from django.apps import apps
 from django.conf import settings
 from django.core.checks import CheckMessage, Error, Warning
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..extensions.tasks import imported_backends
 from ..other_apps import (
     DJANGOS_ENGINE,
     cachalot_uses_local_memory,
@@ -16,6 +18,7 @@ from ..other_apps import (
 )
 from ..sqlite3.project import ENGINE
 from . import checked_connection
+from .sqlite import DEFERRED_READS
 
 SQL_CONNECTOR = "dbbackup.db.sqlite.SqliteConnector"
 JSON_CONNECTOR = "dbbackup.db.django.DjangoConnector"
@@ -26,10 +29,13 @@ KNOWN_ENGINES = (
 )
 """The SQLite engines for which django-dbbackup has a connector."""
 
+WAGTAIL_UPLOADS = ("wagtail.documents", "wagtail.images")
+DATABASE_SEARCH = ("modelsearch.backends.database", "wagtail.search.backends.database")
+
 
 def check_other_apps(**_: Any) -> list[CheckMessage]:
-    """Check the settings of django-dbbackup and django-cachalot, if they are installed."""
-    return [*_check_dbbackup(), *_check_cachalot()]
+    """Check the settings of django-dbbackup, django-cachalot and Wagtail, if they are installed."""
+    return [*_check_dbbackup(), *_check_cachalot(), *_check_wagtail()]
 
 
 def _check_dbbackup() -> Iterator[CheckMessage]:
@@ -86,3 +92,38 @@ def _check_cachalot() -> Iterator[CheckMessage]:
             "'django_mqlite.sqlite3'.",
             id="mqlite.W053",
         )
+
+
+def _check_wagtail() -> Iterator[CheckMessage]:
+    """An upload enqueues a task that indexes the file, and then indexes the file itself.
+
+    Each inserts the entry if it has found none. On PostgreSQL, Wagtail uses an upsert instead.
+    """
+    if not any(map(apps.is_installed, WAGTAIL_UPLOADS)):
+        return
+    default = connections["default"]
+    if default.vendor != "sqlite" or default.settings_dict["ATOMIC_REQUESTS"]:
+        return
+    if _wagtail_indexes_in_database() and _workers_run_default_tasks():
+        yield Warning(
+            "Uploads in Wagtail's choosers can fail with IntegrityError on SQLite, because a "
+            "worker indexes the new file while the request is indexing it too.",
+            hint="Set DATABASES['default']['ATOMIC_REQUESTS'] to True, and add "
+            f"{DEFERRED_READS!r} at the start of MIDDLEWARE.",
+            id="mqlite.W059",
+        )
+
+
+def _wagtail_indexes_in_database() -> bool:
+    own = getattr(settings, "WAGTAILSEARCH_BACKENDS", {})
+    return any(
+        options.get("AUTO_UPDATE") is not False
+        and (path := str(options.get("BACKEND"))).startswith(DATABASE_SEARCH)
+        and ".fallback" not in path  # which has no index
+        for options in {"default": {"BACKEND": DATABASE_SEARCH[0]}, **own}.values()
+    )
+
+
+def _workers_run_default_tasks() -> bool:
+    is_ours = hasattr(imported_backends().get("default"), "prepare")
+    return is_ours and not settings.TASKS["default"].get("OPTIONS", {}).get("EAGER")

@@ -12,6 +12,9 @@ from django_mqlite.checks.other_apps import JSON_CONNECTOR, SQL_CONNECTOR, check
 pytestmark = pytest.mark.sqlite_only("the default connectors are those for SQLite")
 
 ENGINE, DJANGOS = "django_mqlite.sqlite3", "django.db.backends.sqlite3"
+BACKEND = "django_mqlite.task_backend.MqliteBackend"
+DATABASE_SEARCH = "wagtail.search.backends.database"
+ELASTICSEARCH = "wagtail.search.backends.elasticsearch9"
 
 
 def connector(path, alias="default"):
@@ -58,3 +61,45 @@ def test_cachalot_needs_a_shared_cache(settings, monkeypatch, backend, is_enable
     settings.CACHALOT_ENABLED = is_enabled
 
     assert [message.id for message in check_other_apps()] == ids
+
+
+def search(name="default", **options):
+    return {"WAGTAILSEARCH_BACKENDS": {name: {"BACKEND": DATABASE_SEARCH, **options}}}
+
+
+def tasks(**options):
+    return {"TASKS": {"default": {"BACKEND": BACKEND, **options}}}
+
+
+@pytest.fixture
+def wagtail(settings, monkeypatch):
+    monkeypatch.setattr(apps, "is_installed", lambda name: name == "wagtail.documents")
+    settings.TASKS = tasks()["TASKS"]
+
+
+@pytest.mark.usefixtures("wagtail")
+@pytest.mark.parametrize(
+    ("values", "is_affected"),
+    [
+        ({}, True),
+        (search(), True),
+        (search("other", BACKEND=ELASTICSEARCH), True),
+        (search(BACKEND=ELASTICSEARCH), False),
+        (search(BACKEND=f"{DATABASE_SEARCH}.fallback"), False),
+        (search(AUTO_UPDATE=False), False),
+        (tasks(OPTIONS={"EAGER": True}), False),
+        (tasks(BACKEND="django.tasks.backends.immediate.ImmediateBackend"), False),
+    ],
+)
+def test_wagtail_is_reported_only_if_workers_write_its_index(settings, values, is_affected):
+    for name, value in values.items():
+        setattr(settings, name, value)
+
+    assert [message.id for message in check_other_apps()] == ["mqlite.W059"] * is_affected
+
+
+@pytest.mark.usefixtures("wagtail")
+def test_wagtail_with_atomic_requests_is_not_reported(monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+
+    assert check_other_apps() == []
