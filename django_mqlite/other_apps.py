@@ -18,7 +18,9 @@ from django.db import connections
 
 from .routers import queue_alias
 from .sqlite3.mounts import leave_wal_mode, was_mounted
+from .sqlite3.paths import file_of
 from .sqlite3.project import ENGINE
+from .sqlite3.restores import mark_as_backup, refuse_stale_wal
 from .utils.foreign_code import without_proxies
 
 DJANGOS_ENGINE = "django.db.backends.sqlite3"
@@ -116,6 +118,7 @@ def _create_dump(connection: Any) -> IO[bytes]:
         path = Path(directory, "backup")
         with _connect(connection) as source, closing(connection.Database.connect(path)) as target:
             source.backup(without_proxies(target), progress=_raise_if_locked)
+            mark_as_backup(target)
         dump = SpooledTemporaryFile(max_size=10 * 2**20)  # noqa: SIM115 - the caller reads it
         with path.open("rb") as file:
             shutil.copyfileobj(file, dump)
@@ -155,6 +158,8 @@ def _connect(connection: Any) -> Iterator[Any]:
         yield connection.connection
         return
     name, options = connection.settings_dict["NAME"], connection.get_connection_params()
+    if path := file_of(str(name)):
+        refuse_stale_wal(path.resolve(), connection.Database)
     opened = connection.Database.connect(name, uri=True, timeout=options.get("timeout", 5))
     with closing(opened):
         yield opened

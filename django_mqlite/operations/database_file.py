@@ -10,6 +10,7 @@ from django.db import connections
 
 from ..exceptions import NotPossible
 from ..queue.upkeep.storage import DatabaseFile, storage
+from ..sqlite3.restores import mark_as_backup
 from ..transactions import in_callers_transaction, yield_to_other_writers
 from ..transactions.notifier import database_path
 from ..utils.engines import engine_of
@@ -130,7 +131,10 @@ def _copy(using: str, path: Path, progress: Callable[[int, int], object]) -> lis
     connection.ensure_connection()
     connect = connection.Database.connect  # type: ignore[attr-defined]
     with connection.wrap_database_errors, closing(connect(path)) as copy:
-        return store.back_up(connection.connection, copy, progress)
+        damage = store.back_up(connection.connection, copy, progress)
+        if not damage:
+            mark_as_backup(copy)
+        return damage
 
 
 def _rename(partial: Path, path: Path) -> None:

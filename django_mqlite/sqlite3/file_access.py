@@ -7,9 +7,7 @@ in the process has the same effect.
 
 import gc
 import os
-import subprocess
 import sys
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from sqlite3 import dbapi2 as bundled
@@ -19,8 +17,16 @@ from typing import Any
 from ..exceptions import DatabaseInUse
 from ..utils.foreign_code import get_logger
 from ..utils.imports import resolve_imports
+from .driver import Database
 from .open_files import files_in_use, identity
 from .paths import file_of
+from .restores import (
+    WITHOUT_WAL,
+    describe_stale_wal,
+    has_stale_wal,
+    refuse_stale_wal,
+    run_in_other_process,
+)
 from .spares import close_spares, has_spare_in
 
 logger = get_logger("django_mqlite")
@@ -41,7 +47,7 @@ RECOVER = (
 
 USED_BY_HOOK = (
     __name__,
-    *(f"django_mqlite.sqlite3.{name}" for name in ("open_files", "paths", "spares")),
+    *(f"django_mqlite.sqlite3.{name}" for name in ("open_files", "paths", "restores", "spares")),
     "django_mqlite.utils.spares",
 )
 """An import in these modules would open a file, and so call the hook from within the hook."""
@@ -103,6 +109,8 @@ def _check(event: str, arguments: tuple[Any, ...]) -> None:
             _check_wal(name, changes_file=True)
         case "sqlite3.connect", [str(name)]:
             _check_connect(name)
+            if WITHOUT_WAL not in name and (path := file_of(name)):  # for any other engine
+                refuse_stale_wal(_protected_file(str(path)), bundled)
 
 
 def _check_connect(name: str) -> None:
@@ -142,17 +150,26 @@ def _is_open(name: str) -> bool:
 
 def _check_wal(name: str, *, changes_file: bool) -> None:
     """Refuse to read a file that lacks commits, and to change one that any process has open."""
-    databases = _configured.get(os.path.basename(name))  # noqa: PTH119 - a Path is slow
-    if not databases or (path := Path(name).resolve()) not in databases:
+    if (path := _protected_file(name)) is None:
         return
+    if has_stale_wal(path, Database):
+        raise DatabaseInUse(describe_stale_wal(path))
     harmful_size = 0 if changes_file else 1
     if _wal_size(path) >= harmful_size and path.exists():
         # In another process, because only there does SQLite see all of this one's locks.
-        with suppress(OSError, subprocess.TimeoutExpired):
-            command = [sys.executable, "-I", "-S", "-c", RECOVER, str(path)]
-            subprocess.run(command, capture_output=True, timeout=60, check=False)  # noqa: S603
+        run_in_other_process(RECOVER, path)
     if _wal_size(path) >= harmful_size:
         raise _in_use(name)
+
+
+def _protected_file(name: str) -> Path | None:
+    """Return the real path of the file if it is one of the project's databases."""
+    databases = _configured.get(os.path.basename(name))  # noqa: PTH119 - a Path is slow
+    if not databases:
+        return None
+    if (path := Path(name)) not in databases:
+        path = path.resolve()
+    return path if path in databases else None
 
 
 def _wal_size(path: Path) -> int:

@@ -1,5 +1,6 @@
 """The file that SQLite opens for a name or URI."""
 
+from os import fsencode
 from pathlib import Path
 from urllib.parse import parse_qs, quote, unquote, urlsplit
 
@@ -34,8 +35,13 @@ def absolute_name(name: str) -> str:
     file = file_of(name)
     if file is None or not name.startswith(URI):
         return str(file or name)
+    return uri_of(file, urlsplit(name).query)
+
+
+def uri_of(file: Path, query: str) -> str:
+    """Return the URI of an absolute path, with these parameters."""
     # Not as_uri(), which makes the server of a UNC path the host; SQLite refuses a host.
-    path, query = quote(file.as_posix().removeprefix("/"), safe="/:"), urlsplit(name).query
+    path = quote(fsencode(file.as_posix().removeprefix("/")), safe="/:")
     return f"{URI}///{path}?{query}".removesuffix("?")
 
 
