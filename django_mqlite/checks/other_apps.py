@@ -125,5 +125,7 @@ def _wagtail_indexes_in_database() -> bool:
 
 
 def _workers_run_default_tasks() -> bool:
-    is_ours = hasattr(imported_backends().get("default"), "prepare")
-    return is_ours and not settings.TASKS["default"].get("OPTIONS", {}).get("EAGER")
+    if not hasattr(imported_backends().get("default"), "prepare"):  # not MqliteBackend
+        return False
+    backend: Any = settings.TASKS["default"]
+    return not backend.get("OPTIONS", {}).get("EAGER")

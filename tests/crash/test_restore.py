@@ -202,12 +202,13 @@ def test_only_the_first_check_after_a_restore_starts_a_process(path, backup, pro
         assert len(programs) == count
 
 
-def test_check_keeps_the_locks_of_a_connection_that_the_package_does_not_know(path, wal, backup):
+@posix_only
+def test_check_keeps_the_locks_of_a_connection_that_the_package_does_not_know(path, backup):
+    lock = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
     with closing(Database.connect(path, isolation_level=None)) as own:
         own.execute(SAVE[-1])
 
         assert not restores.has_stale_wal(path, Database)
 
-        with pytest.raises(subprocess.CalledProcessError):  # it would need the only connection
-            crash_after(path, "PRAGMA busy_timeout = 0", "PRAGMA journal_mode = DELETE")
-        assert wal.exists()
+        other = subprocess.run([sys.executable, "-c", lock, path], capture_output=True, check=False)
+        assert b"BlockingIOError" in other.stderr

@@ -6,6 +6,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, transaction
 
+from django_mqlite.sqlite3.restores import has_stale_wal
 from django_mqlite.transactions.schema_check import schema_differences
 from tests.neighbors.shop.models import Order
 from tests.neighbors.shop.tasks import order_atomically
@@ -49,6 +50,9 @@ def run():
 
 def refuse_restores():
     back_up()
+    Path("copy").write_bytes(Path("backup").read_bytes())
+    Path("copy-wal").write_bytes(b"of a killed worker")
+    assert has_stale_wal(Path("copy").resolve(), connection.Database)
     Order.objects.create(name="later")
 
     writer = connection.copy()
