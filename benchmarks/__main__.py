@@ -16,8 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rich.console import Console
-from rich.table import Table
+from prettytable import PrettyTable
 
 import benchmarks
 from example_project.postgresql import running_server
@@ -64,12 +63,11 @@ def prepare(directory: str, settings: str = "settings") -> None:
 
 
 def show(name: str, rows: list[dict[str, object]]) -> None:
-    table = Table(title=name)
+    table = PrettyTable(list(rows[0]), title=name)
     for heading in rows[0]:
-        table.add_column(heading, justify="left" if heading == "name" else "right")
-    for row in rows:
-        table.add_row(*map(str, row.values()))
-    Console(width=None if sys.stdout.isatty() else 160).print(table)
+        table.align[heading] = "l" if heading == "name" else "r"
+    table.add_rows([list(row.values()) for row in rows])
+    print(table)
 
 
 def markdown(rows: list[dict[str, object]]) -> str:

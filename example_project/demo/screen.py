@@ -1,12 +1,11 @@
 """The output of the demo: progress bars on a terminal, lines of text elsewhere."""
 
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from rich.console import Console
-from rich.markup import escape
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
-from rich.table import Table
+from prettytable import PrettyTable
+from tqdm import tqdm
 
 from django_mqlite.models import DeadLetter
 
@@ -14,55 +13,50 @@ from .accounts import Account
 from .books import order_of
 
 SHOWN_FAILED_TASKS = 5
+BAR = "{desc:<14}|{bar:40}| {n_fmt}/{total_fmt}"
 
 
 class Screen:
     def __init__(self) -> None:
-        self.console = Console(highlight=False)
-        self._progress = Progress(
-            TextColumn("{task.description:<14}"),
-            BarColumn(bar_width=40),
-            MofNCompleteColumn(),
-            console=self.console,
-            disable=not self.console.is_terminal,
-        )
-        self._tasks: dict[str, TaskID] = {}
+        self._bars: dict[str, tqdm] = {}
         self._quarters: dict[str, int] = {}
 
     @contextmanager
     def bars(self) -> Iterator[None]:
-        with self._progress:
+        try:
             yield
+        finally:
+            for bar in self._bars.values():
+                bar.close()
 
     def say(self, text: str) -> None:
-        self.console.print(escape(text), soft_wrap=True)
+        tqdm.write(text)  # above the bars
+        sys.stdout.flush()
 
     def show_progress(self, label: str, count: int, *, total: int) -> None:
         """Show that `count` of `total` are done."""
-        if self.console.is_terminal:
-            if label not in self._tasks:
-                self._tasks[label] = self._progress.add_task(label, total=total)
-            self._progress.update(self._tasks[label], completed=count)
+        if sys.stdout.isatty():
+            if label not in self._bars:
+                self._bars[label] = tqdm(desc=label, total=total, bar_format=BAR, file=sys.stdout)
+            self._bars[label].n = count
+            self._bars[label].refresh()
         elif (quarter := 4 * count // total) > self._quarters.get(label, 0):
             self._quarters[label] = quarter
             self.say(f"  {label}: {count} of {total}")
 
     def list_failed_tasks(self, calls: Sequence[DeadLetter]) -> None:
-        table = Table("id", "task", "attempts", "last error")
+        table = PrettyTable(["id", "task", "attempts", "last error"], align="l")
         for call in calls[:SHOWN_FAILED_TASKS]:
-            table.add_row(
-                str(call.pk),
-                f"accept(order_id={order_of(call)})",
-                str(call.delivery_count),
-                escape(call.errors[-1]["message"]) if call.errors else "",
-            )
-        self.console.print(table)
+            task = f"accept(order_id={order_of(call)})"
+            error = call.errors[-1]["message"] if call.errors else ""
+            table.add_row([call.pk, task, call.delivery_count, error])
+        self.say(table.get_string())
         if len(calls) > SHOWN_FAILED_TASKS:
             self.say(f"  … and {len(calls) - SHOWN_FAILED_TASKS} more")
 
     def show_account(self, account: Account) -> None:
-        table = Table("the account", "")
-        table.columns[1].justify = "right"
+        table = PrettyTable(["the account", ""], align="l")
+        table.align[""] = "r"
         for name, count in [
             ("placed", account.placed),
             ("rolled back", account.rolled_back),
@@ -75,9 +69,9 @@ class Screen:
             ("lost", account.lost),
             ("tasks without an order", account.tasks_without_order),
         ]:
-            table.add_row(name, f"{count:,}")
-        self.console.print(table)
+            table.add_row([name, f"{count:,}"])
+        self.say(table.get_string())
         for fault in account.faults:
-            self.console.print(f"[bold red]Error:[/] {escape(fault)}", soft_wrap=True)
+            self.say(f"Error: {fault}")
         if not account.faults:
             self.say("Every order is accounted for.")

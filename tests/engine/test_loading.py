@@ -80,10 +80,10 @@ def test_sqlite_in_use_returns_the_version_of_the_connection(engine):
 
 
 @pytest.mark.usefixtures("subprocesses")
-def test_setup_of_a_web_process_does_not_import_rich():
+def test_setup_of_a_web_process_imports_no_terminal_library():
     process = run_python(f"""
 {BEFORE_THE_APPS}
-print("django_mqlite.models" in sys.modules, "rich" in sys.modules)
+print("django_mqlite.models" in sys.modules, bool({{"prettytable", "tqdm"}} & {{*sys.modules}}))
 """)
 
     assert process.stdout.split() == ["True", "False"], process.stderr

@@ -163,3 +163,13 @@ def test_real_client_sends_through_uvicorn_with_h11(subprocesses, served, http, 
         check_two_sends(send, server, http, tmp_path)
     finally:
         server.end()
+
+
+def test_broker_serves_with_only_its_extra(subprocesses, served, http, tmp_path):
+    (tmp_path / "httptools.py").write_text("raise ImportError")
+    server = start_server("runbroker", served.name, tmp_path / "log", PYTHONPATH=str(tmp_path))
+    try:
+        server.wait_ready()
+        check_two_sends(send_with_curl, server, http, tmp_path)
+    finally:
+        server.end()

@@ -39,7 +39,7 @@ def run_demo(*arguments: str) -> tuple[int, str]:
 
 def numbers_of(output: str) -> dict[str, int]:
     """Return the rows of the last table: a name between bars, then a number."""
-    rows = re.findall(r"^│ ([a-z -]+?) +│ +([\d,]+) │$", output, flags=re.MULTILINE)
+    rows = re.findall(r"^\| ([a-z -]+?) +\| +([\d,]+) \|$", output, flags=re.MULTILINE)
     return {name: int(number.replace(",", "")) for name, number in rows}
 
 

@@ -1,7 +1,8 @@
 """Tables of the command line: what is left out, truncated and wrapped at each width."""
 
 import pytest
-from rich.cells import cell_len
+from wcwidth import strip_sequences
+from wcwidth import width as cell_len
 
 from django_mqlite.management.terminal.table import Cell, Column, format_table, text_column
 
@@ -38,6 +39,29 @@ def test_free_text_is_truncated_before_anything_else():
         "id          subject                  state",
         "1234567890  ssssssssssssssssssssss…  dead-lettered",
     ]
+
+
+def test_columns_of_free_text_share_the_spare_room():
+    columns = ["id", text_column("a"), text_column("b"), text_column("c")]
+
+    (_, line) = table(columns, ["17", "a" * 60, "b" * 22, "c" * 60], width=80)
+
+    assert line == f"17  {'a' * 24}…  {'b' * 22}  {'c' * 24}…"
+
+
+@pytest.mark.parametrize("width", [None, 20, 30])
+def test_colors_take_no_room_and_end_with_their_line(width):
+    columns, texts = (
+        [Column("id"), text_column("note"), Column("n")],
+        ["17", "注文 " * 9 + "!", "None"],
+    )
+    cells = [Cell(text, f"\x1b[31;1m{text}\x1b[0m") for text in texts]
+
+    lines = format_table(columns, [cells], width=width).splitlines()
+
+    assert [*map(strip_sequences, lines)] == table(columns, texts, width=width)
+    assert all(line.rpartition("\x1b[")[2].startswith("0m") for line in lines if "\x1b" in line)
+    assert "None" in lines[-1]
 
 
 def test_long_heading_is_broken_before_a_table_is_too_wide():

@@ -8,9 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
-from functools import partial
 from time import sleep
-from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
@@ -127,30 +125,14 @@ class Output:
     def progress(self, unit: str, total: int) -> Iterator[Callable[[int], None]]:
         """Show a progress bar on stderr if it is a terminal; after Ctrl-C, what has been done."""
         # Not at the top, because workers import this module and show no progress.
-        from rich.console import Console  # noqa: PLC0415
-        from rich.progress import BarColumn, Progress  # noqa: PLC0415
+        from .progress_bar import ProgressBar  # noqa: PLC0415
 
-        file: Any = SimpleNamespace(
-            write=partial(self.note, ending=""),  # Django's write() adds a color and a line feed
-            flush=self.stderr.flush,
-            encoding=getattr(self.stderr, "encoding", None),
-        )
-        bar = Progress(
-            unit,
-            BarColumn(),
-            "{task.completed:,}/{task.total:,}",
-            console=Console(file=file, force_terminal=True, force_interactive=True, no_color=True),
-            disable=not self.stderr.isatty(),
-            transient=True,
-            redirect_stdout=False,
-            redirect_stderr=False,
-        )
-        task = bar.add_task(unit, total=total)
+        bar = ProgressBar.on(self.stderr, unit=unit, total=total)
         try:
             with bar:
-                yield lambda done: bar.update(task, completed=done)
+                yield bar.advance_to
         except KeyboardInterrupt:
-            self.note(f"Interrupted after {bar.tasks[0].completed:,} of {total:,} {unit}.")
+            self.note(f"Interrupted after {bar.n:,} of {total:,} {unit}.")
             raise
 
     def confirm(self, question: str, options: Mapping[str, Any]) -> None:

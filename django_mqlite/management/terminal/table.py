@@ -1,15 +1,11 @@
-"""Tables: aligned lines of any length for a pipe, which rich fits to the width of a terminal."""
+"""Tables: aligned lines of any length for a pipe, or fitted to the width of a terminal."""
 
-# ruff: noqa: PLC0415 - workers and most commands print no table, so they do not import rich
+# ruff: noqa: PLC0415 - workers resolve lazy imports, and need neither prettytable nor wcwidth
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from io import StringIO
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
+from typing import NamedTuple
 
 GAP = 2
 MIN_TEXT = 20
@@ -46,25 +42,20 @@ class Column:
 
     @cached_property
     def widths(self) -> list[int]:
-        from rich.cells import cell_len
+        import wcwidth
 
-        return [cell_len(cell.text) for cell in self.cells]
+        return [wcwidth.width(cell.text) for cell in self.cells]
 
     @cached_property
     def width(self) -> int:
         return max(len(self.heading), *self.widths)
-
-    @property
-    def narrow_heading(self) -> str:
-        """The heading with a break after its hyphen, because rich breaks only at spaces."""
-        return self.heading.replace("-", "-\n")
 
     @cached_property
     def min_width(self) -> int:
         """The width with a heading of several lines, and with free text truncated."""
         if self.is_text:
             return min(self.width, MIN_TEXT)
-        return max(*map(len, self.narrow_heading.split()), *self.widths)
+        return max(*map(len, self.heading.replace("-", "- ").split()), *self.widths)
 
 
 def text_column(heading: str) -> Column:
@@ -84,8 +75,7 @@ def format_table(
     )
     others = [c for c in others if c.is_kept or not all(cell.is_empty for cell in c.cells)]
     if width is None:
-        return "\n".join(_aligned([first, *others]))
-    # Rich would cut numbers to fit a table into too little room, so it only gets those that fit.
+        return "\n".join(_aligned([first, *others], [c.width for c in (first, *others)]))
     room = width - min(first.min_width, MIN_FIRST)
     groups: list[list[Column]] = [[]]
     for column in others:
@@ -101,75 +91,77 @@ def _min_width(columns: Sequence[Column]) -> int:
     return sum(GAP + column.min_width for column in columns)
 
 
-def _aligned(columns: Sequence[Column]) -> Iterator[str]:
-    """Yield whole lines. Rich's table would need a millisecond for each row."""
-    for row in zip(*map(_padded, columns), strict=True):
-        yield (" " * GAP).join(row).rstrip()
+def _aligned(columns: Sequence[Column], widths: Sequence[int]) -> list[str]:
+    """Return the lines of a table. Headings are wrapped to these widths, and values truncated."""
+    from prettytable import PrettyTable
+
+    # The headings are a row, because prettytable's own cannot wrap or repeat.
+    table = PrettyTable(header=False, border=False, padding_width=0, right_padding_width=GAP)
+    for index, (column, width) in enumerate(zip(columns, widths, strict=True)):
+        texts = [column.heading, *_truncated(column, width)]
+        table.add_column(str(index), texts, align="r" if column.is_numeric else "l", valign="b")
+        table.min_width[str(index)] = table.max_width[str(index)] = width
+    return [line.rstrip() for line in table.get_string().split("\n")]
 
 
-def _padded(column: Column) -> Iterator[str]:
-    texts = (column.heading, *(cell.colored for cell in column.cells))
-    for text, width in zip(texts, (len(column.heading), *column.widths), strict=True):
-        padding = " " * (column.width - width)
-        yield padding + text if column.is_numeric else text + padding
+def _truncated(column: Column, width: int) -> Iterator[str]:
+    from wcwidth import clip
+
+    for cell, used in zip(column.cells, column.widths, strict=True):
+        yield cell.colored if used <= width else clip(cell.colored, 0, width - 1) + "…"
 
 
 def _fitted(first: Column, others: Sequence[Column], width: int) -> Iterator[str]:
     """Yield a table of this width. A first value that does not fit gets a line of its own."""
     if first.width + sum(GAP + column.width for column in others) <= width:
-        yield from _aligned([first, *others])
+        yield from _aligned([first, *others], [column.width for column in (first, *others)])
         return
-    from rich.table import Table
-    from rich.text import Text
-
     room = min(first.min_width, width - _min_width(others))
-    table = Table(box=None, pad_edge=False, header_style=None)
-    for column in (first, *others):
-        fixed = room if column is first else None if column.is_text else column.min_width
-        table.add_column(
-            column.narrow_heading, justify="right" if column.is_numeric else "left", width=fixed
-        )
-    rows = zip(first.cells, *(column.cells for column in others), strict=True)
-    for cells, used in zip(rows, first.widths, strict=True):
-        texts = [Text.from_ansi(cell.colored, no_wrap=True) for cell in cells]
-        table.add_row(texts[0] if used <= room else None, *texts[1:])
-    lines = _render(table, width)
-    yield from lines[: -table.row_count]
-    for cell, used, line in zip(first.cells, first.widths, lines[-table.row_count :], strict=True):
+    names = list(zip(first.cells, first.widths, strict=True))
+    fitting = [cell if used <= room else cell._replace(text="", colored="") for cell, used in names]
+    widths = [room, *_shared_widths(others, width - room)]
+    lines = _aligned([replace(first, cells=fitting), *others], widths)
+    yield from lines[: -len(names)]
+    for (cell, used), line in zip(names, lines[-len(names) :], strict=True):
         if used > room:
-            yield from _render(Text.from_ansi(cell.colored), width)
+            yield from _wrapped(cell.colored, width)
         yield line
 
 
-def _records(first: Column, others: Sequence[Column], width: int) -> list[str]:
-    """Return each row as its first value, followed by its other values with their headings."""
-    from rich.console import Group
-    from rich.padding import Padding
-    from rich.text import Text
+def _shared_widths(columns: Sequence[Column], room: int) -> list[int]:
+    """Return the widths, with the spare room divided among the columns of free text."""
+    widths, spare = [column.min_width for column in columns], room - _min_width(columns)
+    texts = sorted((column.width, index) for index, column in enumerate(columns) if column.is_text)
+    for served, (whole, index) in enumerate(texts):
+        share = min(whole - widths[index], spare // (len(texts) - served))
+        widths[index] += share
+        spare -= share
+    return widths
 
-    lines: list[RenderableType] = []
+
+def _records(first: Column, others: Sequence[Column], width: int) -> Iterator[str]:
+    """Yield each row as its first value, followed by its other values with their headings."""
     for index, name in enumerate(first.cells):
-        line, used = Text.from_ansi(name.colored), first.widths[index]
-        lines.append(line)
+        lines, used = [name.colored], first.widths[index]
         for column in others:
             if column.is_kept or not column.cells[index].is_empty:
-                fact = Text.from_ansi(f"{column.heading}: {column.cells[index].colored}")
-                used += GAP + fact.cell_len
-                if used <= width:
-                    line.append(" " * GAP).append(fact)
+                fact = f"{column.heading}: {column.cells[index].colored}"
+                needed = GAP + len(f"{column.heading}: ") + column.widths[index]
+                if used + needed <= width:
+                    lines[-1] += " " * GAP + fact
+                    used += needed
                 else:
-                    line, used = fact, GAP + fact.cell_len
-                    lines.append(Padding.indent(line, GAP))
-    return _render(Group(*lines), width)
+                    lines.append(fact)
+                    used = needed
+        yield from _wrapped(lines[0], width)
+        for line in lines[1:]:
+            yield from (" " * GAP + part for part in _wrapped(line, width - GAP))
 
 
-def _render(content: RenderableType, width: int) -> list[str]:
-    """Return the lines. Django's style has decided on colors, so the environment has no effect."""
-    from rich.console import Console
+def _wrapped(text: str, width: int) -> Iterator[str]:
+    """Break the text at spaces, and inside a word only if it is longer than a whole line."""
+    from wcwidth import wrap
 
-    file = StringIO()
-    console = Console(
-        file=file, width=width, force_terminal=False, color_system="standard", no_color=False
-    )
-    console.print(content)
-    return [line.rstrip() for line in file.getvalue().splitlines()]
+    words = wrap(text, width, line_break="ascii", break_long_words=False, break_on_hyphens=False)
+    for line in words:
+        yield from wrap(line, width, line_break="ascii", break_on_hyphens=False)

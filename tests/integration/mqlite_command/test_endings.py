@@ -12,7 +12,7 @@ import psutil
 import pytest
 from django.core.management import get_commands, load_command_class
 from django.db import connections
-from rich.cells import cell_len
+from wcwidth import width as cell_len
 
 from django_mqlite.management.terminal.shell_command import ShellCommand
 from tests.support.engines import execute

@@ -1,12 +1,17 @@
 """Text and JSON on terminals and in pipes: letters, control characters and progress bars."""
 
 import io
+import itertools
 import json
+import threading
 
 import pytest
 from django.core.management import CommandError
+from django.core.management.base import OutputWrapper
+from django.core.management.color import no_style
 from django.db import connection
 
+from django_mqlite.management.terminal.output import Output
 from django_mqlite.models import Message, Subscription
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim
@@ -142,12 +147,30 @@ def test_progress_is_shown_on_terminals_only(
     database, tmp_path, monkeypatch, command, unit, stream
 ):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("TERM", "xterm")
     database.enqueue("jobs")
     database.claim("jobs")[0].reject("Broken")
     stderr = stream()
 
     assert json.loads(mqlite(*command, "--database", ALIAS, "--json", stderr=stderr))
 
-    assert (f"{unit} ━━━━" in stderr.getvalue()) == stderr.isatty()
-    assert ("\x1b" in stderr.getvalue()) == stderr.isatty()
+    assert (f"{unit} |" in stderr.getvalue()) == stderr.isatty()
+    assert ("\r" in stderr.getvalue()) == stderr.isatty()
+
+
+@pytest.mark.parametrize("stream", [io.StringIO, Terminal])
+@pytest.mark.parametrize(("done", "total"), [(1_200, 5_000), (1_200, 1_000), (0, 0)])
+def test_interrupted_progress_reports_what_was_done(monkeypatch, stream, done, total):
+    ticks = itertools.count()
+    monkeypatch.setattr("tqdm.std.time", lambda: next(ticks))  # it draws ten times a second
+    stderr, threads = stream(), threading.enumerate()
+    output = Output(stdout=OutputWrapper(stderr), stderr=OutputWrapper(stderr), style=no_style())
+
+    with pytest.raises(KeyboardInterrupt), output.progress("rows", total) as show:
+        show(done // 2)
+        show(done)
+        raise KeyboardInterrupt
+
+    *bars, last = stderr.getvalue().split("\r")
+    assert last == f"Interrupted after {done:,} of {total:,} rows.\n"
+    assert any(bar.endswith(f"| {done:,}/{total:,}") for bar in bars) == stderr.isatty()
+    assert {*threading.enumerate()} <= {*threads}

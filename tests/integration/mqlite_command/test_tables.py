@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from rich.cells import cell_len
+from wcwidth import width as cell_len
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
