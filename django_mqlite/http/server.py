@@ -150,6 +150,9 @@ class Protocol(AutoHTTPProtocol):  # type: ignore[misc, valid-type]
         """Return whether httptools skips the body of this request because of an Upgrade header."""
         return self.parser.should_upgrade() and any(name == b"upgrade" for name, _ in self.headers)
 
+    def _unsupported_upgrade_warning(self) -> None:
+        """Ignore an offer of HTTP/2. With h11, uvicorn would advise a library for WebSockets."""
+
     def on_headers_complete(self) -> None:
         if not self.is_upgrade():
             super().on_headers_complete()

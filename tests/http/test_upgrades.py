@@ -173,3 +173,5 @@ def test_broker_serves_with_only_its_extra(subprocesses, served, http, tmp_path)
         check_two_sends(send_with_curl, server, http, tmp_path)
     finally:
         server.end()
+
+    assert "upgrade" not in server.output.lower()

@@ -120,6 +120,10 @@ def test_uvicorn_protocol_has_loop_transport_connections_and_cycle(kind):
     asyncio.run(run())
 
 
+def test_uvicorn_protocol_has_a_method_that_warns_about_an_upgrade():
+    assert list(signature(H11Protocol._unsupported_upgrade_warning).parameters) == ["self"]
+
+
 def test_uvicorn_protocol_has_parser_url_headers_and_the_parser_callbacks():
     calls = []
 
