@@ -7,6 +7,7 @@ from typing import Any
 
 from .extensions import features
 lazy from .monitoring import loaded_ids, observer
+lazy from .monitoring.alerts import error_mails
 lazy from .queue.upkeep import copies
 lazy from .schedules import dispatcher
 lazy from .topics import match_counts
@@ -19,6 +20,7 @@ def attach_features() -> None:
     features.merge_match_counts = lambda using, limit: match_counts.merge_match_counts(
         using, limit=limit
     )
+    features.mail_error = lambda *arguments: error_mails.mail_error(*arguments)  # noqa: PLW0108
 
 
 def note_loaded_row(*, instance: Any, raw: bool, using: str, **_: Any) -> None:

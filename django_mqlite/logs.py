@@ -12,8 +12,10 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from django.conf import settings
+from django.dispatch import Signal
 from django.utils.log import AdminEmailHandler, RequireDebugTrue
 
+from .extensions import features
 from .message import CELERY, TASK
 from .message.mail import is_mail_queue
 from .utils.error_text import ErrorTooLarge, formattable, storable
@@ -86,13 +88,19 @@ class MessageFilter(logging.Filter):
 TASK_LOGGERS = ("django.tasks", "django_tasks", "django_mqlite.tasks")
 """The loggers that name a task by its message id and its subject, which any sender can choose."""
 
+OWN_LOGGERS = [
+    f"django_mqlite{name}" for name in ("", ".admin", ".client", ".health", ".http", ".worker")
+]
+
 
 def filter_own_logs() -> None:
-    """Escape control characters in the tracebacks that the package logs."""
-    for name in ("", ".admin", ".client", ".health", ".http", ".worker"):
-        logging.getLogger(f"django_mqlite{name}").addFilter(_escape_traceback)
+    """Escape control characters in the package's tracebacks, and limit the mails about them."""
+    for name in OWN_LOGGERS:
+        logging.getLogger(name).addFilter(_escape_traceback)
     for log_filter in _TASK_FILTERS:
         logging.getLogger("django_mqlite.tasks").addFilter(log_filter)
+    for name in ("django.dispatch", "django_mqlite.tasks", *OWN_LOGGERS):
+        logging.getLogger(name).addFilter(_prepare_mail_handlers)
 
 
 def filter_task_logs() -> None:
@@ -101,7 +109,29 @@ def filter_task_logs() -> None:
         for log_filter in _TASK_FILTERS:
             logging.getLogger(name).addFilter(log_filter)
     logging.getLogger("django.dispatch").addFilter(_limit_traceback)
-    bypass_mail_handlers(*TASK_LOGGERS, CELERY_LOGGER)
+    _add_mail_filters(*TASK_LOGGERS, CELERY_LOGGER, "django.db.backends.base")
+
+
+def filter_worker_logs(using: str) -> None:
+    """Call filter_task_logs(), and limit the mails about the errors that the frameworks log."""
+    global _worker_database
+    _worker_database = using
+    filter_task_logs()
+
+
+_worker_database: str | None = None
+_is_sending = ContextVar("is_sending", default=False)
+
+FRAMEWORKS = ("asyncio", "celery", "django", "django_tasks", "kombu")
+
+
+def send_robust(signal: Signal, sender: object, **named: Any) -> None:
+    """Send a signal. The errors of its receivers are logged, and mailed at most once an hour."""
+    token = _is_sending.set(True)
+    try:
+        signal.send_robust(sender, **named)
+    finally:
+        _is_sending.reset(token)
 
 
 reported_failure: ContextVar[tuple[BaseException, bool] | None]
@@ -116,23 +146,55 @@ def mail_handlers(name: str) -> list[logging.Handler]:
     return [h for h in _handlers_of(logging.getLogger(name)) if isinstance(h, AdminEmailHandler)]
 
 
-def bypass_mail_handlers(*names: str) -> None:
-    """Keep these loggers' mail handlers from sending the alerts and failures that workers mail."""
+def _add_mail_filters(*names: str) -> None:
     for name in names:
         for handler in mail_handlers(name):
-            if _is_for_mail_handler not in handler.filters:
-                handler.filters.insert(0, _is_for_mail_handler)  # before a rate limit counts them
+            if not any(isinstance(existing, MailFilter) for existing in handler.filters):
+                handler.filters.insert(0, MailFilter(handler))  # before a rate limit counts them
 
 
-def _is_for_mail_handler(record: logging.LogRecord) -> bool:
-    if record.levelno != logging.ERROR or hasattr(record, "is_alert_mail"):
-        return True
+def _prepare_mail_handlers(record: logging.LogRecord) -> bool:
+    """Add the filters on the first error, because the project can replace handlers at any time."""
+    if record.levelno == logging.ERROR and _is_about_calls(record):
+        _add_mail_filters(record.name)
+    return True
+
+
+class MailFilter:
+    """Keep a mail handler from sending one mail for each call."""
+
+    def __init__(self, handler: logging.Handler) -> None:
+        self._handler = handler
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        if record.levelno != logging.ERROR or hasattr(record, "is_alert_mail"):
+            return True
+        if _is_mailed_by_workers(record):
+            return False
+        if not _is_about_calls(record):
+            return True
+        return features.mail_error(self._handler, record, _worker_database)
+
+
+def _is_mailed_by_workers(record: logging.LogRecord) -> bool:
+    """Return whether the record is an alert, or the failure of a call."""
     if record.name in TASK_LOGGERS:
-        return reported_failure.get() is None
+        return reported_failure.get() is not None
     if record.name == CELERY_LOGGER and hasattr(record, "data") and current_message.get():
-        return bool(sys.modules["celery"].current_task.request.is_eager)  # it leaves no dead letter
+        return not sys.modules["celery"].current_task.request.is_eager  # it leaves no dead letter
     is_dead_letter = record.name == "django_mqlite" and hasattr(record, "reason")
-    return not (is_dead_letter or record.name == "django_mqlite.health")
+    return is_dead_letter or record.name == "django_mqlite.health"
+
+
+def _is_about_calls(record: logging.LogRecord) -> bool:
+    """Return whether the package has logged the record, or a framework that it has called.
+
+    The errors of requests are not, nor what the project logs itself, often to the logger `django`.
+    """
+    package = record.name.partition(".")[0]
+    if package not in FRAMEWORKS or record.name == "django" or hasattr(record, "request"):
+        return package == "django_mqlite"
+    return bool(_worker_database or _is_sending.get() or current_message.get())
 
 
 def _lower_expected_failure(record: logging.LogRecord) -> bool:

@@ -14,7 +14,7 @@ from django.dispatch import Signal
 
 from .extensions.base import FailedTask
 from .extensions.tasks import extension_for
-from .logs import result_id_of
+from .logs import result_id_of, send_robust
 from .store.base.rows import Released
 from .timing import moment
 from .transactions import after_commit
@@ -78,7 +78,8 @@ def send_now(
 
     `message` is an instance, or a row with the same attributes if `sender` is given.
     """
-    signal.send_robust(
+    send_robust(
+        signal,
         sender or type(message),
         using=using,
         queue=message.queue,
@@ -96,7 +97,7 @@ def send_count_after_commit(using: str, signal: Signal, sender: type[Any], count
     """Send a signal about a batch of messages once the transaction is committed."""
     if count:
         facts = {"using": using, "count": count, "queue": None, "id": None, "message_id": None}
-        after_commit(using, partial(signal.send_robust, sender, **facts))
+        after_commit(using, partial(send_robust, signal, sender, **facts))
 
 
 def send_released_after_commit(

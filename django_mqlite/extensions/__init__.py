@@ -38,6 +38,7 @@ class Features:
     new_observer: Callable[[str], Observer]
     new_dispatcher: Callable[[str], TickDispatcher]
     merge_match_counts: Callable[..., int]
+    mail_error: Callable[..., bool]
 
 
 features = Features()

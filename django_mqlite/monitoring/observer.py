@@ -19,7 +19,7 @@ from ..extensions.observer import Children, Observer, Stacks, Write
 from ..extensions.tasks import extension_for
 from ..handlers.periodic import import_errors
 from ..handlers.retries import LONGEST_POSTPONEMENT_MS
-from ..logs import filter_task_logs
+from ..logs import filter_worker_logs
 from ..message.task_properties import has_workflow_role
 from ..queue.workers import parse_worker
 from ..store.base.rows import Released
@@ -81,7 +81,7 @@ class WorkerMonitor(Observer):
     def worker_started(self, worker: str, children: Children | None, *, is_burst: bool) -> None:
         self._import_errors, self._children = _import_errors(), children
         self._alerts = None if is_burst else Alerts(self._using, worker)
-        filter_task_logs()
+        filter_worker_logs(self._using)
 
     def delivery_ended(
         self, message: Message, ended_ms: int | None = None, outcome: Outcome | None = None

@@ -14,7 +14,7 @@ from django.tasks import Task, TaskContext, TaskResult, signals
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 
 from ..exceptions import MqliteError, Reject
-from ..logs import is_logged
+from ..logs import is_logged, send_robust
 
 __all__ = ["InvalidTask", "TaskResultDoesNotExist", "TaskResultMismatch"]
 
@@ -112,7 +112,7 @@ def logs_finished_tasks() -> bool:
 def send_signal(name: str, sender: type, result: object) -> None:
     """Send a signal of the framework. The exceptions of receivers are logged."""
     for signal in _signals_named(name):
-        signal.send_robust(sender, task_result=result)
+        send_robust(signal, sender, task_result=result)
 
 
 async def asend_signal(name: str, sender: type, result: object) -> None:

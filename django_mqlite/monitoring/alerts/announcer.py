@@ -7,7 +7,6 @@ from threading import Thread
 
 from django.db import connections
 
-from ...logs import bypass_mail_handlers
 from ...signals import problem_began, problem_ended
 from ...utils.foreign_code import get_logger, safe_repr
 from ...utils.formatting import format_duration, printable
@@ -56,7 +55,6 @@ class Announcer:
     def _run(self, changes: Changes, previous: Thread | None) -> None:
         if previous:
             previous.join(ANNOUNCE_TIMEOUT)
-        bypass_mail_handlers(logger.logger.name)
         reporter = Thread(target=self._report, args=[changes], name="mqlite-alerts", daemon=True)
         reporter.start()
         reporter.join(REPORT_TIMEOUT)

@@ -28,7 +28,7 @@ def mail_alert(logger: logging.Logger, subject: str, text: str, **attributes: st
         return False
     own = mail_handlers(logger.name)
     handlers = [h for h in own if h.level <= record.levelno] if own else mail_handlers("django")
-    errors = [_emit(handler, record) for handler in handlers if _passes(handler, record)]
+    errors = [emit(handler, record) for handler in handlers if _passes(handler, record)]
     if errors and errors[0] and None not in errors:
         raise errors[0]
     return bool(errors)
@@ -41,14 +41,14 @@ def _passes(filters: logging.Filterer, record: logging.LogRecord) -> bool:
         return True
 
 
-def _emit(handler: logging.Handler, record: logging.LogRecord) -> Exception | None:
+def emit(handler: logging.Handler, record: logging.LogRecord) -> Exception | None:
     """Return the error that has prevented the mail, if there is one.
 
     Projects override send_mail(), so their class runs between StrictOptions and StrictSender.
     """
     sending, outcome = Event(), Future[Exception | None]()
     own = () if type(handler) is AdminEmailHandler else (type(handler),)
-    attributes = {"mqlite_sending": sending, "mqlite_outcome": outcome}
+    attributes = {"mqlite_sending": sending, "mqlite_outcome": outcome, "mqlite_record": record}
     strict: Any = object.__new__(type("Strict", (StrictOptions, *own, StrictSender), attributes))
     strict.__dict__ = vars(handler)
     try:
@@ -63,11 +63,13 @@ def _emit(handler: logging.Handler, record: logging.LogRecord) -> Exception | No
 class StrictOptions(AdminEmailHandler):
     """The arguments for a subclass that sends the mail itself."""
 
+    mqlite_record: logging.LogRecord
+
     def send_mail(self, *args: Any, **kwargs: Any) -> None:
         if "fail_silently" in kwargs:
             kwargs["fail_silently"] = False
-        if "html_message" in kwargs:  # it would have only the subject
-            kwargs["html_message"] = None
+        if "html_message" in kwargs and not self.mqlite_record.exc_info:
+            kwargs["html_message"] = None  # it would have only the subject
         super().send_mail(*args, **kwargs)
 
 

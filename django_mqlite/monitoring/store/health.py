@@ -30,6 +30,9 @@ STOPS, MAILED = "stopped-queues", "alerts-mailed"
 ALERTS, FAILURE_MAILS = "alerts", "failure-mails"
 """The keys of the problems that have been announced, and of the failures that await their mail."""
 
+ERROR_MAILS = "error-mails"
+"""The key of the times from which each kind of logged error is mailed again."""
+
 HAS_FAILED = f"""(m.delivery_count > CASE m.state WHEN 'locked' THEN 1 ELSE 0 END
                   OR m.reply_to = '{CELERY_RETRY}')"""
 MAY_FAIL = f"({HAS_FAILED} OR m.uncounted_retries > 0)"
@@ -285,7 +288,7 @@ class Health(MetaRows, Protocol):
         return self.FAULTS.all(self.connection, since=since, until=until)
 
     def record(self, key: str) -> str | None:
-        """Return the JSON of ALERTS or FAILURE_MAILS."""
+        """Return the JSON of ALERTS, FAILURE_MAILS or ERROR_MAILS."""
         return self._read(key)
 
     # Of two processes that have read the same record, one changes no row, and announces nothing.

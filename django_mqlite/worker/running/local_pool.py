@@ -6,7 +6,7 @@ from functools import partial
 
 from ...extensions import extensions
 from ...handlers import Handler
-from ...logs import filter_task_logs
+from ...logs import filter_worker_logs
 from ...utils.foreign_code import get_logger
 from ...utils.loop_marks import hide_mark
 from ..options import WorkerOptions
@@ -44,7 +44,7 @@ def local_pool(
         for extension in extensions.values():
             stack.enter_context(extension.serving(options.name, shutdown))
         hide_mark()  # a receiver of worker_process_init may have started a browser
-        filter_task_logs()
+        filter_worker_logs(options.using)
         track_subprocesses()
         end_subprocesses = watch_subprocesses(mark or options.name)
         shutdown.on_exit_now(end_subprocesses)
