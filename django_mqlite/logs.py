@@ -99,7 +99,7 @@ def filter_own_logs() -> None:
         logging.getLogger(name).addFilter(_escape_traceback)
     for log_filter in _TASK_FILTERS:
         logging.getLogger("django_mqlite.tasks").addFilter(log_filter)
-    for name in ("django.dispatch", "django_mqlite.tasks", *OWN_LOGGERS):
+    for name in ("django_mqlite.tasks", *OWN_LOGGERS):
         logging.getLogger(name).addFilter(_prepare_mail_handlers)
 
 
@@ -108,7 +108,7 @@ def filter_task_logs() -> None:
     for name in TASK_LOGGERS:
         for log_filter in _TASK_FILTERS:
             logging.getLogger(name).addFilter(log_filter)
-    logging.getLogger("django.dispatch").addFilter(_limit_traceback)
+    _dispatch_logger.addFilter(_limit_traceback)
     _add_mail_filters(*TASK_LOGGERS, CELERY_LOGGER, "django.db.backends.base")
 
 
@@ -121,12 +121,14 @@ def filter_worker_logs(using: str) -> None:
 
 _worker_database: str | None = None
 _is_sending = ContextVar("is_sending", default=False)
+_dispatch_logger = logging.getLogger("django.dispatch")
 
 FRAMEWORKS = ("asyncio", "celery", "django", "django_tasks", "kombu")
 
 
 def send_robust(signal: Signal, sender: object, **named: Any) -> None:
     """Send a signal. The errors of its receivers are logged, and mailed at most once an hour."""
+    _dispatch_logger.addFilter(_prepare_mail_handlers)
     token = _is_sending.set(True)
     try:
         signal.send_robust(sender, **named)

@@ -71,7 +71,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_quiet_", "integration/monitoring/test_slow_work",
     "integration/monitoring/test_sentry", "integration/monitoring/test_wrong_clock",
     "integration/monitoring/test_tracing", "integration/monitoring/test_delayed_groups",
-    "integration/monitoring/test_failure_mails",
+    "integration/monitoring/test_failure_mails", "integration/monitoring/test_error_mails",
     "integration/monitoring/test_bad_input", "integration/monitoring/test_causes",
     "integration/testing/test_drain", "concurrency/test_changes", "plans/test_selections",
     "integration/operations/", "integration/test_patches", "integration/test_start",
