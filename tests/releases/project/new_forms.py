@@ -13,9 +13,10 @@ from typing import NamedTuple
 from django.apps import apps
 from django.core.management import call_command
 from django.db import transaction
+from django.test import override_settings
 
-from django_mqlite import task
-from django_mqlite.models import Message
+from django_mqlite import signals, task
+from django_mqlite.models import Message, MetaEntry
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import Call, workflow
 
@@ -107,10 +108,17 @@ FORMS = [
 ]
 
 
+@override_settings(
+    ADMINS=["admin@example.com"],
+    MAILERS={"default": {"BACKEND": "django.core.mail.backends.dummy.EmailBackend"}},
+)
 def leave_waiting():
+    """Store each form, and the record of a mail about a broken receiver."""
+    signals.messages_redriven.connect(lambda **facts: 1 / 0, weak=False)
     for form in FORMS:
         form.enqueue()
         form.advance()
+    assert MetaEntry.objects.filter(key="error-mails").exists()
 
 
 def migrate_to(code):
