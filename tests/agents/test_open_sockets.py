@@ -1,57 +1,56 @@
-"""The clients that open_sockets.py names keep the fork server."""
+"""Popular clients connect again in a child of `celery worker`, where their connection is closed."""
 
-import logging.handlers
 import socket
-import ssl
 from contextlib import closing
 
 import pytest
 import redis
-import statsd
 import valkey
 from fluent.sender import FluentSender
 
-from django_mqlite.worker.processes.open_sockets import open_sockets
+from django_mqlite.worker.processes.open_sockets import disconnect, open_connections
+from tests.support.waiting import PATIENCE
 
 
 @pytest.fixture
-def address():
+def server():
     with socket.create_server(("127.0.0.1", 0)) as server:
-        yield server.getsockname()
+        server.settimeout(PATIENCE)
+        yield server
+
+
+def disconnect_from(server):
+    address = "{}:{}".format(*server.getsockname())
+    (connection,) = [each for each in open_connections() if each.address == address]
+    disconnect([connection])
+    server.accept()[0].close()
+
+
+def received_by(server):
+    with server.accept()[0] as stream:
+        stream.settimeout(PATIENCE)
+        return stream.recv(1_000)
 
 
 @pytest.mark.parametrize("package", [redis, valkey])
-def test_redis_connects_again_after_its_socket_is_dropped(address, package, monkeypatch):
+def test_redis_connects_again(server, package, monkeypatch):
     for handshake in ("on_connect", "on_connect_check_health"):
         monkeypatch.setattr(package.Connection, handshake, lambda *_, **__: None, raising=False)
-    client = package.Connection(*address)
-    client.connect()
-    sockets = open_sockets()
+    pool = package.ConnectionPool.from_url("redis://{}:{}?protocol=2".format(*server.getsockname()))
+    pool.release(pool.get_connection(*(["PING"] if package is valkey else [])))
 
-    sockets.drop_replaceable()
-    client.connect()
+    disconnect_from(server)
 
-    assert sockets.shared == ""
-    assert [stream.fileno() for *_, stream in sockets.replaceable] == [-1]
-    assert [owner for owner, *_ in open_sockets().replaceable] == [client]
-    client.disconnect()
+    pool.get_connection(*(["PING"] if package is valkey else [])).send_command("PING")
+    assert b"PING" in received_by(server)
+    pool.disconnect()
 
 
-def test_clients_that_only_write_can_be_shared(address):
-    with (
-        closing(statsd.TCPStatsClient(*address)) as metrics,
-        closing(FluentSender("shop", *address)) as events,
-    ):
-        metrics.incr("starts")
+def test_fluentd_loses_no_event(server):
+    with closing(FluentSender("shop", *server.getsockname())) as events:
         assert events.emit("start", {})
 
-        assert open_sockets().shared == ""
+        disconnect_from(server)
 
-
-def test_log_handler_with_tls_cannot_be_shared(address):
-    with closing(logging.handlers.SocketHandler(*address)) as handler:
-        handler.sock = ssl.create_default_context().wrap_socket(
-            handler.makeSocket(), server_hostname="localhost", do_handshake_on_connect=False
-        )
-
-        assert open_sockets().shared == "{}:{}".format(*address)
+        assert events.emit("order", {})
+        assert b"shop.order" in received_by(server)

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import multiprocessing.process
 import multiprocessing.resource_tracker
 import threading
@@ -176,6 +177,14 @@ def test_resource_tracker_has_its_module_in_its_command_line():
     source = inspect.getsource(multiprocessing.resource_tracker)
 
     assert "from multiprocessing.resource_tracker import main" in source
+
+
+# worker/processes/open_sockets.py
+
+
+def test_logging_lists_a_handler_that_belongs_to_no_logger():
+    with closing(logging.NullHandler()) as handler:
+        assert handler in [reference() for reference in logging._handlerList]
 
 
 # tracing.py

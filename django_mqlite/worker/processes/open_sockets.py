@@ -1,95 +1,98 @@
-"""The TCP connections that the project has opened at import, and that forks would inherit.
+"""The TCP and Unix connections that the project has opened at import, and that forks would inherit.
 
 Processes that read from one connection get each other's replies, such as another task's file.
 """
 
 import gc
+import logging
 import os
-import sys
-from collections.abc import Iterator
+import socket
+from collections.abc import Iterable
 from contextlib import suppress
-from socket import socket, socketpair
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import psutil
 from django.core.cache import caches
 
 from ..subprocesses import UNREADABLE
 
-RECONNECTING = (
-    "http.client.HTTPConnection",  # urllib3, requests, boto3 and the agents that use them
-    "redis.connection.Connection",
-    "valkey.connection.Connection",
-)
-"""Clients that connect again when their socket is None."""
-
-WRITE_ONLY = (
-    "logging.Handler",
-    "fluent.sender.FluentSender",
-    "statsd.client.stream.TCPStatsClient",
-)
-"""Clients whose processes can share a socket, unless it has the state of a TLS session."""
-
-STANDARD_STREAMS = 3
+STANDARD_STREAMS = (0, 1, 2)
 
 
-class OpenSockets(NamedTuple):
-    unsafe: dict[int, str]
-    """The peer of each connection that is unsafe in a fork, by its descriptor."""
-    replaceable: list[tuple[object, str, socket]]
-    """The sockets that a fork can drop, each with its client and the name of its attribute."""
-
-    @property
-    def shared(self) -> str:
-        """The peers of the unsafe connections, for a log."""
-        return ", ".join(sorted(set(self.unsafe.values())))
-
-    def break_unsafe(self) -> None:
-        """Call this in the fork. To their clients, the connections then seem closed by the peer."""
-        ended, peer = socketpair()
-        with ended:
-            peer.close()
-            for descriptor in self.unsafe:
-                os.dup2(ended.fileno(), descriptor, inheritable=False)
-
-    def drop_replaceable(self) -> None:
-        """Call this in the fork, because a thread of its parent may be using the client."""
-        for client, name, stream in self.replaceable:
-            setattr(client, name, None)
-            stream.close()
+class Connection(NamedTuple):
+    descriptor: int
+    status: os.stat_result
+    address: str
 
 
-def open_sockets() -> OpenSockets:
-    """Find the connections. The caller closes those to databases first."""
-    if not _addresses():  # the search below takes long
-        return OpenSockets({}, [])
+def open_connections() -> list[Connection]:
+    """Return the connections that remain without the caches. The caller closes databases first."""
+    if not _connections():  # a full collection takes long
+        return []
     for alias in caches:  # tasks get their own clients, and pylibmc's ignore close()
         with suppress(AttributeError):
             del caches[alias]
     gc.collect()  # such as a client that has fetched a secret for the settings
-    addresses, replaceable = _addresses(), list(_sockets_of(RECONNECTING))
-    unencrypted = [stream for *_, stream in _sockets_of(WRITE_ONLY) if type(stream) is socket]
-    for stream in (*unencrypted, *(stream for *_, stream in replaceable)):
-        addresses.pop(stream.fileno(), None)
-    return OpenSockets(addresses, replaceable)
+    return _connections()
 
 
-def _addresses() -> dict[int, str]:
-    """Return the peer of each connection, by its descriptor."""
+def addresses_of(connections: Iterable[Connection]) -> str:
+    """Return the addresses for a log."""
+    return ", ".join(sorted({connection.address for connection in connections}))
+
+
+def is_of_log_handler(connection: Connection) -> bool:
+    """Return whether a log handler writes to it without TLS, so that processes can share it."""
+    handlers = (reference() for reference in logging._handlerList[:])  # type: ignore[attr-defined]  # noqa: SLF001
+    return any(
+        type(value) is socket.socket and value.fileno() == connection.descriptor
+        for handler in handlers
+        if handler is not None
+        for value in vars(handler).copy().values()
+    )
+
+
+def disconnect(connections: Iterable[Connection]) -> None:
+    """Call this in a fork. To their clients, the connections then seem closed by the peer."""
+    ended, peer = socket.socketpair()
+    with ended:
+        peer.close()
+        for descriptor, status, _ in connections:
+            # A thread or a fork hook may have closed it, and opened a file with the same number.
+            if _refers_to(descriptor, status):
+                os.dup2(ended.fileno(), descriptor, inheritable=False)
+
+
+def _connections() -> list[Connection]:
+    connections = []
     with suppress(*UNREADABLE):
-        return {
-            connection.fd: "{}:{}".format(*connection.raddr)
-            for connection in psutil.Process().net_connections("tcp")
-            if connection.status == psutil.CONN_ESTABLISHED and connection.fd >= STANDARD_STREAMS
-        }
-    return {}
+        for entry in psutil.Process().net_connections("all"):
+            with suppress(OSError):  # it is not connected, or a thread has closed it
+                if entry.type != socket.SOCK_DGRAM and (address := _address_of(entry.fd)):
+                    connections.append(Connection(entry.fd, os.fstat(entry.fd), address))
+    return [
+        connection
+        for connection in connections  # journald's streams are sockets
+        if not any(_refers_to(stream, connection.status) for stream in STANDARD_STREAMS)
+    ]
 
 
-def _sockets_of(paths: tuple[str, ...]) -> Iterator[tuple[object, str, Any]]:
-    names = (path.rpartition(".") for path in paths)
-    kinds = tuple(getattr(sys.modules.get(module), name, ()) for module, _, name in names)
-    for client in gc.get_objects():
-        if issubclass(type(client), kinds):  # isinstance() would evaluate Django's lazy objects
-            for name, value in vars(client).copy().items():
-                if issubclass(type(value), socket):
-                    yield client, name, value
+def _address_of(descriptor: int) -> str:
+    """Return the address of a connection, or "" for a socket pair, as an event loop has.
+
+    psutil cannot tell these apart for Unix sockets.
+    """
+    is_blocking = os.get_blocking(descriptor)
+    with socket.socket(fileno=os.dup(descriptor)) as copy:
+        os.set_blocking(copy.fileno(), is_blocking)  # setdefaulttimeout() has changed it for both
+        address = copy.getpeername() or copy.getsockname()
+    if isinstance(address, tuple):
+        return "{}:{}".format(*address)
+    return os.fsdecode(address).replace("\0", "@")  # the usual notation of an abstract address
+
+
+def _refers_to(descriptor: int, status: os.stat_result) -> bool:
+    try:
+        return os.path.samestat(os.fstat(descriptor), status)
+    except OSError:
+        return False
