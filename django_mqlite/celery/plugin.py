@@ -1,7 +1,7 @@
 """Make `mqlite://` known to Celery in programs that have not set up Django.
 
 Every `celery` command in the environment imports this module through an entry point, so it does
-nothing else until the URL is used.
+nothing else until the URL is used. Other programs reach it through `_django_mqlite_kombu`.
 """
 
 import os

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.neighbors.conftest import project  # noqa: F401 - a fixture
+from tests.support.waiting import wait_until
 
 APP = """
 from django.apps import AppConfig
@@ -43,10 +44,25 @@ class Early(AppConfig):
 FIRST = "INSTALLED_APPS.insert(0, 'mysite.early.Early')\n"
 
 SCRIPT = """
-import django_mqlite.celery.plugin
 from mysite import celery_app
 
 print(celery_app.broker_connection().channel().client.llen("early"))
+"""
+
+BARE_PROBE = """
+from celery import Celery
+
+app = Celery(broker="mqlite://", backend="mqlite://")
+print("replies:", app.control.ping(), app.control.inspect().ping(), app.AsyncResult("id").state)
+"""
+
+OTHER_BROKER = """
+import sys
+
+from celery import Celery
+
+Celery(broker="memory://", backend="cache+memory://").send_task("add")
+print([name for name in sys.modules if name.startswith("django_mqlite")])
 """
 
 FORKS = """
@@ -161,6 +177,21 @@ def test_probe_loads_the_project_only_if_its_router_needs_that(project):  # noqa
     assert "as in `celery -A proj`" in probe("-b", "mqlite://", "inspect", "ping")[2]
     project.append("mysite/settings.py", "DATABASE_ROUTERS = ['router.Router']\n")
     assert probe("-A", "mysite", "inspect", "ping")[:2] == (69, True)
+
+
+def test_bare_app_pings_once_it_can_find_the_settings(project):  # noqa: F811
+    project.install_celery()
+    failed = project.start("-c", BARE_PROBE)
+    assert (failed.exit_code(), "set DJANGO_SETTINGS_MODULE" in failed.output) == (1, True)
+
+    project.variables["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
+    assert "replies: [] None PENDING" in project.run("-c", BARE_PROBE)
+    with project.running("-m", "celery", "-A", "mysite", "worker", "-c1", "-na@b"):
+        wait_until(lambda: "'a@b': {'ok': 'pong'}}]" in project.run("-c", BARE_PROBE), "a pong")
+
+
+def test_program_with_another_broker_does_not_import_the_package(project):  # noqa: F811
+    assert project.run("-c", OTHER_BROKER).splitlines()[-1] == "[]"
 
 
 def test_start_worker_runs_tasks_in_a_test(project):  # noqa: F811

@@ -31,10 +31,11 @@ def test_task_is_sent_once(shared, place):
 @pytest.mark.parametrize(
     ("key", "code"),
     [
+        ("bare", "note.delay(key)"),
         ("plugin", "import django_mqlite.celery.plugin; note.delay(key)"),
         ("at exit", "import atexit, django; django.setup(); atexit.register(note.delay, key)"),
     ],
-    ids=["with the plugin", "at exit"],
+    ids=["without setup", "with the plugin", "at exit"],
 )
 def test_script_sends_a_task(shared, key, code):
     output = shared.run(f'python -c "from proj.tasks import note; key = {key!r}; {code}"')
@@ -49,13 +50,6 @@ def test_child_forked_inside_atomic_sends_except_on_sqlite(shared):
 
     expected = 1 if IS_POSTGRESQL else shared.differs("Threads and forks", redis=1, mqlite=0)
     assert len(shared.events("forked")) == expected
-
-
-def test_script_needs_django_setup_or_the_plugin(shared):
-    shared.start("""python -c 'from proj.tasks import note; note.delay("bare")'""").exit_code()
-    shared.drain()
-
-    assert len(shared.events("bare")) == shared.differs("Scripts", redis=1, mqlite=0)
 
 
 def test_concurrent_async_and_atomic_views_send_tasks(shared, web):

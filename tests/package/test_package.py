@@ -30,7 +30,7 @@ NAME = f"django_mqlite-{VERSION}"
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 TOP_LEVEL_OF_SDIST = {
     ".gitignore", ".python-version", "ARCHITECTURE.md", "benchmarks", "CHANGELOG.md",
-    "CONTRIBUTING.md", "django_mqlite", "docs",
+    "CONTRIBUTING.md", "django_mqlite", "_django_mqlite_kombu.py", "docs",
     "example_project", "LICENSE", "Makefile", "noxfile.py", "PKG-INFO", "pyproject.toml",
     "README.md", "SECURITY.md", "schema", "tests",
 }  # fmt: skip
@@ -81,7 +81,7 @@ def test_wheel_is_named_by_version_and_runs_everywhere(wheel):
     assert wheel.name == f"{NAME}-py3-none-any.whl"
 
 
-def test_wheel_contains_the_package_and_nothing_else(wheel):
+def test_wheel_contains_only_the_package_and_the_hook_for_kombu(wheel):
     files = {name for name in files_in(wheel) if not name.startswith(f"{NAME}.dist-info/")}
     source = {
         path.relative_to(ROOT).as_posix()
@@ -89,7 +89,7 @@ def test_wheel_contains_the_package_and_nothing_else(wheel):
         if path.is_file() and "__pycache__" not in path.parts
     }
 
-    assert files == source
+    assert files == {*source, "_django_mqlite_kombu.py"}
     assert {
         "django_mqlite/py.typed",
         "django_mqlite/migrations/0001_initial.py",
