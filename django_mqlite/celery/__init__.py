@@ -4,7 +4,8 @@ Celery remains the API, and its tracer runs inside our worker. `tests/private_ap
 lists the parts of Celery that the app relies on.
 
 1. `transport.py` receives what Celery publishes, and `sending/` stores it in the format of
-   `envelope.py`. `beat.py` turns `beat_schedule` into schedules.
+   `envelope.py`. `beat.py` turns `beat_schedule` into schedules, and `reserved_ticks.py` shares
+   them with `celery beat`.
 2. `running/handler.py` decides whether the task may start, and `running/tracer.py` runs it.
 3. After the task's body, `runs.py` collects what Celery publishes and what `backend.py` stores, and
    writes it in one transaction with the completion. The tracer calls the project's code in between,

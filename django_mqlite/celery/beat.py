@@ -27,6 +27,7 @@ from ..utils.validation import NAME
 from .callers import reconnecting
 from .exceptions import NotSupported
 from .project import celery_app, celery_apps, import_tasks, is_broker_of
+from .reserved_ticks import BeatDispatcher, reserved_until
 from .sending.by_name import sender_of
 from .settings import is_set
 
@@ -92,7 +93,7 @@ def prepare_beat(sender: Any, **_: Any) -> None:
     """Receive the signal beat_init."""
     if read_entries(sender.app)[0]:
         check_scheduler(sender.app, type(sender.scheduler))
-        _leave_ticks_to_workers(sender.scheduler)
+        _share_ticks_with_workers(sender.scheduler)
     reconnect_before_ticks(sender.scheduler)
 
 
@@ -106,8 +107,8 @@ def check_scheduler(app: Any, scheduler: type) -> None:
         )
 
 
-def _leave_ticks_to_workers(scheduler: Any) -> None:
-    """Let `celery beat` send only the entries for which no worker has stored a schedule."""
+def _share_ticks_with_workers(scheduler: Any) -> None:
+    """Let beat's own timer send only the entries for which no worker has stored a schedule."""
     scheduler.app.set_current()
     by_key, app, apply = beat_schedules(), celery_app(), scheduler.apply_entry
 
@@ -116,7 +117,8 @@ def _leave_ticks_to_workers(scheduler: Any) -> None:
         if schedule is None or not _may_be_stored(schedule.name):
             apply(entry, producer=producer)
 
-    scheduler.apply_entry = apply_entry
+    own = [schedule for (owner, _), schedule in by_key.items() if owner is app]
+    scheduler.apply_entry, scheduler.tick = apply_entry, BeatDispatcher(scheduler.tick, own)
 
 
 def _may_be_stored(name: str) -> bool:
@@ -169,8 +171,13 @@ def _schedule(name: str, entry: Any) -> Schedule:
     entry.args, entry.kwargs = list(entry.args or ()), dict(entry.kwargs)
     headers = {**(entry.options.get("headers") or {}), "celery_beat_task": True}
     entry.options = {**entry.options, "headers": headers}
-    send = partial(_send_tick, entry)
-    return Schedule(name=name, ticks=_ticks(entry.schedule), task=entry.task, enqueue_call=send)
+    return Schedule(
+        name=name,
+        ticks=(ticks := _ticks(entry.schedule)),
+        task=entry.task,
+        enqueue_call=partial(_send_tick, entry),
+        reserved_until=partial(reserved_until, name, ticks),
+    )
 
 
 def _send_tick(entry: Any, using: str, properties: Mapping[str, str], key_suffix: str = "") -> Any:

@@ -162,7 +162,8 @@ def _cause_of(app: Any, key: str, name: str) -> Cause | None:
 
 def _is_effective(app: Any, name: str) -> bool:
     of_backend = ("result_", *OF_BACKENDS) if _is_other_url(app.conf.result_backend) else ()
-    return name in EFFECTIVE or name.startswith(("beat_", *of_backend))
+    is_of_beat = name.startswith("beat_") and "remote_control" not in name
+    return name in EFFECTIVE or is_of_beat or name.startswith(of_backend)
 
 
 def _is_backend_overridden(app: Any, key: str) -> bool:

@@ -155,6 +155,8 @@ class Transport(base.Transport):
 
     driver_type = driver_name = "mqlite"
     connection_errors = channel_errors = ()  # type: ignore[assignment]
+    # With "fanout", beat's remote control would try to consume every five seconds, forever.
+    implements = base.Transport.implements.extend(exchange_type=frozenset({"direct", "topic"}))
     on_reply: Callable[[Any], None]
 
     def drain_events(self, connection: Any, **_: Any) -> None:

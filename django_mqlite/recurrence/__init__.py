@@ -86,6 +86,8 @@ class Schedule:
     catch_up: str = "latest"
     overlap: str = "allow"
     enqueue_call: Callable[..., Any] | None = None
+    reserved_until: Callable[[str, int], int] | None = None
+    """Given the alias and a tick, it returns the time until which another process may send it."""
     context: tuple[Mapping[str, str], str] | None = None
     """The middleware's Context of the code that created the schedule at run time."""
 

@@ -80,6 +80,8 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
     due = schedule.ticks.after(record.position)
     if due is None or due > timing.now_ms():
         return due
+    if schedule.reserved_until and (at := schedule.reserved_until(using, due)) > timing.now_ms():
+        return at
     with impatient_transaction(using) as (connection, now):
         before = store.record(schedule.name)
         record = parse_record(before)

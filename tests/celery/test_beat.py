@@ -16,7 +16,7 @@ from celery.signals import beat_init
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
-from django.db import connection
+from django.db import OperationalError, connection
 from django.urls import reverse
 
 from django_mqlite import timing
@@ -189,6 +189,103 @@ def test_celery_beat_sends_only_the_entries_that_workers_do_not(app, declare):
         service.scheduler.apply_entry(entry)
 
     assert [message.data["args"] for message in drain()] == [[3, 4]]
+
+
+class TestBeatWithReceiverOfPublishing:
+    @pytest.fixture
+    def published(self):
+        ids = []
+
+        def receive(headers, **_):
+            ids.append(headers["id"])
+
+        signals.after_task_publish.connect(receive)
+        yield ids
+        signals.after_task_publish.disconnect(receive)
+
+    @pytest.fixture
+    def start(self, app, declare):
+        """Return the steps of a worker's loop and of beat's, which has made its first."""
+
+        def start(seconds=60):
+            declare(schedule=seconds)
+            declare("rare", schedule=86_400 * 365, args=(3, 4))
+            (worker := Dispatcher.of_project("default")).poll()
+            beat_init.send(service := Service(app, scheduler_cls=Scheduler))
+            service.scheduler.tick()
+            return worker.poll, service.scheduler.tick
+
+        return start
+
+    @pytest.mark.rule("28.8")
+    def test_beat_sends_each_tick_even_if_a_worker_is_faster(self, published, start, clock):
+        poll, beat = start()
+
+        for number in (1, 2):
+            clock.advance(60)
+            poll()
+            assert len(published) == number - 1
+            beat()
+            assert len(published) == number
+            poll()
+        clock.advance(5)
+        poll()
+
+        assert [message.correlation_id for message in drain()] == published
+        assert len(published) == 2
+
+    def test_beat_wakes_for_the_next_tick(self, published, start, clock):
+        poll, beat = start()
+        clock.advance(poll() - 0.25)
+
+        assert beat() == pytest.approx(0.25)
+
+    @pytest.mark.parametrize(("period", "head_start"), [(60, 5), (1, 0.5)])
+    def test_worker_takes_over_from_a_stopped_beat(
+        self, published, start, clock, period, head_start
+    ):
+        poll, beat = start(period)
+        clock.advance(poll())
+        assert (poll(), published) == (head_start, [])
+
+        clock.advance(head_start)
+        clock.advance(poll())
+        poll()
+        assert len(published) == 2
+
+        beat()
+        assert len(published) == len(drain()) == 2
+
+    def test_paused_schedule_sends_no_signal(self, published, start, clock):
+        _, beat = start()
+        Schedule.objects.pause("sum")
+
+        clock.advance(60)
+        beat()
+
+        assert published == []
+
+    def test_beat_outlasts_a_database_error(self, app, published, start, clock, caplog):
+        _, beat = start()
+        clock.advance(60)
+
+        def fail(*_, **__):
+            raise OperationalError("outage")
+
+        with patch.object(app.tasks["add"], "apply_async", fail):
+            assert beat() <= 5
+        beat()
+
+        assert "will try again: outage" in caplog.text
+        assert len(published) == 1
+
+    def test_worker_does_not_wait_for_a_beat_without_receivers(self, start, clock):
+        poll, _ = start()
+
+        clock.advance(poll())
+        poll()
+
+        assert len(drain()) == 1
 
 
 @pytest.mark.parametrize("signal", ["on_after_configure", "on_after_finalize"])

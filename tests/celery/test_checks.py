@@ -200,6 +200,12 @@ def test_only_a_misspelled_setting_gets_the_hint_about_spelling(project, namespa
     assert "spelling" not in str(others)
 
 
+def test_remote_control_of_beat_is_reported(project):
+    project(CELERY_BEAT_ENABLE_REMOTE_CONTROL=True, CELERY_BEAT_MAX_LOOP_INTERVAL=5)
+
+    assert ineffective() == ["CELERY_BEAT_ENABLE_REMOTE_CONTROL"]
+
+
 def test_old_names_are_listed_as_the_project_spells_them(project):
     project(
         None,

@@ -28,6 +28,15 @@ for name in SIGNALS:
     getattr(signals, name).connect(receive)
 
 
+@signals.beat_init.connect
+def watch_beat(**_):
+    signals.after_task_publish.connect(note_publishing)
+
+
+def note_publishing(headers, **_):
+    note(f"beat has published {headers['id']}")
+
+
 class Probe(bootsteps.StartStopStep):
     requires = ("celery.worker.consumer.connection:Connection",)
 

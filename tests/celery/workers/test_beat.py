@@ -3,7 +3,7 @@
 import pytest
 
 from django_mqlite.models import Schedule
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENCE, wait_until
 
 from .project import notes
 
@@ -24,3 +24,19 @@ def test_two_workers_send_each_tick_once(database, configure, shared_clock):
 
     assert notes() == ["add 1 2"] * 2
     assert database.scalar("SELECT count(*) FROM mqlite_messages") == 2
+
+
+def test_running_beat_publishes_for_its_liveness_probe(database, configure, celery, app):
+    entry = {"task": "add", "schedule": 1, "args": [1, 2]}
+    configure(beat_schedule={"sum": entry}, imports=["tests.celery.workers.probes"])
+    database.start().wait_ready()
+    wait_until(Schedule.objects.filter(key="schedule:sum").exists, "the schedule")
+
+    celery("beat", f"--schedule={database.beside / 'beat'}")
+
+    wait_until(lambda: ids_from_beat()[1:], "two ticks from beat")
+    assert [app.AsyncResult(id).get(PATIENCE) for id in ids_from_beat()[:2]] == [3, 3]
+
+
+def ids_from_beat():
+    return [line.split()[-1] for line in notes() if line.startswith("beat has published")]
