@@ -34,8 +34,11 @@ def received_by(server):
 
 @pytest.mark.parametrize("package", [redis, valkey])
 def test_redis_connects_again(server, package, monkeypatch):
+    def only_attach_parser(connection, *_, **__):
+        connection._parser.on_connect(connection)
+
     for handshake in ("on_connect", "on_connect_check_health"):
-        monkeypatch.setattr(package.Connection, handshake, lambda *_, **__: None, raising=False)
+        monkeypatch.setattr(package.Connection, handshake, only_attach_parser, raising=False)
     pool = package.ConnectionPool.from_url("redis://{}:{}?protocol=2".format(*server.getsockname()))
     pool.release(pool.get_connection(*(["PING"] if package is valkey else [])))
 
@@ -52,5 +55,6 @@ def test_fluentd_loses_no_event(server):
 
         disconnect_from(server)
 
-        assert events.emit("order", {})
+        events.emit("order", {})  # it fails, and stays in the buffer
+        assert events.emit("payment", {})
         assert b"shop.order" in received_by(server)
