@@ -61,7 +61,7 @@ ESTABLISHED_SITE = (
 AGENTS = (
     *("ddtrace~=4.18", "newrelic~=14.5", "elastic-apm~=6.26", "trustme", "django-pgtrigger~=4.17"),
     *("rollbar~=1.5", "bugsnag~=4.9", "honeybadger~=1.3", "django-dbbackup~=5.5"),
-    *("redis~=8.2", "valkey", "fluent-logger", "statsd"),
+    *("redis~=8.2", "valkey", "fluent-logger"),
     *("opentelemetry-distro", "opentelemetry-exporter-otlp-proto-http"),
     *(f"opentelemetry-instrumentation-{name}" for name in ("psycopg", "sqlite3", "threading")),
     *(f"opentelemetry-instrumentation-{name}" for name in ("django", "celery", "logging")),

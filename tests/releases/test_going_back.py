@@ -13,6 +13,7 @@ from tests.support.source import ROOT
 
 pytestmark = [pytest.mark.rule("11.4"), pytest.mark.usefixtures("subprocesses", "routed")]
 
+FEATURES = ("MQLITE_TEST_NEW_FORMS", "MQLITE_TEST_CELERY")
 MIGRATE = "call_command('migrate', verbosity=0)"
 EXPECT = "print('expected', json.dumps([values for form in FORMS for values in form.records]))"
 
@@ -29,7 +30,7 @@ def run(tmp_path):
 
         def run(code, *statements):
             program = "\n".join(["from tests.releases.project.new_forms import *", *statements])
-            environment = environment_for(code) | {"MQLITE_TEST_NEW_FORMS": "1"}
+            environment = environment_for(code) | dict.fromkeys(FEATURES, "1")
             process = database.run("shell", "-c", program, cwd=code, **environment)
             assert process.ended_well()
             return process.output

@@ -16,6 +16,8 @@ from django.db import transaction
 from django.test import override_settings
 
 from django_mqlite import signals, task
+from django_mqlite.celery.models import Record
+from django_mqlite.celery.runs import transaction as celery_transaction
 from django_mqlite.models import Message, MetaEntry
 from django_mqlite.testing import FakeClock, drain
 from django_mqlite.workflows import Call, workflow
@@ -113,11 +115,13 @@ FORMS = [
     MAILERS={"default": {"BACKEND": "django.core.mail.backends.dummy.EmailBackend"}},
 )
 def leave_waiting():
-    """Store each form, and the record of a mail about a broken receiver."""
+    """Store each form, the record of a mail about a broken receiver, and a tick of beat."""
     signals.messages_redriven.connect(lambda **facts: 1 / 0, weak=False)
     for form in FORMS:
         form.enqueue()
         form.advance()
+    with celery_transaction() as records:
+        records.put("beat", "nightly", str(records.now), 5_000)
     assert MetaEntry.objects.filter(key="error-mails").exists()
 
 
@@ -142,3 +146,4 @@ def repeat_and_finish():
         drain(*QUEUES)
     states = set(Message.objects.filter(queue__in=QUEUES).values_list("state", flat=True))
     assert states == {"completed"}, states
+    assert not Record.objects.filter(kind="beat").exists()
