@@ -1,23 +1,28 @@
 """Model fields for documents, points in time and durations."""
 
 import json
+from contextlib import suppress
 from datetime import date, datetime, time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django import forms
+from django.conf import settings
 from django.core.exceptions import ValidationError
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils import timezone
 from django.utils.text import capfirst, format_lazy
 
-from . import columns
+from . import columns, time_columns
 from .timing import MAX_DURATION_MS, epoch_ms, milliseconds, moment
-from .utils.local_time import aware_time
+from .utils.local_time import project_time
 
 if TYPE_CHECKING:
     NullableTextField = models.TextField[str | None, str | None]
+    DateTimeField = models.DateTimeField[Any, Any]
 else:
+    DateTimeField = models.DateTimeField
     NullableTextField = models.TextField
 
 
@@ -71,59 +76,90 @@ class ComputedTextField(NullableTextField):
     """The fields whose save() would read this one again; guarded models save none of them."""
 
 
-class EpochMillisecondsField(models.Field):
-    """INTEGER epoch milliseconds in the table, an aware UTC `datetime` (or None for 0) in Python.
+class ProjectTimeField(forms.DateTimeField):
+    """A form field whose initial value can be aware even without USE_TZ."""
 
-    Queries treat 0 as NULL. USE_TZ has no effect, because a lease must not change with a setting.
+    def has_changed(self, initial: Any, data: Any) -> bool:
+        is_time = isinstance(initial, datetime)
+        return super().has_changed(project_time(initial) if is_time else initial, data)
+
+
+class EpochMillisecondsField(DateTimeField):
+    """A nullable DateTimeField whose column has epoch milliseconds, and 0 for None.
+
+    Its value is aware even without USE_TZ, because a lease must not change with a setting.
     """
 
     description = "Epoch milliseconds"
     has_epoch_ms = True
+    _pyi_lookup_exact_type: Any  # for django-stubs: lookups also take milliseconds
 
-    def get_internal_type(self) -> str:
-        return "BigIntegerField"
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self.null = self.blank = True
 
-    def from_db_value(
-        self, value: int | None, expression: models.Expression, connection: BaseDatabaseWrapper
-    ) -> datetime | None:
-        return moment(value) if value else None
+    def deconstruct(self) -> Any:
+        """Omit `null` and `blank`, which describe the value and not the column."""
+        name, path, args, options = super().deconstruct()
+        del options["null"], options["blank"]
+        return name, path, args, options
 
-    def to_python(self, value: Any) -> datetime | None:
-        if value in (None, 0, ""):
-            return None
-        if isinstance(value, datetime):
-            return value
-        if isinstance(value, int):
-            return moment(value)
-        if isinstance(value, date):  # its beginning, as for Django's DateTimeField
-            return aware_time(datetime.combine(value, time()))
-        try:
-            return datetime.fromisoformat(value)
-        except (TypeError, ValueError) as error:
-            raise ValidationError(f"Invalid time {value!r}: use ISO 8601") from error
+    def db_type(self, connection: BaseDatabaseWrapper) -> str:
+        return "bigint"
 
-    def get_prep_value(self, value: Any) -> int | None:
-        if value is None:
-            return None
-        at = self.to_python(value)
-        return epoch_ms(at) if at else 0
-
-    def get_db_prep_save(self, value: Any, connection: BaseDatabaseWrapper) -> Any:
-        return super().get_db_prep_save(0 if value is None else value, connection)
+    def cast_db_type(self, connection: BaseDatabaseWrapper) -> Any:
+        return time_columns.DATETIME.cast_db_type(connection)
 
     def get_col(self, alias: str, output_field: Any = None) -> Any:
-        return columns.TimeColumn(alias, self, output_field)
+        return time_columns.TimeColumn(alias, self, time_columns.DATETIME)
 
-    def value_to_string(self, obj: models.Model) -> str:
-        at: Any = self.value_from_object(obj)
-        return at.isoformat() if at else ""
+    def to_python(self, value: Any) -> datetime | None:
+        if value is None:
+            return None
+        if isinstance(value, int):
+            return moment(value)
+        if not isinstance(value, str | date):
+            raise ValidationError(self.error_messages["invalid"], "invalid", {"value": value})
+        if isinstance(value, str):
+            with suppress(ValueError):
+                value = date.fromisoformat(value)
+        if isinstance(value, date) and not isinstance(value, datetime):
+            zone = timezone.get_default_timezone() if settings.USE_TZ else None
+            return datetime.combine(value, time(), zone)
+        at: datetime = super().to_python(value)
+        return at
+
+    def get_prep_value(self, value: Any) -> int | None:
+        if value is None or type(value) is int:
+            return value
+        at = super().get_prep_value(value)
+        return epoch_ms(at) if at else 0
+
+    def get_db_prep_value(
+        self, value: Any, connection: BaseDatabaseWrapper, prepared: bool = False
+    ) -> Any:
+        """Return the value for an expression, in which a time is a datetime of the database."""
+        milliseconds = value if prepared else self.get_prep_value(value)
+        return connection.ops.adapt_datetimefield_value(project_time(moment(milliseconds or 0)))
+
+    def get_db_prep_save(self, value: Any, connection: BaseDatabaseWrapper) -> Any:
+        if hasattr(value, "as_sql"):
+            return time_columns.SavedTime(value)
+        return self.get_prep_value(value or 0)
+
+    def formfield(self, **options: Any) -> Any:
+        return super().formfield(**{"form_class": ProjectTimeField, **options})
+
+
+for _lookup in time_columns.LOOKUPS:
+    EpochMillisecondsField.register_lookup(_lookup)
 
 
 class IndexedQuerySet[M: models.Model](models.QuerySet[M]):
     """A query set whose order by a time can use an index."""
 
     def __init__(self, model: Any = None, query: Any = None, *args: Any, **options: Any) -> None:
-        super().__init__(model, query or columns.IndexedQuery(model), *args, **options)
+        super().__init__(model, query or time_columns.IndexedQuery(model), *args, **options)
 
 
 class SecondsField(forms.FloatField):

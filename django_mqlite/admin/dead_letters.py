@@ -175,7 +175,9 @@ def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Gro
         f"id_{number}": Max("pk", filter=Q(finished_at=group.latest_ms) & with_cause(group.cause))
         for number, group in enumerate(groups)
     }
-    latest = letters.filter(finished_at__in=[group.latest_ms for group in groups]).aggregate(**ids)
+    times = [group.latest_ms for group in groups]
+    is_latest = Q(finished_at__in=times) | (Q(finished_at=None) if 0 in times else Q())
+    latest = letters.filter(is_latest).aggregate(**ids)
     return {latest[name]: group for name, group in zip(ids, groups, strict=True)}
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from django.db.models import Min, Q
+from django.db.models import Q
 
 from ..exceptions import TransactionRefused
 from ..extensions.app_hooks import celery_hooks
@@ -226,5 +226,5 @@ def _next_retry(queues: Sequence[str], using: str) -> int | None:
     retries = Message.objects.using(using).filter(
         was_delivered | AWAITS_TOKEN, queue__in=queues, state=State.SCHEDULED
     )
-    due = retries.aggregate(due=Min("visible_at"))["due"]
+    due = retries.order_by("visible_at").values_list("visible_at", flat=True).first()
     return None if due is None else epoch_ms(due)

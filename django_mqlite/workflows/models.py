@@ -4,7 +4,7 @@ from typing import Any
 
 from django.db import models
 
-from ..fields import EpochMillisecondsField
+from ..fields import EpochMillisecondsField, IndexedQuerySet
 from ..queue.selection.documents import Condition
 from .loaddata import RunLoad
 from .store import postgresql, sqlite
@@ -37,6 +37,8 @@ class Step(models.Model):
     due = EpochMillisecondsField()
     finished_at = EpochMillisecondsField()
     value = models.TextField(null=True)
+
+    objects = models.Manager.from_queryset(IndexedQuerySet)()
 
     class Meta:
         db_table = "mqlite_steps"

@@ -1,15 +1,16 @@
-"""The undocumented parts of Django's ORM that `columns.py` and the lookups of states use."""
+"""The undocumented parts of Django's ORM that the columns and the lookups of states use."""
 
 import pytest
 from django.db import connection
-from django.db.models import Lookup, Q
-from django.db.models.expressions import Col
+from django.db.models import F, Lookup, Q
+from django.db.models.expressions import Col, ExpressionList
 from django.db.models.lookups import Exact
-from django.db.models.sql import Query
+from django.db.models.sql import Query, UpdateQuery
 from django.db.models.sql.where import WhereNode
 
-from django_mqlite.columns import IndexedQuery, TimeColumn
 from django_mqlite.models import Message
+from django_mqlite.time_columns import IndexedQuery, TimeColumn
+from tests.support.engines import execute
 
 pytestmark = pytest.mark.sample
 
@@ -23,8 +24,54 @@ def test_query_keeps_its_class_and_marks_a_subquery():
     query = Message.objects.filter(queue="jobs").order_by("pk").query
 
     assert type(query) is IndexedQuery
-    assert Query(Message).is_nullable(Message._meta.get_field("turn"))
     assert (query.subquery, query.resolve_expression(Query(Message)).subquery) == (False, True)
+
+
+def test_compiler_adds_the_converters_of_a_column_to_those_of_the_backend():
+    column = Query(Message).resolve_ref("finished_at")
+
+    converters = Query(Message).get_compiler(connection=connection).get_converters([column])
+
+    assert converters[0][0] == column.get_db_converters(connection)
+
+
+@pytest.mark.django_db
+def test_only_the_parts_of_a_union_get_a_connection(monkeypatch):
+    connections, get_compiler = [], Query.get_compiler
+
+    def record(query, using, connection, *args, **options):
+        connections.append(connection is not None)
+        return get_compiler(query, using, connection, *args, **options)
+
+    monkeypatch.setattr(Query, "get_compiler", record)
+    list(Message.objects.union(Message.objects.all()))
+
+    assert connections == [False, True, True]
+
+
+def test_lookup_holds_several_expressions_in_a_list():
+    (lookup,) = Query(Message).build_where(Q(turn__range=(1, F("priority")))).children
+
+    assert isinstance(lookup.rhs, ExpressionList)
+
+
+def test_update_has_its_resolved_expressions_in_values():
+    query = UpdateQuery(Message)
+
+    query.add_update_values({"visible_at": F("finished_at")})
+
+    assert [type(value) for _field, _model, value in query.values] == [TimeColumn]
+
+
+@pytest.mark.django_db
+@pytest.mark.sqlite_only("PostgreSQL converts times itself")
+@pytest.mark.not_on_libsql("the server lacks Django's functions")
+def test_django_datetime_trunc_converts_between_time_zones():
+    sql = (
+        "SELECT django_datetime_trunc('second', '2026-01-01 00:00:00.5', 'Etc/GMT-10+00:00', 'UTC')"
+    )
+
+    assert execute(connection, sql) == [("2026-01-01 10:00:00",)]
 
 
 def test_build_where_makes_a_condition_that_a_lookup_can_hold():

@@ -23,5 +23,5 @@ def test_field_stores_milliseconds(value, stored):
 
 @pytest.mark.parametrize("value", ["soon", 1.5, []])
 def test_field_refuses_a_value_that_is_not_a_time(value):
-    with pytest.raises(ValidationError, match="Invalid time"):
+    with pytest.raises(ValidationError, match="invalid format"):
         EpochMillisecondsField().to_python(value)

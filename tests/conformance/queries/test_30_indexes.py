@@ -3,6 +3,7 @@
 import pytest
 from django.db import connection
 from django.db.models import F, Max, Min, OuterRef, Subquery
+from django.db.models.functions import Now
 
 from django_mqlite.models import DeadLetter, Dedup, Message, Queue
 from django_mqlite.timing import moment
@@ -60,6 +61,7 @@ def test_filters_and_orders_by_a_time_read_only_their_rows(queue):
         Message.objects.filter(queue="jobs", state="completed"),
     )
     newest = kept.filter(queue=OuterRef("name")).order_by("-finished_at").values("finished_at")
+    ends = letters.order_by("finished_at").values("finished_at")
 
     queries = {
         "lt": letters.filter(finished_at__lt=early).count,
@@ -67,6 +69,10 @@ def test_filters_and_orders_by_a_time_read_only_their_rows(queue):
         "both": kept.filter(finished_at__lt=moment(ROWS), finished_at__gt=late).count,
         "range": letters.filter(finished_at__range=(late, moment(ROWS))).count,
         "in": letters.filter(finished_at__in=[early, late]).count,
+        "text": letters.filter(finished_at__gte="1970-01-02").count,
+        "now": letters.filter(finished_at__gt=Now()).count,
+        "in a subquery": letters.filter(finished_at__in=ends[:2]).count,
+        "at a subquery": letters.filter(finished_at=ends[:1]).count,
         "the admin's order": letters.order_by("-finished_at", "-id").first,
         "reversed": kept.order_by("finished_at", "pk").last,
         "F": letters.order_by(F("finished_at")).first,

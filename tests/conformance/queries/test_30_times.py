@@ -5,35 +5,37 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.apps import apps
-from django.core.exceptions import FieldError
+from django.core.exceptions import FieldError, ValidationError
 from django.db.models import (
     Avg,
     BigIntegerField,
     Case,
     Count,
-    DateTimeField,
-    DurationField,
     ExpressionWrapper,
     F,
+    FloatField,
     Max,
     Min,
     OuterRef,
     Q,
     Subquery,
+    Value,
     When,
     Window,
 )
-from django.db.models.functions import Cast, Coalesce, Lag, Now, RowNumber, TruncDay
+from django.db.models.functions import Cast, Coalesce, Lag, RowNumber
 
 from django_mqlite import enqueue
 from django_mqlite.fields import EpochMillisecondsField
 from django_mqlite.models import Message
+from django_mqlite.timing import EPOCH
 from tests.support.operations import dead_letter, overwrite
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.3")]
 
 START, EARLY, BETWEEN, LATE = (datetime(2026, 1, 1, hour, tzinfo=UTC) for hour in range(4))
 ANCIENT = datetime(1960, 1, 1, tzinfo=UTC)
+HOUR = timedelta(hours=1)
 TOOK = F("finished_at") - F("enqueued_at")
 
 
@@ -81,7 +83,7 @@ def test_comparison_with_an_unset_column_is_false(messages, names):
         (Q(finished_at__lt=F("expires_at")), {"early"}),
         (Q(finished_at=F("kept_until")), set()),
         (Q(enqueued_at__lt=F("finished_at")), {"early", "late"}),
-        (Q(finished_at__lt=F("enqueued_at") + 7_200_000), {"early"}),
+        (Q(finished_at__lt=F("enqueued_at") + 2 * HOUR), {"early"}),
         (
             Q(finished_at__in=ended),
             {"early", "late"},
@@ -111,10 +113,10 @@ def test_aggregates_skip_unset_times(orders):
         "count": Count("finished_at"),
         "before": Count("pk", filter=Q(finished_at__lt=LATE)),
         "never": Min("kept_until", default=START),
-        "took": Avg(TOOK, output_field=BigIntegerField()),
+        "took": Avg(TOOK),
     }
     expected = {"first": EARLY, "last": EARLY, "count": 2, "before": 1, "never": START}
-    expected["took"] = 7_200_000
+    expected["took"] = 2 * HOUR
 
     for rows in (Message.objects.all(), Message.objects.order_by("finished_at")[:5]):
         assert rows.aggregate(**aggregates) == expected
@@ -129,13 +131,13 @@ def test_expressions_get_null_for_an_unset_time(messages):
         Coalesce("finished_at", "enqueued_at"),
         Coalesce(Subquery(own.values("finished_at")), "enqueued_at"),
         Case(When(finished_at__lt=BETWEEN, then=1), When(finished_at=None, then=0), default=2),
-        ExpressionWrapper(TOOK, BigIntegerField()),
+        TOOK,
     )
 
     assert list(rows) == [
         (START, START, 0, None),
-        (EARLY, EARLY, 1, 3_600_000),
-        (LATE, LATE, 2, 10_800_000),
+        (EARLY, EARLY, 1, HOUR),
+        (LATE, LATE, 2, 3 * HOUR),
     ]
 
 
@@ -175,37 +177,55 @@ def test_distinct_on_a_time_matches_its_order(messages):
     assert len(Message.objects.order_by("enqueued_at").distinct("enqueued_at")) == 1
 
 
-@pytest.mark.parametrize(
-    "query",
-    [
-        lambda rows: rows.filter(finished_at__lt=Now()).count(),
-        lambda rows: rows.filter(finished_at__gt=F("enqueued_at") + timedelta(seconds=1)).delete(),
-        lambda rows: rows.aggregate(took=Avg(ExpressionWrapper(TOOK, DurationField()))),
-        lambda rows: rows.aggregate(took=Avg(TOOK, output_field=DurationField())),
-        lambda rows: list(rows.values_list(Cast("finished_at", DateTimeField()))),
-    ],
-    ids=["now", "timedelta", "duration", "average", "cast"],
-)
-def test_time_does_not_mix_with_dates_in_sql(query):
-    with pytest.raises(FieldError, match="are milliseconds, not dates"):
-        query(Message.objects.all())
+AS_NUMBER = {"output_field": BigIntegerField()}
+NEWEST = Subquery(Message.objects.order_by("-finished_at").values("finished_at")[:1])
+
+NUMERIC_USES = {
+    "sum": lambda rows: rows.filter(finished_at__lt=F("enqueued_at") + 5000).delete(),
+    "difference": lambda rows: [*rows.values_list(ExpressionWrapper(TOOK, **AS_NUMBER))],
+    "seconds": lambda rows: [*rows.values_list(ExpressionWrapper(TOOK / 1000, FloatField()))],
+    "average": lambda rows: rows.aggregate(took=Avg(TOOK, **AS_NUMBER)),
+    "cast": lambda rows: [*rows.values_list(Cast("finished_at", **AS_NUMBER))],
+    "quotient": lambda rows: rows.filter(priority=F("finished_at") / 1000).count(),
+    "default": lambda rows: [*rows.values_list(Coalesce("finished_at", 0, **AS_NUMBER))],
+    "comparison": lambda rows: rows.filter(priority__lt=F("finished_at")).count(),
+    "subquery": lambda rows: rows.filter(finished_at__gt=NEWEST - 5000).count(),
+    "order": lambda rows: [*rows.order_by(F("finished_at") + F("priority"))],
+    "update": lambda rows: overwrite(rows, finished_at=F("finished_at") + 5000),
+}
 
 
-def test_time_does_not_compare_with_a_projects_datetime(orders):
-    later = Message.objects.filter(finished_at__gt=OuterRef("placed_at"))
-
-    for condition in (Q(placed_at__lt=F("message__finished_at")), Q(message__in=later)):
-        with pytest.raises(FieldError, match="are milliseconds, not dates"):
-            orders.filter(condition).count()
+@pytest.mark.parametrize("use", NUMERIC_USES)
+def test_time_is_refused_as_a_number(messages, use):
+    with pytest.raises(FieldError, match="are durations, not numbers"):
+        NUMERIC_USES[use](Message.objects.all())
 
 
-def test_date_transforms_are_refused():
-    with pytest.raises(FieldError, match="Unsupported lookup 'date'"):
-        Message.objects.filter(finished_at__date=START.date())
-    with pytest.raises(TypeError, match="isn't a DateField"):
-        Message.objects.annotate(day=TruncDay("finished_at"))
-    with pytest.raises(FieldError, match="Cannot infer type"):
-        list(Message.objects.annotate(took=TOOK))
+def test_lookup_rounds_its_value_down_as_an_enqueue_does(messages, names):
+    within = EARLY + timedelta(microseconds=999)
+
+    for value in (within, Value(within)):
+        assert names(Message.objects.filter(finished_at=value)) == {"early"}
+        assert names(Message.objects.filter(finished_at__gte=value)) == {"early", "late"}
+
+
+def test_start_of_1970_selects_no_unset_time(messages):
+    assert not Message.objects.filter(Q(finished_at=EPOCH) | Q(finished_at__in=[EPOCH])).exists()
+
+
+@pytest.mark.parametrize("value", ["", "soon", "2026-02-30", 1.5])
+def test_lookup_refuses_a_value_that_is_not_a_time(value):
+    with pytest.raises(ValidationError, match="invalid"):
+        Message.objects.filter(finished_at__gte=value)
+
+
+def test_naive_datetime_warns_but_a_date_does_not(messages, names, settings):
+    settings.TIME_ZONE = "Atlantic/Cape_Verde"  # one hour behind UTC
+
+    with pytest.warns(RuntimeWarning, match="received a naive datetime"):
+        assert names(Message.objects.filter(finished_at="2026-01-01 02:00")) == {"late"}
+    for day in ("2026-01-01", START.date()):
+        assert names(Message.objects.filter(finished_at=day)) == {"early"}
 
 
 def test_each_time_of_each_model_counts_what_python_reads(messages):
