@@ -18,7 +18,7 @@ from django.db.models.sql import Query
 from django.db.models.sql.where import AND, WhereNode
 from django.utils import timezone
 
-from .timing import FIRST, LAST, epoch_ms, moment
+from .timing import EPOCH, FIRST, LAST, MILLISECOND, epoch_ms, moment
 
 DATETIME: Any = models.DateTimeField()
 """The type of a time in an expression. Django would not combine a subclass with a project's."""
@@ -26,6 +26,7 @@ DATETIME: Any = models.DateTimeField()
 NUMBER: Any = models.BigIntegerField()
 
 FIRST_MS, LAST_MS = epoch_ms(FIRST), epoch_ms(LAST)
+QUARTER_HOUR_MS = 900_000
 
 
 class TimeColumn(Col):
@@ -91,12 +92,22 @@ def _read(value: Any, expression: Any, connection: Any) -> dt.datetime | None:
 
 def _read_local(zone: Any, value: Any, expression: Any, connection: Any) -> dt.datetime | None:
     """Return the time with its local offset: without USE_TZ, nothing converts it for display."""
+    if value is None:
+        return None
+    if type(value) is int and 0 < value <= LAST_MS:  # quicker than converting it
+        return _local_epoch(zone, value // QUARTER_HOUR_MS) + MILLISECOND * value
     at = _read(value, expression, connection)
-    return at and at.astimezone(_fixed_offset(at.astimezone(zone).utcoffset()))
+    return at and at.astimezone(_local_epoch(zone, epoch_ms(at) // QUARTER_HOUR_MS).tzinfo)
 
 
-# Within one ZoneInfo, Python would subtract and compare wall times, also across a change of clocks.
-_fixed_offset: Any = lru_cache(dt.timezone)
+@lru_cache(maxsize=1024)
+def _local_epoch(zone: Any, quarter_hour: int) -> dt.datetime:
+    """Return the epoch with the offset that the zone has in that quarter of an hour.
+
+    With the zone itself, Python would subtract wall times, also across a change of the clocks.
+    """
+    local = (EPOCH + MILLISECOND * (quarter_hour * QUARTER_HOUR_MS)).astimezone(zone)
+    return EPOCH.astimezone(dt.timezone(local.utcoffset() or dt.timedelta()))
 
 
 def _has_local_texts(connection: Any) -> bool:

@@ -1,6 +1,6 @@
 """30.3 A query on a time gives what it gives on a DateTimeField with the same values."""
 
-from datetime import date, datetime, time, timedelta
+from datetime import date, time, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest

@@ -66,7 +66,9 @@ def test_due_times_do_not_depend_on_the_time_zone(zone, use_tz, queue, clock):
 def test_leases_and_deaths_do_not_depend_on_the_time_zone(zone, use_tz, queue, clock):
     message = enqueue_and_claim("jobs")
     assert message.locked_until == clock.now + timedelta(seconds=30)
-    assert row_of(message)["locked_until"].utcoffset() == timedelta()
+    stored = row_of(message)["locked_until"]
+    assert stored == message.locked_until
+    assert stored.utcoffset() == (timedelta() if use_tz else stored.astimezone(zone).utcoffset())
 
     clock.advance(29.999)
     assert reap() == []
