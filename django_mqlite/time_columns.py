@@ -136,6 +136,14 @@ def _in_zone(text: str, source: str, target: str) -> str:
     return f"({seconds} || substr({text}, 20))"
 
 
+def _without_microseconds(text: str) -> str:
+    """Return the SQL that cuts a text after its milliseconds, if it has any, and appends a 2.
+
+    New versions of SQLite round a fraction, and old ones truncate a float: 1.001 would be 1.000.
+    """
+    return f"rtrim(replace(substr({text} || '____', 1, 23) || '2', '_2', ''), '_')"
+
+
 class _DateTime(Func):
     """Milliseconds as a datetime of the database."""
 
@@ -161,9 +169,9 @@ class _Milliseconds(Func):
         if connection.vendor == "postgresql":
             return f"floor(extract(epoch FROM ({sql})::timestamptz) * 1000)::bigint", params
         if _has_local_texts(connection):
-            text = f"strftime('%%Y-%%m-%%d %%H:%%M:%%f', substr({sql}, 1, 23))"
+            text = f"strftime('%%Y-%%m-%%d %%H:%%M:%%f', {_without_microseconds(sql)})"
             sql, params = _in_zone(text, connection.timezone_name, "UTC"), (*params, *params)
-        days = f"julianday(substr({sql}, 1, 23)) - 2440587.5"  # it would round microseconds
+        days = f"julianday({_without_microseconds(sql)}) - 2440587.5"
         return f"CAST(round(({days}) * 86400000) AS INTEGER)", params
 
 

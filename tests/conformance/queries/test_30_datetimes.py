@@ -147,6 +147,7 @@ def test_times_calculate_with_durations():
         yield from selections(
             calls.filter(finished_at__isnull=False),
             Q(finished_at__lt=Now()),
+            Q(finished_at__gt=Value(date(2026, 1, 2))),
             Q(finished_at__gt=Now() - HOUR),
             Q(finished_at__gt=START + HOUR),
             Q(finished_at=START + timedelta(milliseconds=1)),

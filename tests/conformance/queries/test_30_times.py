@@ -202,9 +202,11 @@ def test_time_is_refused_as_a_number(messages, use):
 
 
 def test_lookup_rounds_its_value_down_as_an_enqueue_does(messages, names):
-    within = EARLY + timedelta(microseconds=999)
+    finished = EARLY + timedelta(seconds=1.001)  # as a float, it is less than 1,001 ms
+    overwrite(Message.objects.filter(finished_at=EARLY), finished_at=finished)
+    within = finished + timedelta(microseconds=999)
 
-    for value in (within, Value(within)):
+    for value in (finished, Value(finished), within, Value(within)):
         assert names(Message.objects.filter(finished_at=value)) == {"early"}
         assert names(Message.objects.filter(finished_at__gte=value)) == {"early", "late"}
 
