@@ -85,7 +85,8 @@ def test_fields_have_name_type_and_nullability_of_their_columns(model):
     for field in fields:
         kind, not_null = columns[field.column]
         assert isinstance(field, kinds.get(kind, numbers)), field
-        assert field.primary_key or field.null != bool(not_null), field
+        is_nullable = field.deconstruct()[3].get("null", False)  # a time stores None as 0
+        assert field.primary_key or is_nullable != bool(not_null), field
 
 
 @pytest.mark.sample

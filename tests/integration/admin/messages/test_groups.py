@@ -291,3 +291,10 @@ def test_mail_that_fails_after_the_question_does_not_affect_it(operator, make_qu
     answer(operator, question, into="other")
 
     assert (len(claim_ids("other")), DeadLetter.objects.get().pk) == (1, mail)
+
+
+def test_group_of_dead_letters_without_a_time_is_shown(operator):
+    failed(reason="Dated")
+    overwrite(Message.objects.filter(pk=failed(reason="Undated")), finished_at=None)
+
+    assert len(groups(operator.get(DEAD_LETTERS))) == 2
