@@ -13,7 +13,7 @@ from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Max, QuerySet, Window
+from django.db.models import QuerySet, Window
 from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In
 from django.db.models.sql import Query
@@ -267,5 +267,6 @@ def _reads_other_rows(expression: Any) -> bool:
 
 def time_of_selection(using: str) -> int:
     """Return the time, or that of the newest dead letter if the clock has been set back."""
-    newest = get_model("DeadLetter").objects.using(using).aggregate(at=Max("finished_at"))["at"]
+    letters = get_model("DeadLetter").objects.using(using).order_by("-finished_at")
+    newest = letters.values_list("finished_at", flat=True).first()
     return max(timing.now_ms(), timing.epoch_ms(newest) if newest else 0)

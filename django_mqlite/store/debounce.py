@@ -11,7 +11,6 @@ from typing import Protocol
 
 from ..message import TASK
 from ..message.former_names import original_path
-from ..message.task_properties import common_key
 from ..types import NewMessage
 from .base.postgresql import PostgreSQL
 from .base.postgresql_locks import GROUPS, QUEUE_LOCK
@@ -43,7 +42,7 @@ def series_of(message: NewMessage) -> str:
     """Return the name of the series. It is a hash, because a key may contain arguments."""
     subject = message.subject if message.content_type == TASK else None
     task = subject and original_path(subject)
-    identity = json.dumps([common_key(message), message.group_id, task])
+    identity = json.dumps([message.unique_key, message.group_id, task])
     return f"debounce:{sha256(identity.encode()).hexdigest()[:32]}"
 
 

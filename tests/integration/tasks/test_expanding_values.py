@@ -48,7 +48,7 @@ def test_argument_is_refused_by_name(set_tasks, name, option):
 
 @pytest.mark.parametrize("name", SHARED)
 def test_value_of_a_search_is_refused_by_name(name):
-    with pytest.raises(ValueError, match=r"^order would take at least .* limit of 1,048,576"):
+    with pytest.raises(ValueError, match=r"^order would take at least .* over the limit of"):
         Message.objects.with_arguments(order=SHARED[name]())
 
 
