@@ -55,6 +55,8 @@ class Operation:
     fills_limit: bool = False
     """True if a limit counts the changed messages, because only `change` knows which it skips."""
     batch: int = BATCH
+    check_all: Callable[[str, Sequence[int]], None] | None = None
+    """Raises for the selection as a whole. The other functions get one batch at a time."""
     check: Callable[[str, Sequence[int]], BulkCount] | None = None
     """Raises before anything is changed, or returns the messages to skip."""
     prepare: Callable[[str, Sequence[int]], set[int] | None] | None = None
@@ -201,6 +203,8 @@ def _by_failure(letters: QuerySet[Any], ids: set[int]) -> list[int]:
 def check(using: str, operation: Operation, ids: Sequence[int]) -> BulkCount:
     """Raise if the operation refuses one of the messages; return those that it would skip."""
     skipped = BulkCount()
+    if operation.check_all is not None:
+        operation.check_all(using, ids)
     if operation.check is not None:
         for start in range(0, len(ids), BATCH):
             skipped = skipped.plus(operation.check(using, ids[start : start + BATCH]))

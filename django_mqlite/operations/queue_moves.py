@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..queue.support.base import get_model
 from ..queue.support.batches import MAX_BATCH_BYTES, within_bytes
+from ..queue.support.conditions import among
 from ..store import for_connection
 from ..store.base.rows import OrderingGroup
 from ..types import BulkCount, OrderingMode, State
@@ -32,11 +33,21 @@ class Move:
     connection: BaseDatabaseWrapper
     queue: str
 
-    def check_sizes(self, messages: Sequence[Message]) -> None:
-        """Raise ValueError if the group of one of the messages is too large to move."""
-        if self.connection.vendor == "sqlite":
-            for group, selected in _groups(self._moving(messages)).items():
-                self._part(group, selected)
+    def check_sizes(self, ids: Sequence[int]) -> None:
+        """Raise ValueError for a group that is too large to move at once, and cannot in parts.
+
+        The selection may lack the newest calls of such a group, which can arrive at any time.
+        """
+        messages = get_model("Message").objects.using(self.connection.alias).exclude(line=None)
+        groups = defaultdict(set)
+        for id, queue, line in among(messages, ids).values_list("pk", "queue", "line"):
+            if line is not None and queue != self.queue:
+                groups[OrderingGroup(queue, line)].add(id)
+        for group, selected in groups.items():
+            if self._at_once(group) is None and not _is_too_large(self.connection, selected):
+                raise ValueError(
+                    f"The group of #{min(selected)} moves only as a whole: select all of its calls."
+                )
 
     def batch(self, messages: Sequence[Message]) -> set[int] | None:
         """Return a batch of about this size that has all messages of the groups that move."""
@@ -45,7 +56,7 @@ class Move:
         ungrouped = {message.pk for message in messages}.difference(*groups.values())
         parts, size = [ungrouped] if ungrouped else [], len(ungrouped)
         for group, selected in groups.items():
-            parts.append(self._part(group, selected))
+            parts.append(selected.union(self._at_once(group) or ()))
             if (size := size + len(parts[-1])) >= len(messages):
                 break
         ids = [id for part in parts for id in part][:MAX_MOVED]
@@ -88,18 +99,18 @@ class Move:
     def _moving(self, messages: Iterable[Message]) -> list[Message]:
         return [message for message in messages if message.queue != self.queue]
 
-    def _part(self, group: OrderingGroup, selected: set[int]) -> set[int]:
-        """Return the messages that move together with the selected ones. Raises ValueError."""
+    def _at_once(self, group: OrderingGroup) -> set[int] | None:
+        """Return the group's unfinished messages; None if it moves in parts. Raises ValueError."""
         ids = changes_store(self.connection).members(group)
         if not _is_too_large(self.connection, ids):
-            return selected | ids
+            return ids
         if not _is_paused(self.connection, group.queue):
             raise ValueError(
                 f"The group of #{min(ids)} is too large to move: it has {len(ids):,} calls, and "
                 f"SQLite moves at most {MAX_MOVED:,} or {MAX_BATCH_BYTES // 2**20} MiB at once. "
                 f"Pause the queue {group.queue!r} first, so that the group can move in parts."
             )
-        return selected
+        return None
 
 
 def _keys(messages: Iterable[Message]) -> set[str]:

@@ -92,6 +92,7 @@ def rescheduling(
     return Operation(
         states=WAITING,
         skips_running=True,
+        check_all=target.check_sizes,
         check=target.check,
         prepare=target.whole_groups,
         lock=target.lock,
@@ -109,13 +110,14 @@ class Target:
     earlier: bool
     """False if a message that is due after `run_after` keeps its time."""
 
+    def check_sizes(self, using: str, ids: Sequence[int]) -> None:
+        if self.queue is not None and connections[using].vendor == "sqlite":
+            Move(connections[using], self.queue).check_sizes(ids)
+
     def check(self, using: str, ids: Sequence[int]) -> BulkCount:
-        """Raise for a group that is too large to move, and the errors of an enqueue."""
+        """Raise the error of an enqueue that has the new priority and queue."""
         if self.priority is not None or self.queue is not None:
-            messages = _read(using, ids)
-            if self.queue is not None:
-                Move(connections[using], self.queue).check_sizes(messages)
-            self._check_rules(using, messages)
+            self._check_rules(using, _read(using, ids))
         return BulkCount()
 
     def _check_rules(self, using: str, messages: Sequence[Message]) -> None:

@@ -29,7 +29,9 @@ def atomic_without_lock(queue_alias: str) -> Iterator[Callable[[], None]]:
     def begin(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
         if held:
             with _giving_way(connection.connection, queue):
-                execute(held[0], None, False, context)
+                # Django's engine defers by default, and a write then fails if another has passed.
+                is_exclusive = held[0].endswith("EXCLUSIVE")
+                execute(held[0] if is_exclusive else "BEGIN IMMEDIATE", None, False, context)
             held.clear()
         return execute(sql, params, many, context)
 

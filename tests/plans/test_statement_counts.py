@@ -193,7 +193,7 @@ def test_settle_and_claim_is_one_transaction_of_three_statements(limit):
         ("deferred", lambda messages: messages.delete()[0], 13),
         ("deferred", lambda messages: messages.reschedule(run_after=60), 11),
         ("deferred", lambda messages: messages.reschedule(priority=5), 12),
-        ("deferred", lambda messages: messages.reschedule(queue="other"), 23),
+        ("deferred", lambda messages: messages.reschedule(queue="other"), 24),
         ("failed", lambda messages: messages.retry(), 12),
     ],
     ids=["activate", "discard", "delete", "postpone", "priority", "move", "retry"],

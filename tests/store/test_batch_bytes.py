@@ -199,3 +199,12 @@ def test_small_group_does_not_leave_a_paused_queue_in_parts(large_group):
     Queue.objects.get(name="jobs").pause()
 
     assert Message.objects.filter(pk=large_group[0]).reschedule(queue="slow") == 0
+
+
+def test_head_of_a_large_group_does_not_move_alone(large_group):
+    Queue.objects.get(name="jobs").pause()
+
+    with pytest.raises(ValueError, match="moves only as a whole"):
+        Message.objects.filter(pk=large_group[0]).reschedule(queue="slow")
+
+    assert not Message.objects.filter(queue="slow").exists()

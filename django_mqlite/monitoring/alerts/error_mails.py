@@ -6,6 +6,7 @@ it, so a repeated error costs no query, and is limited even without the database
 
 import json
 import logging
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
@@ -64,16 +65,18 @@ def mail_error(handler: logging.Handler, record: logging.LogRecord, using: str |
 
 
 def kind_of(record: logging.LogRecord) -> str:
-    """Return who has logged the record, the class of its error, and the function that has failed.
+    """Return who has logged the record, the class of its error, and the functions that have failed.
 
-    That is the outermost function of the project, such as a receiver. The text is no part of the
-    kind, because it names a call and may quote its data.
+    Those are the project's outermost and innermost one, because receivers can share a decorator.
+    The text is no part of the kind, because it names a call and may quote its data.
     """
-    error_class, _, traceback = record.exc_info or (None, None, None)
+    error_class, _, traceback = record.exc_info or sys.exc_info()
     frames = ((str(f.f_globals.get("__name__")), f.f_code) for f, _ in walk_tb(traceback))
-    own = (f"{name}.{code.co_qualname}" for name, code in frames if not _is_caller(name))
+    own = [f"{name}.{code.co_qualname}" for name, code in frames if not _is_caller(name)]
     place = f"{record.name} {record.module}:{record.lineno}"
-    return f"{place} {error_class.__name__} {next(own, '')}" if error_class else place
+    return (
+        " ".join([place, error_class.__name__, *own[:1], *own[1:][-1:]]) if error_class else place
+    )
 
 
 def _is_caller(module: str) -> bool:

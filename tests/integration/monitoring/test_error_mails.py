@@ -346,3 +346,32 @@ def test_workers_and_their_children_send_one_mail_for_each_broken_function(tmp_p
     assert sum("tasks.report has failed" in mail for mail in mails) == 1
     if logging:
         assert (tmp_path / "errors.log").read_text().count("\nshop.tasks.Broken_on_commit\n") == 8
+
+
+def test_receivers_with_the_same_decorator_have_their_own_mails(site, mailoutbox):
+    def decorated(receiver):
+        return lambda **facts: receiver(**facts)  # noqa: PLW0108
+
+    message_completed.disconnect(update_dashboard)
+    receivers = [decorated(update_dashboard), decorated(notify_chat)]
+    for receiver in receivers:
+        message_completed.connect(receiver)
+
+    complete(3)
+
+    for receiver in receivers:
+        message_completed.disconnect(receiver)
+    assert len(mailoutbox) == 2
+
+
+def test_errors_that_are_logged_without_a_traceback_differ_by_class(site, mailoutbox, monkeypatch):
+    logger = logging.getLogger("django_mqlite")
+    monkeypatch.setattr(logger, "handlers", [site])
+
+    for error in (KeyError, OSError, KeyError):
+        try:
+            raise error
+        except error:
+            logger.error("a request failed")
+
+    assert len(mailoutbox) == 2

@@ -312,6 +312,17 @@ def test_handler_gives_way_to_a_request_that_has_written_and_may_enqueue(
             connections["default"] = request
 
 
+@pytest.mark.sqlite_only("has one write lock")
+def test_read_takes_the_lock_even_if_transactions_are_deferred(database, monkeypatch):
+    connections["default"].ensure_connection()
+    monkeypatch.setattr(connections["default"], "transaction_mode", None)
+    gets_in = []
+
+    assert run(database, lambda: read() or gets_in.append(another_writer_gets_in())) is None
+
+    assert gets_in == [False]
+
+
 def test_atomic_step_that_fails_keeps_no_row(database, settings):
     def steps(flow):
         flow.atomic_step("kept", write_other)
