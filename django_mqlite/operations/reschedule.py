@@ -147,8 +147,11 @@ class Target:
         lock_messages(connection, ids)
 
     def change(self, connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
-        messages = _read(connection.alias, ids)
-        skipped = BulkCount(waiting=self._waiting(connection.alias, messages, now))
+        messages, at = _read(connection.alias, ids), self.run_after
+        due = max(now, timing.epoch_ms(at)) if at else now
+        waiting = self._waiting(connection.alias, messages) if at else []
+        changes_only_time = self.priority is None and self.queue is None
+        skipped = BulkCount(waiting=waiting if changes_only_time or due > now else ())
         messages = _without(messages, skipped.kept)
         if self.queue is not None:
             # The queue may have changed between the selection and lock().
@@ -156,25 +159,24 @@ class Target:
             skipped = skipped.plus(Move(connection, self.queue).apply(messages))
             messages = _without(messages, skipped.kept)
         reschedule = partial(changes_store(connection).reschedule, priority=self.priority, now=now)
-        count, untimed = 0, [message.pk for message in messages]
-        if (at := self.run_after) is not None:
-            _end_recalls(connection, untimed)
-            due = max(now, timing.epoch_ms(at))
-            untimed = [m.pk for m in messages if not self.earlier and own_due_time(m) > due]
-            timed = _without(messages, untimed)
+        count, timed = 0, []
+        if at is not None:
+            _end_recalls(connection, [message.pk for message in messages])
+            timed = [
+                m for m in _without(messages, waiting) if self.earlier or own_due_time(m) <= due
+            ]
             _record_run_after(connection, timed, at)
             count = reschedule([message.pk for message in timed], visible_at=due)
-        if self.priority is None and self.queue is None:
+        untimed = [message.pk for message in _without(messages, (m.pk for m in timed))]
+        if changes_only_time:
             skipped = skipped.plus(BulkCount(later=untimed))
         elif untimed:
             count += reschedule(untimed, visible_at=None)
         notify_after_commit(connection)
         return skipped.plus(count)
 
-    def _waiting(self, using: str, messages: Sequence[Message], now: int) -> list[int]:
-        """Return the messages that would start before `run_after`, or earlier than they do now."""
-        if self.run_after is None or (self.earlier and timing.epoch_ms(self.run_after) <= now):
-            return []
+    def _waiting(self, using: str, messages: Sequence[Message]) -> list[int]:
+        """Return the messages whose wait a new time must not end, or could not prolong."""
         runs = [m.pk for m in messages if workflow_role(m.properties) in ("run", "batch")]
         waiting = workflow_hooks().wakeable_runs(using, runs) if runs else set()
         if not self.earlier:

@@ -1,6 +1,7 @@
 """Describe a database error, and what to do about it."""
 
 ADVICE = {
+    "is a restored backup": "delete that file before you start the project again",
     "malformed": "the file is damaged; stop everything that uses it and restore the last backup",
     "not a database": "the file is damaged or not a SQLite database; check NAME in DATABASES",
     "locked": "another writer held the lock longer than the timeout; look for long transactions",

@@ -1,10 +1,11 @@
-"""Find a text as whole words and in any case, however JSON or repr() has escaped it."""
+"""Find a text as whole words and in any case, however JSON, repr() or a URL has escaped it."""
 
 import json
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 from unicodedata import normalize
+from urllib.parse import unquote
 
 ESCAPE = re.compile(r"\\+(?:u([0-9a-fA-F]{4})|x([0-9a-fA-F]{2})|([bfnrt]))?")
 
@@ -27,9 +28,11 @@ class Words:
         """The runs of letters and digits that no escape changes, longest first."""
 
     def are_in(self, texts: Iterable[str]) -> bool:
-        """Return whether one of the texts has the words, as it is or within a quoted value."""
+        """Return whether one of the texts has the words: as it is, in a quoted value or a URL."""
         return any(
-            self._search(text) or ("\\" in text and self._search(_unescaped(text)))
+            self._search(text)
+            or ("\\" in text and self._search(_unescaped(text)))
+            or ("%" in text and self._search(unquote(text)))
             for text in texts
         )
 

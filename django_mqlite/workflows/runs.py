@@ -14,6 +14,7 @@ from ..exceptions import RedriveRefused
 from ..handlers import Handler, is_generator_function
 from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, workflow_role
 from ..models import DeadLetter, Message
+from ..monitoring.inspection.plain_states import ALL_RUNS
 from ..operations.bulk import apply_to_ids
 from ..operations.changes import DISCARD
 from ..queue.delivery.late_returns import accept_late_return
@@ -30,6 +31,7 @@ from ..types import RunProgress
 from ..utils.foreign_code import safe_repr
 from ..utils.signatures import signature_of, without_transparent_wrappers
 from .batches import as_callback
+from .display.waiting_runs import runs_condition
 from .exceptions import WorkflowError
 from .flow import Flow
 from .journal import Journal
@@ -201,6 +203,8 @@ def check_new_ids(using: str, ids: Sequence[int]) -> None:
 
 def count_within(using: str, ids: Sequence[int], size: int) -> int:
     """Return how many of the first messages have at most `size` bytes of steps on SQLite."""
+    if not among(Message.objects.using(using).filter(runs_condition(ALL_RUNS)), ids).exists():
+        return len(ids)  # plain messages do not depend on the app's table, which may be missing
     return cast("SQLiteSteps", steps_of(connections[using])).count_within(ids, size)
 
 

@@ -54,10 +54,10 @@ class Recipe:
         return text.replace("db.sqlite3", self.database.path.name)
 
     def commands(self, containing: str) -> list[list[str]]:
-        """Return the commands of a block, except systemctl: the test manages the processes."""
+        """Return the commands of a block, except those that the test's own processes replace."""
         (block,) = [block for block in BLOCKS if containing in block.text]
         commands = [shlex.split(self.localized(call.command)) for call in calls_of(block)]
-        return [command for command in commands if command[0] != "systemctl"]
+        return [command for command in commands if command[0] not in ("systemctl", "python")]
 
     @contextmanager
     def replicating(self) -> Iterator[None]:

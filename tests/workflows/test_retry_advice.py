@@ -99,7 +99,10 @@ def test_command_that_health_advises_finishes_the_run(code, clock):
     [
         (lambda: batch(pages(), then=counting()), "--force` runs only the failed calls again"),
         (lambda: start(ignoring), "Enqueue a new run, which repeats every step."),
-        (lambda: batch(pages()), f"retry --task {any_task.module_path}` retries what has failed."),
+        (
+            lambda: batch(pages()),
+            f"retry --task {any_task.module_path} --error-class ZeroDivisionError` retries",
+        ),
     ],
     ids=["batch", "run that has succeeded", "batch without a callback"],
 )

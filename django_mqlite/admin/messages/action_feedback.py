@@ -146,7 +146,7 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         ): count.duplicates,
         gettext("Kept %(count)d whose workflow or batch has moved on: %(ids)s"): count.moved_on,
         gettext(
-            "Kept because a call of their group is running or is not selected: %(ids)s"
+            "Kept because a call of their group is running or stays behind: %(ids)s"
         ): count.grouped,
         gettext("Kept because they are due later; see “Bring forward”: %(ids)s"): count.later,
         gettext(

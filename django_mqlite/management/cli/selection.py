@@ -143,7 +143,7 @@ def kept_lines(count: BulkCount) -> str:
         "other tables refer to them": count.referenced,
         f"their run has moved on ({len(count.moved_on):,}; see --force)": count.moved_on,
         "unfinished or newer work has their unique key": count.duplicates,
-        "a call of their group is running or is not selected": count.grouped,
+        "a call of their group is running or stays behind": count.grouped,
         "they are due later (--earlier brings them forward)": count.later,
         "their wait can end at any time (`mqlite pause` holds their queue back)": count.waiting,
         "they are running": count.running,

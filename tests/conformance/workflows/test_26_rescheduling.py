@@ -46,12 +46,12 @@ def test_run_after_does_not_end_the_wait_for_an_event():
     run = start(lambda flow: flow.wait("approved"))
     deliver()
 
-    Message.objects.all().reschedule(run_after=0)
+    assert Message.objects.all().reschedule(run_after=0).waiting == (message_of(run).pk,)
+    assert Message.objects.all().reschedule(run_after=0, queue="slow") == 1
 
-    drain("default")
     assert message_of(run).state == "deferred"
     send(run, "approved", 7)
-    drain("default")
+    drain("slow")
     assert value_of(run) == 7
 
 

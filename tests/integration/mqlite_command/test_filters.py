@@ -96,7 +96,7 @@ def test_reschedule_reports_what_it_has_kept(queue, make_queue):
 
     assert text.splitlines() == [
         "1 call rescheduled.",
-        "Kept because a call of their group is running or is not selected: #2",
+        "Kept because a call of their group is running or stays behind: #2",
         "Kept because they are running: #1",
         "Finished or deleted: #9",
     ]

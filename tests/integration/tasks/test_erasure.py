@@ -222,6 +222,7 @@ def test_erasure_refuses_a_text_without_a_word(text):
             [
                 *("Ann@Example.COM", f"Ann <{ANN}>", f"Write to {ANN}.", f"Hello,\n{ANN}"),
                 *(f"?to={ANN}&x=1", f"'{ANN}'", repr(f"Hello,\n{ANN}"), {ANN: 3}),
+                "/leave?email=ann%40example.com",
                 f"请联系{ANN}谢谢",
             ],
             [f"{prefix}{ANN}" for prefix in ("jo", "jo.", "jo-", "jo+", "jo_", "o'", "ü")]

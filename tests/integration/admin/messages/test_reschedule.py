@@ -63,7 +63,7 @@ def test_groups_move_whole_across_requests(operator, queue, make_queue):
     response = operator.post(f"{MESSAGES}?queue=jobs", hidden_in(page), follow=True)
 
     assert "3 messages rescheduled. 2 left." in page
-    assert "is running or is not selected: #3" in text_of(response)
+    assert "is running or stays behind: #3" in text_of(response)
     assert "4 messages rescheduled." in text_of(response)
     moved = Message.objects.filter(queue="slow", state="scheduled").order_by("pk")
     assert [message.pk for message in moved] == [2, 4, 5, 6]
