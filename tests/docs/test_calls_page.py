@@ -1,5 +1,6 @@
 """The code of "Find and change calls" does what its headings say."""
 
+import re
 import shlex
 import sys
 from io import StringIO
@@ -128,3 +129,12 @@ def test_admin_of_an_order_shows_its_tasks(shop):
     html = run("OrderAdmin")["OrderAdmin"].tasks(None, SimpleNamespace(pk=17))
 
     assert html == "<p>charge: SUCCESSFUL</p><p>export: READY</p>"
+
+
+def test_upgrade_step_for_a_redrive_of_discarded_calls_retries_them(shop):
+    page = (ROOT / "docs/reference/upgrading.md").read_text(encoding="utf-8")
+    (step,) = re.findall(r'`redrive_queue\(queue, reason="Discarded"\)` \| `(.*?)`', page)
+    shop.export.enqueue(1, "")
+    shop.export.calls.discard()
+
+    assert eval(step, {"calls": shop.export.calls}) == 1

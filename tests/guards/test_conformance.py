@@ -15,7 +15,7 @@ DOCUMENT = ROOT / "docs" / "development/conformance.md"
 PROVEN_IN_PART = {"8.1", "12.2", "15.3"}
 
 ONLY_ON = {
-    "sqlite": {"10.6", "11.2", "11.3", "11.10", "13.10", "17.7"},
+    "sqlite": {"10.6", "11.2", "11.3", "11.10", "17.7", "30.10"},
     "postgresql": {"6.8", "12.11", "25.1", "25.2", "25.3", "25.4", "25.5"},
 }
 """The rules about one database: its files, plans and statements, or its server."""
