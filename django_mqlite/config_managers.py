@@ -249,7 +249,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
     acreate_schedule = async_twin(create_schedule)
 
-    @operation
+    @operation(retries=True)
     def change_schedule(self, name: str, **options: Any) -> ScheduleStatus:
         """Change options of a schedule created at run time, and return its status.
 
@@ -264,7 +264,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
     achange_schedule = async_twin(change_schedule)
 
-    @operation
+    @operation(retries=True)
     def delete_schedule(self, name: str) -> bool:
         """Delete a schedule created at run time; return False if there is none with this name.
 
@@ -299,7 +299,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
     astatus = async_twin(status)
 
-    @operation
+    @operation(retries=True)
     def pause(self, name: str) -> bool:
         """Stop the schedule until resume(); return False if it is already paused.
 
@@ -309,14 +309,14 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
     apause = async_twin(pause)
 
-    @operation
+    @operation(retries=True)
     def resume(self, name: str) -> bool:
         """Resume the schedule from its next tick; return False if the schedule is not paused."""
         return schedules.set_paused(self.database, name, False)
 
     aresume = async_twin(resume)
 
-    @operation
+    @operation(retries=True)
     def rewind(self, name: str) -> bool:
         """Restart a schedule that has stopped because the clock was set back; else return False.
 
@@ -327,7 +327,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
     arewind = async_twin(rewind)
 
-    @operation
+    @operation(retries=True)
     def run_now(self, name: str) -> AnyMessage | None:
         """Enqueue the schedule's message now, and return it; the next tick does not change.
 

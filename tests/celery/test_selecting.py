@@ -65,3 +65,12 @@ def test_erasure_covers_calls_results_and_ends(task, echo, text):
     drain("celery")
     assert tables_with(text) == set()
     assert (waiting.parent.state, waiting.state) == ("REVOKED", "REVOKED")
+
+
+def test_erasure_keeps_the_result_with_a_longer_address(echo):
+    results = [echo.delay(address) for address in ("ann@example.com", "joann@example.com")]
+    drain("celery")
+
+    Message.objects.erase("ann@example.com")
+
+    assert [result.state for result in results] == ["PENDING", "SUCCESS"]

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 
 import pytest
+from django.db import connection
 
 from django_mqlite.models import Schedule
 from django_mqlite.timing import epoch_ms, use_clock
@@ -43,3 +44,23 @@ def test_each_tick_is_enqueued_once_beside_kills_and_changes(database):
     expected = [epoch_ms(START + MINUTE * number) for number in range(1, ROUNDS + 1)]
     assert {name: simulation.enqueued(name) for name in NAMES} == dict.fromkeys(NAMES, expected)
     assert simulation.kills == ROUNDS // 2
+
+
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.postgresql_only("has deadlocks")
+@pytest.mark.parametrize("method", ["change_schedule", "delete_schedule", "pause", "run_now"])
+def test_change_that_loses_a_deadlock_with_a_dispatcher_is_repeated(queue, method):
+    Schedule.objects.create_schedule("s", every=60, queue="jobs")
+    cancelled = []
+
+    def cancel_once(execute, sql, *arguments):
+        if "runtime-failing:" in sql and sql.lstrip().startswith("DELETE") and not cancelled:
+            cancelled.append(sql)
+            return execute("DO $$ BEGIN RAISE deadlock_detected; END $$", None, *arguments[1:])
+        return execute(sql, *arguments)
+
+    with connection.execute_wrapper(cancel_once):
+        options = {"data": 1} if method == "change_schedule" else {}
+        assert getattr(Schedule.objects, method)("s", **options)
+
+    assert cancelled

@@ -208,3 +208,14 @@ def test_head_of_a_large_group_does_not_move_alone(large_group):
         Message.objects.filter(pk=large_group[0]).reschedule(queue="slow")
 
     assert not Message.objects.filter(queue="slow").exists()
+
+
+def test_large_group_stays_if_its_queue_resumes_before_the_lock(large_group, monkeypatch):
+    (queue := Queue.objects.get(name="jobs")).pause()
+    begin = bulk.write_transaction
+    monkeypatch.setattr(bulk, "write_transaction", lambda using: queue.resume() and begin(using))
+
+    with pytest.raises(ValueError, match="Pause the queue"):
+        Message.objects.all().reschedule(queue="slow")
+
+    assert not Message.objects.filter(queue="slow").exists()

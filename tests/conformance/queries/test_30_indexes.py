@@ -15,6 +15,13 @@ pytestmark = [pytest.mark.django_db, pytest.mark.rule("30.2")]
 ROWS = 3_000
 
 
+@pytest.fixture(autouse=True)
+def _without_dead_rows(db):
+    """PostgreSQL would also count the index entries that earlier tests have rolled back."""
+    if connection.vendor == "postgresql":
+        execute(connection, "REINDEX TABLE mqlite_messages")
+
+
 def insert(state, count, finished_at="0"):
     execute(
         connection,

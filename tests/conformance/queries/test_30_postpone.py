@@ -3,12 +3,15 @@
 from datetime import timedelta
 
 import pytest
+from django.db import connection
 
 from django_mqlite import enqueue, timing
 from django_mqlite.message import CELERY
 from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
+from django_mqlite.queue.upkeep.sweeps import expire
+from tests.support.engines import execute
 from tests.support.operations import (
     activate,
     claim_as_worker,
@@ -98,8 +101,10 @@ def test_retry_uses_its_own_time_if_that_is_later(clock, waited, delay, due):
     assert seconds_until() == due
 
 
-def test_retry_of_a_failure_does_not_wait_for_its_backoff():
-    enqueue_and_claim("jobs", max_attempts=1).abandon(delay=HOUR)
+def test_retry_of_a_failure_does_not_wait_for_its_backoff(clock):
+    enqueue_and_claim("jobs", ttl=10).abandon(delay=HOUR)
+    clock.advance(10)
+    expire("default", limit=10)
 
     assert Message.objects.all().retry() == 1
 
@@ -138,9 +143,12 @@ def test_time_to_live_moves_forward_unless_it_is_celerys(bring_forward, content_
 
 
 @pytest.mark.parametrize("bring_forward", FORWARD)
-def test_retry_that_is_brought_forward_keeps_its_expiry(bring_forward):
+@pytest.mark.parametrize("counts", [True, False])
+def test_retry_that_is_brought_forward_keeps_its_expiry(bring_forward, counts):
     message = enqueue_and_claim("jobs", ttl=60)
     message.abandon(delay=50)
+    if not counts:
+        execute(connection, "UPDATE mqlite_messages SET delivery_count = 0, uncounted_retries = 1")
 
     FORWARD[bring_forward](message.pk)
 
@@ -179,7 +187,7 @@ def test_repeat_does_not_bring_a_postponed_retry_forward(clock):
 def awaits_token(make_queue):
     """A message that is scheduled for the next token of its key, in an hour."""
     make_queue("keyed", rate_per_key="1/h")
-    _, message = Message.objects.enqueue_many("keyed", [0, 1], limit_key="k")
+    _, message = Message.objects.enqueue_many("keyed", [0, 1], limit_key="k", ttl=2 * HOUR)
     claim_one("keyed").complete()
     assert (claim_ids("keyed"), claim_ids("keyed"), seconds_until()) == ([], [], HOUR)
     return message
@@ -192,6 +200,23 @@ def test_wait_for_a_token_does_not_replace_a_postponement(clock, awaits_token):
     clock.advance(1_799)
     activate()
     assert claim_ids("keyed") == []
+
+
+def test_end_of_a_wait_for_a_token_does_not_shorten_the_time_to_live(awaits_token):
+    Message.objects.all().reschedule(run_after=0)
+
+    assert seconds_until("expires_at") == 2 * HOUR
+
+
+def test_follower_whose_wait_outlasts_its_time_to_live_does_not_expire_at_once():
+    head, follower = Message.objects.enqueue_many("jobs", [0, 1], group_id="a", ttl=5)
+    claim_as_worker("jobs")
+    Message.objects.discard(head.pk)
+    assert (claim_ids("jobs"), state_of(follower)) == ([], "scheduled")
+
+    Message.objects.run_now(follower.pk)
+
+    assert seconds_until("expires_at", pk=follower.pk) == 5
 
 
 def test_retry_does_not_keep_the_time_of_a_token(make_queue, awaits_token):

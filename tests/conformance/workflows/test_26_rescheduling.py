@@ -91,6 +91,16 @@ def test_run_that_can_wake_at_any_time_is_not_postponed(wait, method):
 
 
 @pytest.mark.rule("30.8")
+def test_move_with_a_postponement_reports_the_run_that_would_ignore_it():
+    run = WAITS["event"]()
+    deliver()
+
+    count = Message.objects.all().reschedule(run_after="1h", queue="slow")
+
+    assert (count, count.waiting) == (0, (message_of(run).pk,))
+
+
+@pytest.mark.rule("30.8")
 def test_run_that_the_sweep_has_yet_to_wake_is_not_postponed():
     run = start(lambda flow: flow.wait("approved", timeout=60))
     deliver()
@@ -141,7 +151,7 @@ def test_retried_run_reads_the_event_that_came_while_it_was_discarded():
 
 @pytest.mark.rule("30.8")
 @pytest.mark.parametrize("is_cancelled", [False, True])
-def test_retried_run_keeps_its_postponement_unless_it_has_to_compensate(is_cancelled):
+def test_retried_run_keeps_its_postponement_unless_it_has_to_compensate(clock, is_cancelled):
     def order(flow):
         try:
             flow.sleep("rest", 10)
@@ -160,6 +170,7 @@ def test_retried_run_keeps_its_postponement_unless_it_has_to_compensate(is_cance
         drain("default")
     Message.objects.all().retry(discarded=True)
 
+    clock.advance(60)
     drain("default")
     expected = ("dead_lettered", ["refund"]) if is_cancelled else ("scheduled", [])
     assert (message_of(run).state, done) == expected

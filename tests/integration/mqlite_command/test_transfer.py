@@ -7,6 +7,7 @@ import pytest
 from django.core.management import CommandError
 from django.db import OperationalError
 
+from django_mqlite.message.mail import MAIL, MAIL_QUEUE
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.operations import export_import
 from tests.support.operations import claim_one, dead_letter, enqueue_and_claim, overwrite
@@ -184,6 +185,15 @@ def test_import_reads_stdin_as_powershell_writes_it_into_another_queue(queue, ma
 
     assert mqlite("import", "-", "--into", "other") == "1 failed task imported.\n"
     assert DeadLetter.objects.get(queue="other").data == "Grüße"
+
+
+def test_mail_is_not_imported_into_a_queue_that_cannot_send_it(queue, make_queue, pipe):
+    make_queue(MAIL_QUEUE)
+    dead_letter(MAIL_QUEUE, b"{}", content_type=MAIL)
+    pipe(mqlite("export", MAIL_QUEUE).encode())
+
+    with pytest.raises(CommandError, match="mail is sent only from"):
+        mqlite("import", "-", "--into", "jobs")
 
 
 def test_failed_import_can_be_repeated(queue, load, monkeypatch):

@@ -1,9 +1,13 @@
 """The admin filters calls by their keys and arguments, and reschedules them."""
 
+import json
+from base64 import b64decode
+
 import pytest
 from django.contrib.admin.models import LogEntry
+from django.db import connection
 
-from django_mqlite.models import Message
+from django_mqlite.models import Message, MetaEntry
 from tests.integration.admin.pages import (
     ACROSS,
     DEAD_LETTERS,
@@ -140,3 +144,23 @@ def test_form_guard_does_not_store_the_text_of_a_search(operator, queue):
     assert first.url == repeated.url == url
     assert "It took effect once" in text_after(operator)
     assert tables_with("ann-smith") == {"mqlite_messages"}
+    record = json.loads(MetaEntry.objects.get(key__startswith="form:").value.rpartition(":")[0])
+    assert b"ann-smith" not in b64decode(record["answer"])
+
+
+@pytest.mark.rule("30.10")
+@pytest.mark.sqlite_only("only SQLite has one write lock")
+@pytest.mark.django_db(transaction=True)
+def test_filter_of_the_list_is_not_tested_under_the_write_lock(operator, queue):
+    Message.objects.enqueue("jobs", None, correlation_id="order-17")
+    locked = []
+
+    def note(execute, sql, params, *arguments):
+        if sql.startswith("SELECT") and "order-17" in (params or ()):
+            locked.append(connection.in_atomic_block)
+        return execute(sql, params, *arguments)
+
+    with connection.execute_wrapper(note):
+        reschedule(operator, "correlation_id=order-17", priority="5")
+
+    assert (Message.objects.get().priority, set(locked)) == (5, {False})
