@@ -68,9 +68,9 @@ def test_erasure_covers_calls_results_and_ends(task, echo, text):
 
 
 def test_erasure_keeps_the_result_with_a_longer_address(echo):
-    results = [echo.delay(address) for address in ("ann@example.com", "joann@example.com")]
-    drain("celery")
+    for name in ("ann", "joann"):
+        echo.backend.store_result(name, f"{name}@example.com", "SUCCESS")
 
     Message.objects.erase("ann@example.com")
 
-    assert [result.state for result in results] == ["PENDING", "SUCCESS"]
+    assert [echo.AsyncResult(name).state for name in ("ann", "joann")] == ["PENDING", "SUCCESS"]
