@@ -63,7 +63,7 @@ def compare(flow):
     record("compared", own[7], fetched[7])
 
 
-@task(queue_name=WAITING, unique="{article}", debounce=5, debounce_max=60)
+@task(queue_name=WAITING, unique="{article}", debounce=600, debounce_max=1_200)
 def reindex(article):
     record(article)
 
