@@ -103,10 +103,14 @@ def retrying(
 
 def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int]:
     """Return the due times of the dead letters that were discarded before they were due."""
-    letters = get_model("Message").objects.using(using).filter(dead_letter_reason=DISCARDED)
+    letters = (
+        get_model("Message")
+        .objects.using(using)
+        .filter(dead_letter_reason=DISCARDED, dead_letter_description="while it was scheduled")
+    )
     rows = among(letters.filter(visible_at__gt=moment(now)), ids)
     due, of_runs = {}, {}
-    for letter in rows.only("visible_at", "turn", "properties"):
+    for letter in rows.only("state", "visible_at", "turn", "properties"):
         due[letter.pk] = own_due_time(letter)
         if workflow_role(letter.properties) in ("run", "batch"):
             of_runs[letter.pk] = due[letter.pk]

@@ -55,9 +55,12 @@ def read_run_after(text: str) -> datetime | float:
 
 
 def own_due_time(message: Message) -> int:
-    """Return when it is due; 0 if it only waits for a token, which can come earlier."""
+    """Return when it is due; 0 if it is ready, or waits for a token, which can come earlier.
+
+    A ready message has a time in the future if the clock has been set back.
+    """
     at = timing.epoch_ms(message.visible_at) if message.visible_at else 0
-    return 0 if message.turn == -at else at
+    return 0 if message.state == State.ACTIVE or message.turn == -at else at
 
 
 def require_future(run_after: object) -> None:

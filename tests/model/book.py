@@ -108,6 +108,7 @@ class Book:
         """Let the time to live count from the new due time."""
         has_begun = record.deliveries or record.uncounted or record.awaits_token
         may_shorten = record.expires_at > record.visible_at > at and not has_begun
+        may_shorten = may_shorten and record.state == "scheduled"
         if record.expires_at > self.now and (at > record.visible_at or may_shorten):
             record.expires_at += at - max(record.visible_at, self.now)
 
@@ -127,6 +128,7 @@ class Book:
 
     def bury(self, record: Record, reason: str, description: str | None = None) -> None:
         record.reason, record.description = reason, description
+        record.has_own_time = record.state == "scheduled" and not record.awaits_token
         self.finish(record, "dead_lettered")
 
     def delete(self, record: Record, why: str) -> None:

@@ -180,7 +180,8 @@ class Changes(DeadLetters):
         def expected() -> tuple:
             at = self.clock.ms + run_after
             timed = [m for m in records if m.state in ("active", "scheduled")]
-            later = [m.id for m in timed if m.visible_at > at and not m.awaits_token]
+            scheduled = [m for m in timed if m.state == "scheduled" and not m.awaits_token]
+            later = [m.id for m in scheduled if m.visible_at > at]
             for record in timed:
                 if record.id not in later:
                     self.model.reschedule(record, at, None)

@@ -412,7 +412,7 @@ class Reference(Turns):
         return [self.return_one(*each, into) for each in zip(dead, delays, strict=True)]
 
     def return_one(self, record: Record, delay: int, into: str | None) -> int:
-        if record.reason == "Discarded" and not record.awaits_token:
+        if record.reason == "Discarded" and record.has_own_time:
             delay = max(delay, record.visible_at - self.now)
         if into is not None:
             moved = self.add(into, record.new, delay=delay)
@@ -470,6 +470,7 @@ class Reference(Turns):
             if self.queues[record.queue].ordering_mode == "strict_fifo":
                 record.series = None
             record.queue = queue
+            record.ignored_limit |= record.deliveries >= self.bound(record)  # a lower one there
         for record in records:
             self.enter(record)
 

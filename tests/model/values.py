@@ -114,6 +114,7 @@ class Record:
     token: str | None = None
     deliveries: int = 0
     handled: bool = False  # delivered or redriven: no mere schedule any more
+    has_own_time: bool = False  # of a dead letter: it was scheduled, and not for a token
     ignored_limit: bool = False  # activated or claimed while deferred: perhaps at its limit
     finished_at: int = 0
     uncounted: int = 0

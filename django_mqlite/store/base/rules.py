@@ -73,7 +73,7 @@ def moved_expiry(due: str) -> str:
     """
     return f"""CASE WHEN expires_at > %(now)s
                      AND ({due} > visible_at
-                          OR {due} < visible_at AND expires_at > visible_at
+                          OR {due} < visible_at AND expires_at > visible_at AND state = 'scheduled'
                              AND delivery_count + uncounted_retries = 0 AND coalesce(turn, 0) >= 0
                              AND coalesce(content_type, '') <> '{CELERY}')
                     THEN $least(expires_at - $greatest(visible_at, %(now)s) + {due},

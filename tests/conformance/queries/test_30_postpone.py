@@ -50,6 +50,24 @@ def test_postponement_moves_no_message_earlier(as_date):
     assert (count, count.skipped) == (2, skipped)
 
 
+def test_ready_message_is_postponed_after_the_clock_is_set_back(clock):
+    enqueue("jobs", None)
+    clock.ms -= 1_000 * HOUR
+
+    assert Message.objects.all().postpone(60) == 1
+
+    assert claim_ids("jobs") == []
+
+
+def test_ready_message_keeps_its_expiry_after_the_clock_is_set_back(clock):
+    enqueue("jobs", None, ttl=60)
+    clock.ms -= 1_000 * HOUR
+
+    Message.objects.all().reschedule(run_after=0)
+
+    assert seconds_until("expires_at") == HOUR + 60
+
+
 def test_postponement_refuses_a_past_time_and_none():
     with pytest.raises(ValueError, match="is in the past"):
         Message.objects.all().postpone(timing.moment(timing.now_ms() - 1))
@@ -99,6 +117,16 @@ def test_retry_uses_its_own_time_if_that_is_later(clock, waited, delay, due):
     Message.objects.all().retry(discarded=True, delay=delay)
 
     assert seconds_until() == due
+
+
+def test_retry_of_a_ready_message_does_not_wait_after_the_clock_is_set_back(clock):
+    enqueue("jobs", None)
+    Message.objects.all().discard()
+    clock.ms -= 1_000 * HOUR
+
+    assert Message.objects.all().retry(discarded=True) == 1
+
+    assert len(claim_ids("jobs")) == 1
 
 
 def test_retry_of_a_failure_does_not_wait_for_its_backoff(clock):
