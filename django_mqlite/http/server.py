@@ -97,7 +97,7 @@ class UpgradeIgnoringParser:
 
     httptools skips the body of a request that offers another protocol, as Java's HttpClient does
     with `Upgrade: h2c`. Such a request is parsed again without that header. uvicorn's other parser,
-    h11, reads the body, but halves the throughput of the broker.
+    h11, reads the body, but lowers the throughput of the broker.
     """
 
     def __init__(self, protocol: Protocol) -> None:

@@ -48,9 +48,15 @@ def test_each_tick_is_enqueued_once_beside_kills_and_changes(database):
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.postgresql_only("has deadlocks")
-@pytest.mark.parametrize("method", ["change_schedule", "delete_schedule", "pause", "run_now"])
-def test_change_that_loses_a_deadlock_with_a_dispatcher_is_repeated(queue, method):
+@pytest.mark.parametrize(
+    "method", ["change_schedule", "delete_schedule", "pause", "resume", "rewind", "run_now"]
+)
+def test_change_that_loses_a_deadlock_with_a_dispatcher_is_repeated(queue, clock, method):
     Schedule.objects.create_schedule("s", every=60, queue="jobs")
+    if method == "resume":
+        Schedule.objects.pause("s")
+    if method == "rewind":
+        clock.ms -= 86_400_000
     cancelled = []
 
     def cancel_once(execute, sql, *arguments):
