@@ -15,13 +15,14 @@ from zoneinfo import ZoneInfo, available_timezones
 
 from django.apps import apps
 from django.conf import settings
-from django.db import DEFAULT_DB_ALIAS, OperationalError, connections
+from django.db import OperationalError, connections
 from django.http import HttpRequest, HttpResponse
 from django.utils import timezone, translation
 from django.utils.module_loading import import_string
 
 from .exceptions import Reject
 from .message.mail import MAIL
+from .tenants.schemas import SCHEMA, public_schema, tenants_connection
 from .transactions.django_internals import on_commit_first
 from .utils.foreign_code import own_wrapper
 
@@ -107,21 +108,21 @@ class TenantMiddleware:
 
     def on_enqueue(self, message: NewMessage) -> dict[str, str] | None:
         """Return the active schema. The public one is left out if no key depends on it."""
-        schema = getattr(_tenants_connection(), "schema_name", _public_schema())
-        is_needed = message.scope or "schema" in json.loads(message.properties or "{}")
-        return {"schema": schema} if is_needed or schema != _public_schema() else None
+        schema = getattr(tenants_connection(), "schema_name", public_schema())
+        is_needed = message.scope or SCHEMA in json.loads(message.properties or "{}")
+        return {SCHEMA: schema} if is_needed or schema != public_schema() else None
 
     def around_delivery(self, message: Message) -> ExitStack:
         """Select the stored tenant. On exit, also undo what the handler has selected by hand."""
-        connection = _tenants_connection()
+        connection = tenants_connection()
         if not hasattr(connection, "set_tenant"):  # such as SQLite in the settings for tests
             return ExitStack()
         with ExitStack() as stack:
             before = connection.tenant, connection.include_public_schema
             stack.callback(connection.set_tenant, *before)
             connection.set_schema_to_public()
-            schema = (message.properties or {}).get("schema", _public_schema())
-            if schema == _public_schema():
+            schema = (message.properties or {}).get(SCHEMA, public_schema())
+            if schema == public_schema():
                 return stack.pop_all()
             # Without its schema, a tenant's queries would silently use the public tables.
             if import_string("django_tenants.utils.schema_exists")(schema, connection.alias):
@@ -134,14 +135,6 @@ class TenantMiddleware:
             elif message.content_type != MAIL:  # a mail may confirm that the tenant was deleted
                 raise Reject("UnknownTenant", schema)
             return stack.pop_all()
-
-
-def _tenants_connection() -> Any:
-    return connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
-
-
-def _public_schema() -> str:
-    return getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
 
 
 class DeferredReadsMiddleware:
