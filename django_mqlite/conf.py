@@ -111,11 +111,6 @@ class Settings:
     mail_backend: str | None = None
     mail_options: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
-    @property
-    def has_schemas(self) -> bool:
-        """True if the project has the tenants of django-tenants."""
-        return TENANT_MIDDLEWARE in self.middleware
-
 
 TENANT_MIDDLEWARE = "django_mqlite.middleware.TenantMiddleware"
 

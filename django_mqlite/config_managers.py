@@ -11,6 +11,7 @@ from .conf import queue_config
 from .queue.support.base import DatabaseManager, require_queue
 from .queue.support.decorator import async_twin, operation
 from .store.base.rules import RUNTIME_PREFIX
+from .tenants.schemas import has_schemas
 from .timing import Duration
 from .utils.validation import checked_integer, checked_name, checked_text
 lazy from .access_keys import keys as access_keys
@@ -18,6 +19,8 @@ lazy from .limits import QueueLimits
 lazy from .monitoring.statistics import queues as statistics
 lazy from .queue import queues
 lazy from .schedules import control as schedules
+lazy from .schedules import names as schedule_names
+lazy from .schedules import own_rows as own_schedules
 lazy from .topics import subscriptions
 lazy from .types import KeyStats, NewKey, QueueOverview, QueueStats, ScheduleStatus, WorkerRecord
 
@@ -227,11 +230,17 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
     """Create, list and control recurring schedules: `Schedule.objects`.
 
     A schedule is created at run time, or declared in MQLITE['SCHEDULES'] or with @periodic.
+    The name of one that is created inside a tenant belongs to that tenant.
     """
 
     def get_queryset(self) -> models.QuerySet[M]:
         """Exclude the other rows of the table, such as those of the workers."""
-        return super().get_queryset().filter(SCHEDULE_ROWS)
+        rows = super().get_queryset().filter(SCHEDULE_ROWS)
+        return own_schedules.OfTenant.restrict(rows) if self._is_scoped and has_schemas() else rows
+
+    @property
+    def _names(self) -> schedule_names.Names:
+        return schedule_names.current_names() if self._is_scoped else schedule_names.Names()
 
     @operation
     def create_schedule(self, name: str, **options: Any) -> ScheduleStatus:
@@ -245,7 +254,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Raises ScheduleExists, QueueNotFound, PriorityRefused, and a TypeError or ValueError that
         names the invalid option or the argument that the task does not accept.
         """
-        return schedules.create_schedule(self, name, options)
+        return schedules.create_schedule(self, self._names, name, options)
 
     acreate_schedule = async_twin(create_schedule)
 
@@ -260,7 +269,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Raises ScheduleNotFound, ValueError for a declared schedule, and the errors of
         create_schedule().
         """
-        return schedules.change_schedule(self.database, name, options)
+        return schedules.change_schedule(self.database, self._names, name, options)
 
     achange_schedule = async_twin(change_schedule)
 
@@ -271,7 +280,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Messages that it has enqueued remain. Joins the caller's transaction. Raises ValueError for
         a declared schedule.
         """
-        return schedules.delete_schedule(self.database, name)
+        return schedules.delete_schedule(self.database, self._names, name)
 
     adelete_schedule = async_twin(delete_schedule)
 
@@ -287,7 +296,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
         return schedules.statuses(
-            self.using(self.database), search=search, after=after, limit=limit
+            self.using(self.database), self._names, search=search, after=after, limit=limit
         )
 
     astatuses = async_twin(statuses)
@@ -295,7 +304,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
     @operation
     def status(self, name: str) -> ScheduleStatus:
         """Return a schedule's status. Raises ScheduleNotFound, which suggests a similar name."""
-        return schedules.status(self.database, name)
+        return schedules.status(self.database, self._names, name)
 
     astatus = async_twin(status)
 
@@ -305,14 +314,14 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
 
         Ticks during the pause are never enqueued. Raises ScheduleNotFound.
         """
-        return schedules.set_paused(self.database, name, True)
+        return schedules.set_paused(self.database, self._names, name, True)
 
     apause = async_twin(pause)
 
     @operation(retries=True)
     def resume(self, name: str) -> bool:
         """Resume the schedule from its next tick; return False if the schedule is not paused."""
-        return schedules.set_paused(self.database, name, False)
+        return schedules.set_paused(self.database, self._names, name, False)
 
     aresume = async_twin(resume)
 
@@ -323,7 +332,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Ticks that were enqueued while the clock was ahead are enqueued again when they are due.
         Raises ScheduleNotFound.
         """
-        return schedules.rewind(self.database, name)
+        return schedules.rewind(self.database, self._names, name)
 
     arewind = async_twin(rewind)
 
@@ -335,7 +344,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         has `overlap` "skip", or if the task is unique and the same call is unfinished. Works even
         while the schedule is paused. Raises ScheduleNotFound, and the errors of enqueue().
         """
-        return schedules.run_now(self.database, name)
+        return schedules.run_now(self.database, self._names, name)
 
     arun_now = async_twin(run_now)
 

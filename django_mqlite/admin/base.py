@@ -22,6 +22,7 @@ from django.utils.translation import gettext
 from ..libsql import OutcomeUnknown
 from ..models import Queue
 from ..monitoring.inspection.privacy import is_masked, reader_sees
+from ..tenants.schemas import current_schema
 from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
@@ -133,9 +134,15 @@ class BaseAdmin(RestrictedAdmin):
         def sees(content_type: str | None, task: str | None) -> bool:
             return self.may(request, "view_body") and not is_masked(content_type, task)
 
+        if current_schema():
+            return self.admin_site.admin_view(self._elsewhere)(request)
         is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
         with reader_sees(sees):
             return answer_once(self, request, view) if is_form else view()
+
+    def _elsewhere(self, request: HttpRequest) -> HttpResponse:
+        context = {**self.admin_site.each_context(request), "title": gettext("Page not found")}
+        return TemplateResponse(request, "admin/django_mqlite/elsewhere.html", context, status=404)
 
     def get_urls(self) -> list[URLPattern]:
         return standard_urls(self)

@@ -8,6 +8,7 @@ from django.db.models import Model, QuerySet
 from django.http import HttpRequest
 
 from ..models import Queue, Subscription
+from ..tenants.schemas import current_schema
 
 
 class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
@@ -27,8 +28,12 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         return self.may(request, f"view_{self.opts.model_name}")
 
     def may(self, request: HttpRequest, codename: str) -> bool:
-        """Return True if the user has this permission of the app."""
-        return request.user.has_perm(f"{self.opts.app_label}.{codename}")
+        """Return True if the user has this permission of the app. No user of a tenant has one."""
+        return not current_schema() and request.user.has_perm(f"{self.opts.app_label}.{codename}")
+
+    def has_module_permission(self, request: HttpRequest) -> bool:
+        """List no page inside a tenant of django-tenants: queues, workers and keys are shared."""
+        return not current_schema() and super().has_module_permission(request)
 
     def every_row(self) -> QuerySet[Any]:
         """Return the rows that get_queryset() returns unless the project restricts them."""
@@ -36,7 +41,7 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
         return rows
 
     def is_restricted(self, request: HttpRequest) -> bool:
-        """Return whether the project's get_queryset() may leave out rows, such as other tenants'.
+        """Return whether the project's get_queryset() may leave out rows, such as other users'.
 
         It may if it reads the ids with another SQL statement than that of every row.
         """

@@ -9,6 +9,7 @@ A middleware has one or both of these methods:
 A middleware with on_enqueue() states `separates_unique_keys`. If it is True, messages with
 different properties from that middleware are never duplicates: a digest of those properties, the
 message's *scope*, becomes part of its unique key, its deduplication key and a task's chosen id.
+Groups, limit keys and schedules belong to the scope too; see tenants/names.py.
 
 Each class is instantiated once per process, and all threads share the instance.
 """
@@ -138,10 +139,15 @@ def _after_hook(message: NewMessage, middleware: Any) -> NewMessage:
         return message._replace(scope=scope)
     properties = _properties_of(message)  # the caller may have set the values
     values = {name: properties[name] for name in added}
-    digest = f"@{sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]}"
+    digest = scope_of(values)
     # A project's copy of TenantMiddleware repeats a digest; stored keys have it once.
     scope += "" if digest in scope else digest
     return message._replace(scope=scope, tenant=json.dumps(json.loads(message.tenant) | values))
+
+
+def scope_of(properties: Mapping[str, str]) -> str:
+    """Return the part of a scope that stands for the properties of one middleware."""
+    return f"@{sha256(json.dumps(properties, sort_keys=True).encode()).hexdigest()[:16]}"
 
 
 def _properties_of(message: NewMessage) -> Any:
@@ -182,6 +188,13 @@ def current_context(message: NewMessage) -> SavedContext | None:
     own, message = _properties_of(message), with_middleware_properties(message)
     added = {k: v for k, v in _properties_of(message).items() if k not in own}
     return SavedContext(added, message.scope or "") if added else None
+
+
+def in_context(message: NewMessage, properties: Mapping[str, str], key_suffix: str) -> NewMessage:
+    """Return a tick with the scope of its schedule, given the properties that it has inherited."""
+    key = message.unique_key and _with_suffix(message.unique_key, key_suffix)
+    tenant = json.dumps({k: v for k, v in properties.items() if k not in RESERVED_PROPERTIES})
+    return message._replace(unique_key=key, scope=key_suffix or None, tenant=tenant)
 
 
 def separated_like(key: str, separated: str | None) -> str | None:

@@ -20,6 +20,7 @@ from django.views.decorators.csrf import csrf_exempt
 
 from ..queue.waiting import wait_for_task
 from ..routers import workers_alias
+from ..tenants.schemas import in_public_schema
 from ..transactions.pools import release_pooled_connections
 from .broker import Broker, Reply, record_request
 from .dispatch import Dispatch
@@ -44,7 +45,8 @@ def serve(request: HttpRequest, path: str) -> HttpResponse:
     started = time.perf_counter()
     broker = _broker()
     method, path = str(request.method), f"/{path}"
-    reply = _run_to_end(_WsgiDispatch(broker, request).reply(method, path))
+    with in_public_schema():  # an access key is valid for all tenants, on every domain
+        reply = _run_to_end(_WsgiDispatch(broker, request).reply(method, path))
     response = HttpResponse(reply.body, status=reply.status)
     for name, value in broker.headers(method, reply):
         response[name] = value

@@ -28,6 +28,8 @@ class Schedule(MetaEntry):
     """The record of a recurring schedule: a proxy of MetaEntry with its own admin."""
 
     objects: ClassVar[ScheduleManager[Schedule]] = ScheduleManager()  # type: ignore[assignment]
+    unscoped: ClassVar[ScheduleManager[Schedule]] = ScheduleManager(is_scoped=False)  # type: ignore[assignment]
+    """The schedules of all tenants by their stored names, for the package's own code."""
 
     class Meta:
         proxy = True

@@ -155,7 +155,8 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     if messages._fields is not None or messages.query.distinct_fields:  # type: ignore[attr-defined]
         raise TypeError("Messages cannot be changed after values() or distinct(*fields).")
     limit = None if limit is None else checked_integer(limit, "limit")
-    using, messages = checked_connection(messages.db).alias, messages.all()
+    using = checked_connection(messages.db).alias
+    messages = messages.using(using)  # a copy; all() would forget the tenant that has built it
     messages.query.select_for_update = False  # each batch takes its own locks
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
     ids, skipped = _candidates(messages, operation, None if operation.fills_limit else limit)
@@ -255,7 +256,7 @@ def _for_batches(messages: QuerySet[Any]) -> QuerySet[Any]:
 
     An earlier batch can change what a slice, a window or a subquery selects. A list of ids is slow.
     """
-    matching = messages.all()
+    matching = messages.using(messages.db)
     matching.query.clear_limits()
     where = matching.query.where
     conditions = where.children if where.connector == "AND" else [where]
@@ -271,6 +272,6 @@ def _reads_other_rows(expression: Any) -> bool:
 
 def time_of_selection(using: str) -> int:
     """Return the time, or that of the newest dead letter if the clock has been set back."""
-    letters = get_model("DeadLetter").objects.using(using).order_by("-finished_at")
+    letters = get_model("DeadLetter").unscoped.using(using).order_by("-finished_at")
     newest = letters.values_list("finished_at", flat=True).first()
     return max(timing.now_ms(), timing.epoch_ms(newest) if newest else 0)

@@ -132,14 +132,14 @@ def change_one(using: str, change: Operation, id: int | str, queue: str | None) 
         return False
     if queue is None:
         return apply_to_ids(using, change, [number]) > 0
-    message = get_model("Message").objects.using(using).filter(pk=number, queue=queue)
+    message = get_model("Message").unscoped.using(using).filter(pk=number, queue=queue)
     return select(message, change).apply() > 0
 
 
 def purge(using: str, ids: object) -> BulkCount:
     """Delete the dead letters with these numbers or message ids."""
     numbers = sequence_numbers(connections[using], ids, DEAD)
-    return select(get_model("Message").objects.using(using).filter(HasId(numbers)), PURGE).apply()
+    return select(get_model("Message").unscoped.using(using).filter(HasId(numbers)), PURGE).apply()
 
 
 @operation(retries=True, deletes=True)

@@ -1,11 +1,13 @@
 """Retry and count dead letters."""
 
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.models import QuerySet
 
 from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
@@ -13,12 +15,13 @@ from ..extensions.app_hooks import workflow_hooks
 from ..limits import read_rate
 from ..message.mail import MAIL, require_mail_queue
 from ..message.task_properties import REPLY_TO, workflow_role
-from ..queue.support.base import from_rows, get_model, require_queue
+from ..queue.support.base import checked_connection, from_rows, get_model, require_queue
 from ..queue.support.conditions import among
 from ..queue.support.message_ids import sequence_numbers
 from ..queue.support.references import referenced
 from ..signals import send_count_after_commit
 from ..store import for_connection
+from ..tenants.conditions import schema_of
 from ..timing import Duration, milliseconds, moment
 from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, BulkCount, ErrorCount
@@ -36,20 +39,37 @@ MAX_COUNTED = 100_000
 """Maximum dead letters that count_by_error() reads, so that its cost is bounded."""
 
 
-def count_by_error(using: str, queue: str | None, *, limit: int) -> list[ErrorCount]:
+def count_by_error(letters: QuerySet[Any], queue: str | None, *, limit: int) -> list[ErrorCount]:
+    """Count a manager's dead letters."""
+    connection = checked_connection(letters.db)
     if queue is not None:
-        require_queue(connections[using], queue)
-    store = dead_letters_store(connections[using])
-    return store.count_by_error(queue, newest=MAX_COUNTED, limit=limit)
+        require_queue(connection, queue)
+    if schema_of(letters) is None:
+        return dead_letters_store(connection).count_by_error(queue, newest=MAX_COUNTED, limit=limit)
+    rows = newest(letters, queue).values_list("error_class", "dead_letter_reason")
+    counts = Counter((error, None if error else reason) for error, reason in rows)
+    return [ErrorCount(*cause, count) for cause, count in counts.most_common(limit)]
+
+
+def newest(letters: QuerySet[Any], queue: str | None) -> QuerySet[Any]:
+    """Return those of a tenant's dead letters that are counted."""
+    letters = letters if queue is None else letters.filter(queue=queue)
+    return letters.order_by("-finished_at", "-pk")[:MAX_COUNTED]
 
 
 def peek[MessageT: Message](
-    model: type[MessageT], using: str, queue: str, *, limit: int
+    letters: QuerySet[MessageT], queue: str, *, limit: int
 ) -> list[MessageT]:
-    rows = dead_letters_store(connections[using]).peek_dead_letters(queue, limit=limit)
-    if not rows:
-        require_queue(connections[using], queue)
-    return from_rows(model, using, rows)
+    """Return the oldest of a manager's dead letters."""
+    connection = checked_connection(letters.db)
+    if schema_of(letters) is None:
+        rows = dead_letters_store(connection).peek_dead_letters(queue, limit=limit)
+        oldest = from_rows(letters.model, letters.db, rows)
+    else:
+        oldest = list(letters.filter(queue=queue).order_by("finished_at", "pk")[:limit])
+    if not oldest:
+        require_queue(connection, queue)
+    return oldest
 
 
 def retrying(
@@ -105,7 +125,7 @@ def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int
     """Return the due times of the dead letters that were discarded before they were due."""
     letters = (
         get_model("Message")
-        .objects.using(using)
+        .unscoped.using(using)
         .filter(dead_letter_reason=DISCARDED, dead_letter_description="while it was scheduled")
     )
     rows = among(letters.filter(visible_at__gt=moment(now)), ids)
@@ -119,17 +139,15 @@ def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int
 
 
 def _check_destination(using: str, ids: Sequence[int], into: str) -> BulkCount:
-    letters = get_model("DeadLetter").objects.using(using).filter(content_type=MAIL)
+    letters = get_model("DeadLetter").unscoped.using(using).filter(content_type=MAIL)
     for id in among(letters, ids).values_list("pk", flat=True)[:1]:
         require_mail_queue(into, f"#{id}")
     return BulkCount()
 
 
-def redrive(using: str, ids: object, *, force: bool | None, **options: Any) -> BulkCount:
+def redrive(using: str, ids: object, *, force: bool, **options: Any) -> BulkCount:
     # Without repeated ids, which would be copied twice.
     numbers = sequence_numbers(connections[using], ids, DEAD)
-    if force is None:
-        force = isinstance(ids, list | tuple) and len(ids) == 1
     retry = retrying(using, force=force, **options)
     check(using, retry, numbers)
     return apply_to_ids(using, retry, numbers)
@@ -155,7 +173,7 @@ def _redrive_into(
     ids = [redelivery.id for redelivery in redeliveries]
     if (ungrouped := store.ungrouped_dead_letter(ids, into)) is not None:
         raise GroupRequired(into, dead_letter=ungrouped)
-    letters = among(get_model("Message").objects.using(connection.alias), ids)
+    letters = among(get_model("Message").unscoped.using(connection.alias), ids)
     rows = letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk")
     children = {result_id: id for result_id, id in rows if result_id}
     redriven = store.redrive_into(redeliveries, into, now=now)
@@ -170,7 +188,7 @@ def _redrive_into(
 def _referenced_letters(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[int, ...]:
     """Return the ids of those dead letters that cannot be deleted."""
     ids = sorted(referenced(connection, ids))
-    letters = get_model("DeadLetter").objects.using(connection.alias).filter(pk__in=ids)
+    letters = get_model("DeadLetter").unscoped.using(connection.alias).filter(pk__in=ids)
     return tuple(letters.order_by("pk").values_list("pk", flat=True)) if ids else ()
 
 

@@ -5,10 +5,12 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 
+from .. import columns
 from ..conf import get_settings
 from ..exceptions import UniqueKeyTaken
 from ..extensions.app_hooks import workflow_hooks
 from ..extensions.tasks import extension_for
+from ..handlers.middleware import with_shared_scope
 from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
 from ..message.task_properties import has_workflow_role
@@ -19,6 +21,7 @@ from ..queue.support.message_ids import sequence_number
 from ..queue.support.references import require_unreferenced
 from ..store import for_connection
 from ..store.base.rows import Stored
+from ..tenants.names import NAME_COLUMNS, separates_names, suffix_of, with_suffix
 from ..transactions import write_transaction
 from ..types import TEXT_OPTIONS, BulkCount, NewMessage
 from .bulk import DEAD
@@ -33,7 +36,7 @@ def redrive_with(using: str, id: int | str, data: Any) -> Message | None:
     number = sequence_number(connections[using], id, DEAD)
     letter = (
         get_model("DeadLetter")
-        .objects.using(using)
+        .unscoped.using(using)
         .filter(pk__in=[number] if number else [])
         .first()
     )
@@ -42,6 +45,16 @@ def redrive_with(using: str, id: int | str, data: Any) -> Message | None:
 
 def edited_message(letter: Message, data: Any) -> NewMessage:
     """Return the dead letter with this data. It can run the project's code, as enqueue() does."""
+    edited = _with_data(letter, data)
+    if not separates_names():
+        return edited
+    rows = get_model("Message").unscoped.using(letter._state.db).filter(pk=letter.pk)
+    names = rows.values_list(*map(columns.Stored, NAME_COLUMNS)).first() or ()
+    suffix = max(map(suffix_of, names), default="")
+    return with_suffix(edited, suffix) if suffix else with_shared_scope(edited)
+
+
+def _with_data(letter: Message, data: Any) -> NewMessage:
     workflow_hooks().check_new_ids(str(letter._state.db), [letter.pk])
     properties = letter.properties if isinstance(letter.properties, dict) else {}
     message = NewMessage(
@@ -82,12 +95,12 @@ def _replace(using: str, letter: Message, edited: NewMessage) -> Message:
         edited = edited._replace(visible_at=kept_due_times(using, [id], now=now).get(id))
         stored = store_unless_key_is_taken(connection, edited, now=now)
         has_moved_on = id in workflow_hooks().before_redrive(using, [id], in_place=True)
-        get_model("DeadLetter").objects.using(using).select_for_update().only("pk").get(pk=id)
+        get_model("DeadLetter").unscoped.using(using).select_for_update().only("pk").get(pk=id)
         if not isinstance(stored, Stored):
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
         require_unreferenced(connection, id, "redrive_with")
         dead_letters_store(connection).link_edited(id, stored.id, now=now)
-        copy: Message = get_model("Message").objects.using(using).get(pk=stored.id)
+        copy: Message = get_model("Message").unscoped.using(using).get(pk=stored.id)
         if has_workflow_role(copy):
             workflow_hooks().on_edit(using, id, copy, has_moved_on=has_moved_on)
         for_connection(connection).retention.purge([id])

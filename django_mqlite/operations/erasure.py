@@ -13,11 +13,14 @@ from django.apps import apps
 from django.db.models import Exists, OuterRef, Q, QuerySet
 
 from ..extensions import extensions
+from ..handlers.middleware import scope_of
 from ..queue.selection.mentions import candidates, may_mention, mentioning
 from ..queue.selection.texts import checked_search
 from ..queue.support.base import get_model
 from ..queue.support.conditions import HasId
 from ..store.base.rows import MessageRow
+from ..tenants.conditions import has_own_filters, schema_of
+from ..tenants.schemas import SCHEMA
 from ..transactions import write_transaction
 from ..types import BulkCount, State
 from ..utils.words import Words
@@ -26,12 +29,15 @@ from .changes import DISCARD, deleting
 
 
 def erase(messages: QuerySet[Any], text: str) -> BulkCount:
-    """Erase the text. Without a filter, that includes what is left of messages deleted earlier."""
+    """Erase the text. Without a filter, that includes what is left of messages deleted earlier.
+
+    Of those leftovers, only deduplication keys name their tenant, so a tenant erases no others.
+    """
     words, using = Words(checked_search(text)), messages.db
-    is_filtered = messages.query.has_filters() or messages.query.is_sliced
+    is_filtered, schema = has_own_filters(messages) or messages.query.is_sliced, schema_of(messages)
     delete = deleting(messages.model)
     if messages.query.is_sliced:
-        messages = messages.model.objects.using(using).filter(HasId(m.pk for m in messages))
+        messages = messages.model.unscoped.using(using).filter(HasId(m.pk for m in messages))
     every = replace(delete, states=tuple(State), check=None)
     read = select(messages.filter(candidates(words)), every).ids
     ids = sorted(mentioning(using, list(read), words), reverse=True)
@@ -44,8 +50,9 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     count = Selection(using, delete, deque(left), test=test).apply()
     count = count.plus(BulkCount(first, changed=sorted({*first.changed} - {*left})))
     erased = set(ids) - {*count.kept, *count.changed}
-    deleted = erased if is_filtered else None
-    _erase_records(using, words, erased, of_others=not is_filtered)
+    deleted = erased if is_filtered or schema else None
+    others = None if is_filtered else scope_of({SCHEMA: schema}) if schema else ""
+    _erase_records(using, words, erased, others)
     for extension in extensions.values():
         extension.erase(using, words, deleted)
     if deleted is None:
@@ -53,22 +60,22 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     return count
 
 
-def _erase_records(using: str, words: Words, erased: Collection[int], *, of_others: bool) -> None:
+def _erase_records(using: str, words: Words, erased: Collection[int], others: str | None) -> None:
     """Delete the deduplication keys and the receipts of rejections whose messages are gone.
 
     In those of an erased message, the words need not stand alone: `welcome-ann@example.com`.
+    The records of other messages are deleted too if they contain the scope `others`.
     """
-    is_gone = ~Exists(get_model("Message").objects.filter(pk=OuterRef("message")))
+    is_gone = ~Exists(get_model("Message").unscoped.filter(pk=OuterRef("message")))
     for name, kind, column in (
-        ("Dedup", Q(key__startswith="id:"), "key"),
+        ("Dedup", Q(key__regex=r"^(in(@[0-9a-f]+)*:)?id:"), "key"),
         ("SettlementReceipt", Q(verb="reject"), "arguments"),
     ):
         records = apps.get_model("django_mqlite", name).objects.using(using).filter(kind, is_gone)
         read = records.filter(may_mention(column, words)).values_list("message", "pk", column)
         for id, pk, text in read:
-            if (id in erased and words.are_part_of(text)) or (
-                (of_others or id in erased) and words.are_in_stored(text)
-            ):
+            is_own = id in erased or (others is not None and others in text)
+            if (id in erased and words.are_part_of(text)) or (is_own and words.are_in_stored(text)):
                 records.filter(pk=pk).delete()
 
 

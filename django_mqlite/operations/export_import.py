@@ -22,13 +22,16 @@ from ..queue.support.batches import BATCH
 from ..queue.support.decorator import operation
 from ..store import for_connection
 from ..store.base.rules import BATCH_BYTES
+from ..tenants.name_field import as_stored
+from ..tenants.names import NAME_COLUMNS, suffix_of
+from ..tenants.schemas import is_visible
 from ..timing import EPOCH, LAST, epoch_ms
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import TEXT_OPTIONS, NewMessage, OrderingMode, State
 from ..utils.foreign_code import safe_repr
 from ..utils.formatting import format_duration
 from ..utils.json_walk import is_deeper_than, path_text, walk
-from ..utils.validation import MAX_INTEGER, checked_integer, checked_text, suggestion
+from ..utils.validation import MAX_INTEGER, MAX_TEXT, checked_integer, checked_text, suggestion
 from .store.dead_letters import dead_letters_store
 
 if TYPE_CHECKING:
@@ -69,10 +72,10 @@ def export_dead_letters(
 def _read(letters: QuerySet[Any], limit: int | None = None) -> Iterator[Any]:
     """Yield the dead letters that still exist; no transaction is open while the caller works."""
     ids = sorted(letters.order_by("finished_at", "pk").values_list("pk", flat=True)[:limit])
-    messages = get_model("Message").objects.using(letters.db).order_by("pk")
+    messages = get_model("Message").unscoped.using(letters.db).order_by("pk")
     for start in range(0, len(ids), PAGE):
         page = messages.filter(pk__in=ids[start : start + PAGE])
-        yield from (message for message in page if message.state == State.DEAD_LETTERED)
+        yield from (message for message in as_stored(page) if message.state == State.DEAD_LETTERED)
 
 
 @dataclass(slots=True)
@@ -177,6 +180,8 @@ class Import:
 
     def _read(self, document: Any) -> tuple[Columns, str, bytes]:
         columns = columns_of(document)
+        if not is_visible(document.get("properties")):
+            raise ValueError("it does not belong to this tenant: import it in the public schema")
         if not self._allow_opaque:
             advice = "if you trust the file, pass --allow-opaque"
             refuse_opaque(columns["body"], columns["content_type"], advice)
@@ -190,7 +195,7 @@ class Import:
             destination = _Destination(
                 get_model("Queue").objects.db_manager(self.database).named(name)
             )
-            letters = get_model("DeadLetter").objects.using(self.database).filter(queue=name)
+            letters = get_model("DeadLetter").unscoped.using(self.database).filter(queue=name)
             for letter in _read(letters):
                 properties = letter.properties if isinstance(letter.properties, dict) else {}
                 origins = (letter.idempotency_key, properties.get(IMPORTED_FROM))
@@ -306,7 +311,8 @@ def _text(value: object, name: str) -> str | None:
         return None
     if name in TEXTS:
         return checked_text(value, name, min_length=0, max_length=MAX_INTEGER)
-    return checked_text(value, name)
+    extra = len(suffix_of(value)) if name in NAME_COLUMNS and isinstance(value, str) else 0
+    return checked_text(value, name, max_length=MAX_TEXT + extra)
 
 
 def _document(value: object, name: str) -> str | None:

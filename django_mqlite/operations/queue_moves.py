@@ -38,7 +38,7 @@ class Move:
 
         The selection may lack the newest calls of such a group, which can arrive at any time.
         """
-        messages = get_model("Message").objects.using(self.connection.alias).exclude(line=None)
+        messages = get_model("Message").unscoped.using(self.connection.alias).exclude(line=None)
         groups = defaultdict(set)
         for id, queue, line in among(messages, ids).values_list("pk", "queue", "line"):
             if line is not None and queue != self.queue:
@@ -174,7 +174,7 @@ def _is_first_part(
         and _is_too_large(connection, members)
         and _is_paused(connection, group.queue)
         and not get_model("Message")
-        .objects.using(connection.alias)
+        .unscoped.using(connection.alias)
         .filter(queue=group.queue, line=group.line, state=State.LOCKED)
         .exists()
     )

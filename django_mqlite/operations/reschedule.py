@@ -22,6 +22,7 @@ from ..message.task_properties import workflow_role
 from ..queue.support.base import get_model, require_queue
 from ..queue.support.conditions import HasId
 from ..store import for_connection
+from ..tenants.name_field import as_stored
 from ..transactions.notifier import notify_after_commit
 from ..types import BulkCount, NewMessage, State
 from ..utils.foreign_code import safe_repr
@@ -188,8 +189,8 @@ class Target:
 
 
 def _read(using: str, ids: Sequence[int]) -> list[Message]:
-    messages = get_model("Message").objects.using(using).filter(HasId(ids)).only(*FIELDS)
-    return sorted(messages, key=lambda message: message.pk)
+    messages = get_model("Message").unscoped.using(using).filter(HasId(ids)).only(*FIELDS)
+    return sorted(as_stored(messages), key=lambda message: message.pk)
 
 
 def _without(messages: Iterable[Message], ids: Iterable[int]) -> list[Message]:

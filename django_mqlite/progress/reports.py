@@ -14,6 +14,7 @@ from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
 from ..queue.lookup import depends_on_tenant, with_own_ids
+from ..tenants.schemas import is_of_other_tenant
 from ..timing import epoch_ms
 from ..types import RunProgress, State
 from ..utils.error_text import stored_failures
@@ -119,7 +120,7 @@ def _calls_with_id(id: str) -> list[Message]:
 
 def _tasks() -> QuerySet[Message]:
     """Read from the primary, because a replica may not have a new task yet."""
-    return Message.objects.using(Message.objects.database).filter(content_type=TASK)
+    return Message.unscoped.using(Message.objects.database).filter(content_type=TASK)
 
 
 def read_report(token: ProgressToken) -> Report:
@@ -132,8 +133,8 @@ def read_report(token: ProgressToken) -> Report:
     if token.show_error:
         columns += ["errors", "dead_letter_description"]
     message = _tasks().filter(pk=token.number, enqueued_at=token.enqueued_at).only(*columns).first()
-    if message is None:  # a deleted message may have succeeded, failed or never run
-        return new_report("unknown")
+    if message is None or is_of_other_tenant(message.properties):
+        return new_report("unknown")  # a deleted message may have succeeded, failed or never run
     run = workflow_hooks().progress_of(message)
     report = _task_report(message) if run is None else _run_report(message, run)
     if token.show_result and message.state == State.COMPLETED:

@@ -5,11 +5,14 @@ from collections.abc import Collection, Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
+from django.db.models import QuerySet
+
 from ..handlers.middleware import current_tenant, separators
 from ..message import CELERY, TASK
 from ..store import for_connection
 from ..store.duplicates import has_tenant_of, properties_in
 from ..store.lookup import Candidate
+from ..tenants.schemas import is_visible
 from ..types import State
 from ..utils.loop_marks import without_mark
 from .support.base import checked_connection, from_rows, get_model, parsed, require_queue
@@ -29,6 +32,8 @@ def with_own_ids(
 
     def is_own(row: Candidate) -> bool:
         stored = properties_in(row.properties)
+        if not is_visible(stored):
+            return False
         is_exact = row.message_id == row.given
         is_generated = row.content_type in (TASK, CELERY) and "first_queue" not in stored
         if is_generated or (is_exact and re.search(r"@[0-9a-f]{16}\Z", row.given)):
@@ -45,7 +50,11 @@ def with_own_ids(
 
 def depends_on_tenant(newest: Message | None) -> bool:
     """Return whether an id may mean another call than the newest one that has exactly that id."""
-    return bool(separators()) and (newest is None or "first_queue" in str(newest.properties))
+    if not separators():
+        return False
+    return (
+        not newest or "first_queue" in str(newest.properties) or not is_visible(newest.properties)
+    )
 
 
 @without_mark
@@ -54,7 +63,7 @@ def own_task(using: str, task_id: str, queue: str | None = None) -> Message | No
     if not depends_on_tenant(message := message_of_task(using, task_id, queue)):
         return message
     numbers = [number for number, *_ in with_own_ids(using, [task_id])]
-    tasks = get_model("Message").objects.using(using).filter(pk__in=numbers, content_type=TASK)
+    tasks = get_model("Message").unscoped.using(using).filter(pk__in=numbers, content_type=TASK)
     return max(tasks, key=lambda task: (task.queue == queue, task.pk), default=None)
 
 
@@ -76,7 +85,7 @@ def message_of_task(using: str, task_id: str, queue: str | None = None) -> Messa
     if queue is None or row.queue == queue:
         return message
     ids = [id for id, *_ in lookup.with_message_ids([task_id], list(State), queue)]
-    tasks = model.objects.using(using).filter(pk__in=ids, content_type=row.content_type)
+    tasks = model.unscoped.using(using).filter(pk__in=ids, content_type=row.content_type)
     return tasks.order_by("pk").last() or message  # the task may have been moved
 
 
@@ -86,6 +95,13 @@ def peek[M: Message](using: str, model: type[M], queue: str, *, limit: int) -> l
     if not rows:
         require_queue(connection, queue)
     return from_rows(model, using, rows)
+
+
+def peek_among[M: Message](own: QuerySet[M], queue: str, *, limit: int) -> list[M]:
+    """Return what peek() would if the queue had only these messages."""
+    require_queue(checked_connection(own.db), queue)
+    ready = own.filter(queue=queue, state=State.ACTIVE)
+    return list(ready.order_by("blocked", "-priority", "pk")[:limit])
 
 
 def newest_id(using: str) -> int:

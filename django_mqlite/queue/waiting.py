@@ -194,7 +194,7 @@ class Watcher:
 
     def _answer(self, waiters: list[Waiter], *, now: float) -> None:
         """Read the states in one statement, and a whole message only if it is new or due."""
-        messages = get_model("Message").objects.db_manager(self._using)
+        messages = get_model("Message").unscoped.db_manager(self._using)
         known = {waiter.message for waiter in waiters if waiter.message is not None}
         states = dict(messages.filter(pk__in=known).order_by().values_list("pk", "state"))
         for waiter in waiters:

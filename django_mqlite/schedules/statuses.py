@@ -84,7 +84,9 @@ def _created_status(
     except (TypeError, ValueError) as error:
         return _unreadable(name, entry.options, error_text(error))
     record = replace(entry.record, definition=schedule.ticks.text)
-    return replace(_status(connection, schedule, record, workers), options=entry.options)
+    status = _status(connection, schedule, record, workers)
+    properties = entry.context.properties if entry.context else {}
+    return replace(status, options=entry.options, properties=properties)
 
 
 def _unreadable(name: str, options: Mapping[str, Any], error: str) -> ScheduleStatus:

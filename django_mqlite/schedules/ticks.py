@@ -12,7 +12,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from .. import timing
 from ..extensions.tasks import prepare_task
 from ..handlers.known_tasks import CallSkipped, Enqueue
-from ..handlers.middleware import without_middleware
+from ..handlers.middleware import in_context, without_middleware
+from ..message import Draft
+from ..queue.sending.enqueue import new_messages_of
 from ..queue.support.base import get_model
 from ..recurrence import Schedule, properties_of
 from ..store import for_connection
@@ -163,7 +165,8 @@ def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") 
         "message_id": f"{schedule.name}@{properties['scheduled_for']}{id_suffix}",
     }
     messages = without_middleware(get_model("Message").objects.db_manager(using))
-    return messages.enqueue(schedule.target, schedule.data, **options)
+    (new,) = new_messages_of(schedule.target, [Draft(schedule.data, **options)], {})
+    return messages.enqueue(schedule.target, in_context(new, inherited, key_suffix))
 
 
 def unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) -> str | None:
@@ -177,7 +180,7 @@ def unfinished_state(connection: BaseDatabaseWrapper, record: ScheduleRecord) ->
         return state
     if all(lease.id != id for lease in for_connection(connection).cancellations.stored()):
         return None
-    messages = get_model("Message").objects.using(connection.alias)
+    messages = get_model("Message").unscoped.using(connection.alias)
     return None if messages.filter(pk=id, dead_letter_reason="Discarded").exists() else State.LOCKED
 
 

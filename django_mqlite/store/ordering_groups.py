@@ -1,7 +1,7 @@
 """Ordering groups, whose messages run one at a time: their locks, and groups without a head."""
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from .base.postgresql import PostgreSQL
@@ -14,6 +14,13 @@ from .base.subject import Subject
 
 
 class Groups(Subject, Protocol):
+    UNFINISHED_GROUPS: Statement
+
+    def unfinished(self, queue: str, names: Collection[str]) -> set[str]:
+        """Return those of the queue's groups that have an unfinished message."""
+        rows = self.UNFINISHED_GROUPS.all(self.connection, queue=queue, names=self.array([*names]))
+        return {name for (name,) in rows}
+
     @abstractmethod
     def groups_in_use(self, ids: Sequence[int]) -> set[int]:
         """Return the messages whose group a long transaction holds; lock the other groups."""
@@ -47,6 +54,13 @@ class Groups(Subject, Protocol):
 
 
 class SQLiteGroups(SQLite, Groups):
+    # Served by mqlite_messages_head.
+    UNFINISHED_GROUPS = Statement(f"""
+        SELECT value FROM json_each(%(names)s)
+         WHERE EXISTS (SELECT 1 FROM mqlite_messages
+                        WHERE queue = %(queue)s AND line = value AND blocked = 0 AND {UNFINISHED})
+    """)
+
     def groups_in_use(self, ids: Sequence[int]) -> set[int]:
         """Return an empty set: with the write lock held, no other transaction holds a group."""
         return set()
@@ -83,6 +97,16 @@ PASSED = "'passed ' || mqlite_lock_key(%(kind)s, %(queue)s, %(line)s)"
 
 
 class PostgreSQLGroups(PostgreSQL, Groups):
+    # Served by mqlite_messages_head and, for a group without a head, mqlite_messages_waiting.
+    UNFINISHED_GROUPS = Statement(f"""
+        SELECT name FROM unnest(%(names)s::text[]) AS name
+         WHERE (SELECT true FROM mqlite_messages
+                 WHERE queue = %(queue)s AND line = name AND NOT blocked AND {UNFINISHED})
+            OR (SELECT true FROM mqlite_messages
+                 WHERE queue = %(queue)s AND line BETWEEN name AND name AND blocked
+                 ORDER BY line, id LIMIT 1)
+    """)
+
     GROUPS_IN_USE = Statement("SELECT mqlite_busy_lines(%(ids)s::bigint[])")
 
     def groups_in_use(self, ids: Sequence[int]) -> set[int]:

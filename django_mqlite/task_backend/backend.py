@@ -23,7 +23,7 @@ from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
 from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
-from ..handlers.middleware import without_middleware
+from ..handlers.middleware import in_context, without_middleware
 from ..message import OPTIONS, TASK, encode_json, new_message
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, is_from_outside, key_of_task
 from ..queue.lookup import own_task
@@ -248,8 +248,8 @@ class MqliteBackend(BaseTaskBackend):
         def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
             manager = without_middleware(message_manager().db_manager(using))
-            key = new.unique_key and checked_text(new.unique_key + key_suffix, "unique_key")
-            message = manager.enqueue(new.queue, new._replace(properties=merged, unique_key=key))
+            call = in_context(new._replace(properties=merged), properties, key_suffix)
+            message = manager.enqueue(new.queue, call)
             if not message.duplicate:
                 results = self.stored_results(manager, task, [message])  # sends task_enqueued
                 if self.eager and "schedule" not in properties:  # a tick would block its worker
@@ -372,7 +372,7 @@ class MqliteBackend(BaseTaskBackend):
     ) -> MqliteTaskResult:
         if "state" not in duplicate.get_deferred_fields():  # otherwise only its id is known
             return readable_result(duplicate)
-        first = manager.filter(pk=duplicate.pk).first()
+        first = manager.model.unscoped.using(manager.database).filter(pk=duplicate.pk).first()
         if first is None:
             raise TaskResultDoesNotExist(
                 f"{duplicate.message_id!r} was already enqueued within the dedup_window of queue "

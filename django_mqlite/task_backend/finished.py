@@ -64,7 +64,7 @@ def _letter_of(failed: FailedTask) -> Message | None:
     letter = failed.letter
     stored: Message | None = None
     try:
-        stored = get_model("Message").objects.using(failed.using).filter(pk=failed.id).first()
+        stored = get_model("Message").unscoped.using(failed.using).filter(pk=failed.id).first()
     except InterfaceError, OperationalError:
         if letter is None:
             raise

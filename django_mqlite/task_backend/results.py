@@ -138,7 +138,7 @@ class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is
         message = self._message()
         if message is not None and (message.properties or {}).get(WORKFLOW_ROLE) == "batch":
             raise TypeError("To cancel a batch, use django_mqlite.workflows.cancel(result.id).")
-        return message is not None and type(message).objects.cancel(message.pk, if_ready=True)
+        return message is not None and type(message).unscoped.cancel(message.pk, if_ready=True)
 
     async def acancel(self) -> bool:
         """Call cancel() from async code."""
@@ -153,7 +153,7 @@ class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is
         """
         if (message := self._message()) is None:
             return False
-        is_discarded = type(message).objects.discard(message.pk)
+        is_discarded = type(message).unscoped.discard(message.pk)
         if message := self._lookup():
             self._copy(_result_of(message))
         return is_discarded

@@ -153,7 +153,7 @@ def _due_in(message: Message, *, since: int) -> float | None:
     if message.state == State.SCHEDULED and message.visible_at:
         due = epoch_ms(message.visible_at)
     else:
-        messages = Message.objects.db_manager(message._state.db)
+        messages = Message.unscoped.db_manager(message._state.db)
         limit = claimable_limits(messages.database).get(message.queue)
         due = limit.opens_at if limit and limit.free_leases > 0 else 0
         of_key = messages.filter(AWAITS_TOKEN, queue=message.queue, limit_key=message.limit_key)

@@ -123,7 +123,7 @@ def _warn_about_undeclared_queues(chosen: Sequence[str], using: str) -> None:
     """Log a hint if tasks are left because the test has removed their queue from the settings."""
     declared = queues_of_tasks() | open_queues() | celery_hooks().created_queues(using)
     others = set(Queue.objects.using(using).values_list("name", flat=True)) - declared
-    tasks = Message.objects.using(using).filter(
+    tasks = Message.unscoped.using(using).filter(
         queue__in=others, state__in=UNFINISHED, content_type__in=task_content_types()
     )
     if not chosen and (task := tasks.first()):
@@ -139,7 +139,7 @@ def _warn_about_real_times(queues: Sequence[str], using: str) -> None:
     clock = clock_in_use()
     if not (isinstance(clock, FakeClock) and (times := clock._missed_times())):  # noqa: SLF001
         return
-    scheduled = Message.objects.using(using).filter(queue__in=queues, state=State.SCHEDULED)
+    scheduled = Message.unscoped.using(using).filter(queue__in=queues, state=State.SCHEDULED)
     if message := scheduled.filter(visible_at__range=times).first():
         logger.warning(
             "%s is not due until %s, but the FakeClock is at %s. A FakeClock does not change "
@@ -174,7 +174,7 @@ def _served_queues(handlers: Mapping[str, Handler], using: str) -> tuple[str, ..
 def _others_with_tasks(served: tuple[str, ...], using: str) -> list[str]:
     """Return the other queues that contain unfinished tasks. A worker would serve them too."""
     queues = (open_queues() | celery_hooks().created_queues(using)).difference(served)
-    tasks = Message.objects.using(using).filter(
+    tasks = Message.unscoped.using(using).filter(
         queue__in=queues, state__in=UNFINISHED, content_type__in=task_content_types()
     )
     return list(tasks.order_by("queue").values_list("queue", flat=True).distinct())
@@ -223,7 +223,7 @@ def _next_queue(
 
 def _next_retry(queues: Sequence[str], using: str) -> int | None:
     was_delivered = Q(delivery_count__gt=0) | Q(uncounted_retries__gt=0) | Q(reply_to=CELERY_RETRY)
-    retries = Message.objects.using(using).filter(
+    retries = Message.unscoped.using(using).filter(
         was_delivered | AWAITS_TOKEN, queue__in=queues, state=State.SCHEDULED
     )
     due = retries.order_by("visible_at").values_list("visible_at", flat=True).first()

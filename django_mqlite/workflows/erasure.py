@@ -61,13 +61,13 @@ def erase(using: str, words: Words, ids: Collection[int] | None) -> None:
 
 def on_purge(using: str, ids: Sequence[int]) -> None:
     """Remove the outcomes of these children from completed runs."""
-    children = among(Message.objects.using(using).filter(reply_to__startswith=REPLY_TO), ids)
+    children = among(Message.unscoped.using(using).filter(reply_to__startswith=REPLY_TO), ids)
     if ids := list(children.values_list("pk", flat=True)):
         _remove_outcomes(using, steps_of(connections[using]).with_spare_outcomes(ids))
 
 
 def _of_completed_run() -> Q:
-    return Q(Exists(Message.objects.filter(pk=OuterRef("run"), state=State.COMPLETED)))
+    return Q(Exists(Message.unscoped.filter(pk=OuterRef("run"), state=State.COMPLETED)))
 
 
 def _remove_outcomes(using: str, ids: Sequence[Any]) -> None:

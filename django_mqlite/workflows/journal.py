@@ -76,7 +76,7 @@ class Journal:
     @cached_property
     def had_progress(self) -> bool:
         """True if an earlier delivery has set the progress, and no redrive has cleared it."""
-        run = Message.objects.using(self.using).filter(pk=self.run, progress__isnull=False)
+        run = Message.unscoped.using(self.using).filter(pk=self.run, progress__isnull=False)
         return self.retrying(run.exists)
 
     def retrying[T](self, query: Callable[[], T], find: Callable[[], T | None] | None = None) -> T:
@@ -201,7 +201,7 @@ class Journal:
         """Return whether this error would make the run a dead letter."""
         if (retry := self.retry_for(error)) is None:
             return True
-        run = Message.objects.using(self.using).filter(pk=self.run)
+        run = Message.unscoped.using(self.using).filter(pk=self.run)
         used_up = run.filter(uncounted_retries__gte=MAX_UNCOUNTED_RETRIES)
         return self.attempts_left() <= 0 and (retry.counts or self.retrying(used_up.exists))
 

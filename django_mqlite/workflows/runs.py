@@ -203,7 +203,7 @@ def check_new_ids(using: str, ids: Sequence[int]) -> None:
 
 def count_within(using: str, ids: Sequence[int], size: int) -> int:
     """Return how many of the first messages have at most `size` bytes of steps on SQLite."""
-    if not among(Message.objects.using(using).filter(runs_condition(ALL_RUNS)), ids).exists():
+    if not among(Message.unscoped.using(using).filter(runs_condition(ALL_RUNS)), ids).exists():
         return len(ids)  # plain messages do not depend on the app's table, which may be missing
     return cast("SQLiteSteps", steps_of(connections[using])).count_within(ids, size)
 
@@ -233,7 +233,7 @@ def blocking_own_run(using: str, messages: Sequence[Message]) -> Message | None:
             relatives[message] = [*children, *(ancestors(parent[0]) if parent else ())]
     if not (ids := {id for ids in relatives.values() for id in ids}):
         return None
-    rows = Message.objects.using(using).filter(HasId(ids), finished_at=None)
+    rows = Message.unscoped.using(using).filter(HasId(ids), finished_at=None)
     places = {id: (queue, line) for id, queue, line in rows.values_list("pk", "queue", "line")}
     places |= {m.pk: (m.queue, m.line) for m in messages if m.pk in places}
     return next((m for m in relatives if (m.queue, m.line) in map(places.get, relatives[m])), None)
@@ -250,5 +250,5 @@ def discard_open_children(using: str, ids: Sequence[int]) -> None:
 
 
 def _dead_runs(using: str, ids: Sequence[int], **conditions: object) -> list[int]:
-    letters = among(DeadLetter.objects.using(using).filter(**conditions), ids)
+    letters = among(DeadLetter.unscoped.using(using).filter(**conditions), ids)
     return [letter.pk for letter in letters.only("content_type", "properties") if is_run(letter)]

@@ -23,6 +23,7 @@ from ...monitoring.inspection.privacy import sensitive_tasks
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.selection.arguments import with_argument_texts
 from ...queue.support.task_names import of_task
+from ...tenants.name_field import in_any_tenant
 from ...timing import moment
 from ...types import State
 from ..base import FIELD, BaseAdmin, selects_all
@@ -95,11 +96,20 @@ class StateFilter(TextFilter):
             raise IncorrectLookupParameters from error
 
 
-class GroupFilter(TextFilter):
+class NameFilter(TextFilter):
+    """Filter by a name of any tenant: a project's middleware may make the operator one."""
+
+    is_private = True
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        name = self.value()
+        return queryset.filter(in_any_tenant(self.column, name)) if name else queryset
+
+
+class GroupFilter(NameFilter):
     title = _("group")
     parameter_name = "group"
     column = "group_id"
-    is_private = True
 
 
 class CorrelationFilter(TextFilter):
@@ -108,10 +118,9 @@ class CorrelationFilter(TextFilter):
     is_private = True
 
 
-class LimitKeyFilter(TextFilter):
+class LimitKeyFilter(NameFilter):
     title = _("limit key")
     parameter_name = column = "limit_key"
-    is_private = True
 
 
 class ArgumentFilter(TextFilter):

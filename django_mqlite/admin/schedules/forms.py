@@ -257,7 +257,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         return self._form_page(request, form, gettext("Add a schedule"), note, gettext("Save"))
 
     def _create(self, request: HttpRequest, form: ScheduleForm) -> None:
-        status = Schedule.objects.create_schedule(form.cleaned_data["name"], **form.options())
+        status = Schedule.unscoped.create_schedule(form.cleaned_data["name"], **form.options())
         row = Schedule(key=RUNTIME_KEY + status.name)
         if not self.is_visible(request, row.pk):
             raise ValueError(gettext("A schedule with this name would be hidden from you."))
@@ -296,7 +296,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         changes = {name: new for name, new in form.options().items() if name in form.changed_data}
         if "task" in form.fields:  # replaces a former name of the task
             changes.setdefault("task", form.initial["task"])
-        status = Schedule.objects.change_schedule(str(row), **changes)
+        status = Schedule.unscoped.change_schedule(str(row), **changes)
         fields = ", ".join(form.changed_data) or "nothing"
         log(request, [row], CHANGE, f"Changed {fields}: {_logged(status)}.")
         self._warn(request, form.warnings(status))
@@ -320,7 +320,7 @@ class ScheduleFormsAdmin(BaseAdmin):
         return self._form_page(request, form, title, note, gettext("Delete"))
 
     def _delete(self, request: HttpRequest, row: Schedule) -> None:
-        if not Schedule.objects.delete_schedule(str(row)):
+        if not Schedule.unscoped.delete_schedule(str(row)):
             raise ValueError(gettext("The schedule no longer exists."))
         log(request, [row], DELETION, "Deleted.")
 
@@ -333,7 +333,7 @@ class ScheduleFormsAdmin(BaseAdmin):
             is_created = row.pk == f"{RUNTIME_KEY}{row}"
             if is_created and is_permitted(request, row) and self.is_visible(request, row.pk):
                 try:
-                    status = Schedule.objects.status(str(row))
+                    status = Schedule.unscoped.status(str(row))
                 except ScheduleNotFound:
                     text = gettext("The schedule no longer exists.")
                     self.message_user(request, text, messages.WARNING)

@@ -13,7 +13,7 @@ from django_mqlite.monitoring.inspection.plain_states import (
     page_of,
 )
 from django_mqlite.monitoring.inspection.shown_calls import load_envelopes, load_small_calls
-from django_mqlite.operations.causes import Cause, count_dead_letters
+from django_mqlite.operations.causes import Cause, count_own_dead_letters
 from django_mqlite.queue.support.base import require_queue
 from django_mqlite.types import Page, State
 from django_mqlite.utils.formatting import format_cause
@@ -116,11 +116,11 @@ def _errors(options: Options, output: Output) -> None:
         return
     if queue is not None:
         require_queue(letters.connection, queue)
-    groups = count_dead_letters(letters.database, queue)
+    groups = count_own_dead_letters(letters.all(), queue)
     output.answer_table(
         None,
         (f"{output.dead_letter}s", "task", "queue", "error", "reason", "description"),
-        [[group.size, *_cause_cells(group.cause)] for group in groups[:limit]],
+        [[size, *_cause_cells(cause)] for cause, size in groups[:limit]],
         empty=f"There are no {output.dead_letter}s{' in this queue' * bool(queue)}.",
     )
     if len(groups) > limit:

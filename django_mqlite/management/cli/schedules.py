@@ -108,6 +108,7 @@ def document(status: ScheduleStatus) -> dict[str, Any]:
         "definition": status.definition,
         "target": status.target,
         "declared": status.options is None,
+        "properties": dict(status.properties),
         "paused": status.paused,
         "next_run": status.next_run,
         "last_run": status.last_run,
@@ -125,6 +126,7 @@ def _show(status: ScheduleStatus, output: Output) -> None:
         "overlap": status.explanation.facts["overlap"],
         "next run": status.next_run,
         "last run": status.last_run,
+        **{f"property {cell(name)}": value for name, value in status.properties.items()},
     }
     text = [explained(status), *(f"  {name}: {cell(value)}" for name, value in facts.items())]
     if status.last_outcome:

@@ -23,6 +23,7 @@ from django_mqlite.monitoring.inspection.plain_states import attach_waits
 from django_mqlite.monitoring.inspection.task_warnings import Stack, stack_of
 from django_mqlite.routers import queue_alias
 from django_mqlite.task_facts import shown_result
+from django_mqlite.tenants.schemas import current_schema
 from django_mqlite.timing import iso, now_ms
 from django_mqlite.types import Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import is_interruption, stored_failures
@@ -111,6 +112,9 @@ def _findings(
     """Return the findings that apply, and those that stop all work, as JSON and as text."""
     findings = examine(Survey(options["database"] or queue_alias()))
     findings = [f for f in findings if f.rule.kind == FATAL or applies(f.details)]
+    if current_schema():  # a finding can be about any tenant's calls
+        own = Message.objects.db_manager(options["database"])
+        findings = [f for f in findings if not (id := f.details.message) or own.filter(pk=id)]
     document = {
         "problems": [asdict(finding.details) for finding in findings if finding.is_problem],
         "warnings": [asdict(finding.details) for finding in findings if not finding.is_problem],

@@ -8,6 +8,7 @@ from django_mqlite.managers import MessageManager
 from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.find import arrivals
 from django_mqlite.queue import lookup
+from django_mqlite.tenants.schemas import is_visible
 from django_mqlite.types import State
 from django_mqlite.utils.formatting import TASK_TYPES, format_cause, shortened
 
@@ -69,7 +70,8 @@ class Arrivals:
             page = arrivals(self._messages.database, self._last, queue=self._queue, limit=PAGE)
             for message in page:
                 self._last = message.pk
-                yield message
+                if is_visible(message.properties):
+                    yield message
             if len(page) < PAGE:
                 return
 

@@ -17,6 +17,7 @@ from django_mqlite.models import Message
 from django_mqlite.operations.dead_letters import per_second
 from django_mqlite.queue.support import message_ids
 from django_mqlite.queue.support.states import LISTED_STATES, state_name
+from django_mqlite.tenants.schemas import current_schema
 from django_mqlite.timing import MAX_DURATION_MS, check_length, milliseconds, seconds_in
 from django_mqlite.utils.task_terms import NAMES
 from django_mqlite.utils.validation import MAX_INTEGER, encode_text
@@ -186,9 +187,12 @@ def sequence_number(messages: MessageManager[Message], given: str, *, other_name
     """
     if given.isascii() and given.isdecimal():
         try:
-            return count(given)
+            id = count(given)
         except ArgumentTypeError as error:
             raise CommandError(str(error)) from error
+        if (schema := current_schema()) and not messages.filter(pk=id).exists():
+            raise CommandError(f"The tenant {schema!r} has no #{id}.")
+        return id
     if (number := message_ids.sequence_number(messages.connection, given)) is not None:
         return number
     if re.fullmatch(r"#[0-9]+", given):

@@ -18,6 +18,7 @@ from ... import timing
 from ...message.mail import is_mail_queue
 from ...queue.support.base import get_model
 from ...queue.workers import within_max_age
+from ...tenants.schemas import SCHEMA, has_schemas
 from ...transactions import write_transaction
 from ...utils.error_text import stored_failures
 from ...utils.foreign_code import get_logger, safe_repr
@@ -164,6 +165,7 @@ def _mail(using: str, key: str, tally: Tally, *, now: int) -> Mail:
         f"That is the number of calls that have failed for good {period}.",
         "Further failures with this error are counted, and mailed at most once an hour.",
         f"`manage.py mqlite errors` counts all; `manage.py mqlite show {tally.id}` has this one.",
+        *_tenant(using, tally.id),
         f"Correct the cause; then `manage.py mqlite retry {selection}` retries them.",
         "",
         *_traceback(using, tally.id).split("\n"),
@@ -173,7 +175,7 @@ def _mail(using: str, key: str, tally: Tally, *, now: int) -> Mail:
 
 def _selection(using: str, key: str, id: int) -> str:
     """Return the arguments of `mqlite retry` that select the task and the error of a mail."""
-    rows = get_model("Message").objects.using(using).filter(pk=id)
+    rows = get_model("Message").unscoped.using(using).filter(pk=id)
     row = rows.values_list("queue", "error_class", "dead_letter_reason").first()
     queue, error_class, reason = row or ("QUEUE", None, None)
     name, _, error = key.partition("\n")
@@ -182,9 +184,15 @@ def _selection(using: str, key: str, id: int) -> str:
     return f"{calls} {flag} {quote(error or error_class or reason or 'CLASS')}"
 
 
+def _tenant(using: str, id: int) -> list[str]:
+    rows = get_model("Message").unscoped.using(using).filter(pk=id)
+    schema = has_schemas() and rows.values_list(f"properties__{SCHEMA}", flat=True).first()
+    return [f"It belongs to the tenant {schema}; all tenants are counted."] if schema else []
+
+
 def _traceback(using: str, id: int) -> str:
     """Return that of the last error; none for a mail, whose errors often quote an address."""
-    rows = get_model("Message").objects.using(using).filter(pk=id)
+    rows = get_model("Message").unscoped.using(using).filter(pk=id)
     queue, stored = rows.values_list("queue", "errors").first() or ("", None)
     errors = [] if is_mail_queue(queue) else stored_failures(stored)
     return (errors[-1].get("traceback") or errors[-1].get("message", "")) if errors else ""

@@ -165,7 +165,7 @@ def _jam(survey: Survey, calls: list[RunningMessage]) -> Iterator[Symptom]:
 
 
 def _is_within_limit(survey: Survey, call: RunningMessage) -> bool:
-    message = get_model("Message").objects.using(survey.using).filter(pk=call.id).first()
+    message = get_model("Message").unscoped.using(survey.using).filter(pk=call.id).first()
     return message is None or survey.now - call.locked_at <= declared_limit_ms(message)
 
 

@@ -186,7 +186,7 @@ def _has_stranded_work(alias: str) -> bool:
         if (path := database_path(alias)) and not path.exists():  # connecting would create it
             return False
         if has_current_tables(connections[alias]) and not live_workers(alias):
-            messages = get_model("Message").objects.using(alias)
+            messages = get_model("Message").unscoped.using(alias)
             return any(messages.filter(state=state).exists() for state in UNFINISHED)
     return False
 

@@ -88,7 +88,7 @@ class Schedules:
         if unknown := set(names) - self.declared.keys():
             unknown -= {name for name in self.stored.records if not self.is_paused(name)}
         keys = {RUNTIME_PREFIX + name: name for name in filter(NAME.fullmatch, unknown)}
-        rows = get_model("Schedule").objects.using(self._using).filter(pk__in=keys)
+        rows = get_model("Schedule").unscoped.using(self._using).filter(pk__in=keys)
         return unknown - {keys[key] for key in rows.values_list("pk", flat=True)}
 
 

@@ -76,7 +76,7 @@ def worker_advice(queue: str, live: Sequence[WorkerRecord]) -> str:
 
 def _holds_tasks(using: str, queue: str) -> bool:
     """Return whether the queue's waiting work consists of tasks, judging by one message."""
-    messages = get_model("Message").objects.using(using).filter(queue=queue).order_by()
+    messages = get_model("Message").unscoped.using(using).filter(queue=queue).order_by()
     for state in (State.ACTIVE, State.SCHEDULED, State.LOCKED, State.DEFERRED):  # each has an index
         if sample := messages.filter(state=state).values_list("content_type", flat=True)[:1]:
             return sample[0] in TASK_TYPES

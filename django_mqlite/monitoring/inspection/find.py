@@ -5,11 +5,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
 from django.db import models
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Func, Q
+from django.db.models.functions import Length
 from django.utils.translation import gettext
 
 from ...columns import Stored
@@ -26,6 +28,9 @@ from ...queue.support.message_ids import sequence_number
 from ...queue.support.states import BLOCKED, NOT_DUE, RETRYING, WAITING, state_name
 from ...queue.support.task_names import IS_TASK, AnyTask, of_task, searched_tasks, task_path
 from ...store import for_connection
+from ...tenants.conditions import OfTenant, schema_of
+from ...tenants.name_field import in_any_tenant
+from ...tenants.names import separates_names
 from ...timing import epoch_ms
 from ...types import Explanation, Page, State
 from ...utils.foreign_code import safe_repr
@@ -106,13 +111,26 @@ class LastErrorText(Func):
 
 
 def browse[M: models.Model](
-    using: str, model: type[M], queue: str, *, state: str | None, **bounds: int
+    messages: models.QuerySet[M], queue: str, *, state: str | None, **bounds: int
 ) -> list[M]:
-    connection = checked_connection(using)
-    rows = find_store(connection).browse(queue, state=_optional_state(state), **bounds)
-    if not rows:
+    """Return some of a manager's messages."""
+    connection, state = checked_connection(messages.db), _optional_state(state)
+    if schema_of(messages) is None:
+        rows = find_store(connection).browse(queue, state=state, **bounds)
+        page = from_rows(messages.model, messages.db, rows)
+    else:
+        page = _browse_own(messages.filter(Q(state=state) if state else Q(), queue=queue), **bounds)
+    if not page:
         require_queue(connection, queue)
-    return from_rows(model, using, rows)
+    return page
+
+
+def _browse_own[M: models.Model](
+    messages: models.QuerySet[M], *, from_id: int, limit: int, max_bytes: int
+) -> list[M]:
+    first = messages.filter(pk__gte=from_id).order_by("pk")
+    sizes = first.values_list(Length("body"), flat=True)[:limit]
+    return list(first[: sum(before < max_bytes for before in [0, *accumulate(sizes)][:-1])])
 
 
 def explain_by_id(using: str, id: int | str, *, quote_errors: bool) -> Explanation:
@@ -139,6 +157,7 @@ def find(  # noqa: PLR0913 - criteria, and a page
     among: models.QuerySet[Any] | None,
     limit: int,
     after: str | None,
+    is_scoped: bool,
 ) -> Page:
     """Return a page of a search. `messages` are all those of the manager."""
     limit = checked_integer(limit, "limit")
@@ -150,12 +169,17 @@ def find(  # noqa: PLR0913 - criteria, and a page
     _check_search_text(text, "text")
     _check_search_text(containing, "containing")
     check_search_length(containing or "", "containing")
-    if among is not None and not isinstance(among, models.QuerySet):
-        raise TypeError(f"among must be a QuerySet of messages, not {safe_repr(among)}")
+    among = _checked_among(messages, among)
     connection = checked_connection(messages.db)
-    if queue is not None:
-        require_queue(connection, queue)
+    _check_queue(connection, queue)
     first, end = ids_enqueued(messages.db, since, until)
+    if group is not None and separates_names():  # each tenant stores it under another name
+        of_group = Q(group_id=group) if is_scoped else in_any_tenant("group_id", group)
+        among, group = (messages if among is None else among).filter(of_group), None
+        if not (text or containing):
+            rows = _filtered(among, queue, state, task_path(connection, task))
+            rows = rows.filter(pk__gte=first, pk__lt=end).order_by("-pk")
+            return page_of([rows], limit=limit, after=after)
     if state in (WAITING, NOT_DUE):
         rows = messages if among is None else among
         if state == WAITING and not (group or task or text or containing or since or until):
@@ -183,6 +207,27 @@ def find(  # noqa: PLR0913 - criteria, and a page
         )
         page = replace(mail, ids=tuple(dict.fromkeys(page.ids + mail.ids)))
     return replace(page, may_omit_tasks=True) if named.may_omit_tasks else page
+
+
+def _checked_among(messages: models.QuerySet[Any], among: object) -> models.QuerySet[Any] | None:
+    """Return the messages to search among. The store's lists have those of all tenants."""
+    if among is not None and not isinstance(among, models.QuerySet):
+        raise TypeError(f"among must be a QuerySet of messages, not {safe_repr(among)}")
+    if schema_of(messages) is None:
+        return among
+    return messages if among is None else OfTenant.restrict(among)
+
+
+def _check_queue(connection: BaseDatabaseWrapper, queue: str | None) -> None:
+    if queue is not None:
+        require_queue(connection, queue)
+
+
+def _filtered(
+    messages: models.QuerySet[Any], queue: str | None, state: str | None, path: str | None
+) -> models.QuerySet[Any]:
+    given = {name: value for name, value in [("queue", queue), ("state", state)] if value}
+    return messages.filter(of_task(path) if path else Q(), **given)
 
 
 def ids_enqueued(using: str, since: datetime | None, until: datetime | None) -> tuple[int, int]:
@@ -284,7 +329,7 @@ def _matching(
         return {id for part in parts for id in _matching(connection, part, text, among, address)}
     store, kept = find_store(connection), set(ids)
     if text:
-        messages = get_model("Message").objects.using(connection.alias) if among is None else among
+        messages = get_model("Message").unscoped.using(connection.alias) if among is None else among
         stored = dict.fromkeys([text, text.replace('": ', '":')])  # a page indents JSON
         shown = Q(pk__in=calls_showing(connection.alias, ids, text))
         among = messages.filter(any_of(map(contains, stored)) | shown)
@@ -310,8 +355,7 @@ def arrivals(
     limit = checked_integer(limit, "limit")
     after = checked_id(after, "after")
     connection = checked_connection(using)
-    if queue is not None:
-        require_queue(connection, queue)
+    _check_queue(connection, queue)
     rows = find_store(connection).arrivals(queue, after=after, limit=limit)
     return from_rows(get_model("Message"), using, rows)
 

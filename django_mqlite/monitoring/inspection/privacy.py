@@ -133,7 +133,7 @@ def masks_any_in(using: str, queue: str) -> bool:
     marked = sensitive_tasks(using)
     if has_masks() or any(t.queue == queue and t.path in marked for t in defined_tasks().values()):
         return True
-    calls = get_model("Message").objects.using(using).filter(OfTask(F("subject"), [*marked]))
+    calls = get_model("Message").unscoped.using(using).filter(OfTask(F("subject"), [*marked]))
     return any(calls.filter(queue=queue, state=state).exists() for state in UNFINISHED)
 
 
@@ -186,7 +186,7 @@ def sensitive_tasks(using: str) -> dict[str, set[str]]:
     content_types: dict[str, str | None] = {
         path: task.content_type for task in tasks for path in all_paths(task.path)
     }
-    calls = get_model("Message").objects.using(using).filter(IS_TASK).order_by()
+    calls = get_model("Message").unscoped.using(using).filter(IS_TASK).order_by()
     for path in stored_tasks(connections[using]) - content_types.keys():
         for call in calls.filter(subject=path).only("content_type", "subject", "properties")[:1]:
             import_task_of(call)

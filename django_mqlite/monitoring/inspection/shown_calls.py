@@ -40,7 +40,7 @@ def load_small_calls(using: str, messages: Iterable[Message]) -> None:
     """Read the deferred bodies of the small calls among these messages, with one query."""
     calls = {m.pk: m for m in messages if is_call(m) and "body" not in vars(m)}
     is_small = LessThanOrEqual(Length("body"), MAX_LISTED_BYTES)
-    rows = get_model("Message").objects.using(using).filter(is_small, pk__in=calls).order_by()
+    rows = get_model("Message").unscoped.using(using).filter(is_small, pk__in=calls).order_by()
     for id, body in rows.values_list("pk", "body"):
         calls[id].body = body
 
@@ -49,7 +49,7 @@ def calls_showing(using: str, ids: Sequence[int], text: str) -> list[int]:
     """Return those of the calls that a list shows with a text such as `order_id=17` or `'Ann'`."""
     if not PYTHON_SYNTAX.search(text):
         return []
-    rows = get_model("Message").objects.using(using).filter(HasId(ids)).order_by()
+    rows = get_model("Message").unscoped.using(using).filter(HasId(ids)).order_by()
     calls = list(filter(is_call, rows.only("content_type", "subject", "properties")))
     load_small_calls(using, calls)
     for call in calls:

@@ -73,7 +73,7 @@ def warnings_about(
 
 
 def _timed_out(using: str, workers: Sequence[WorkerRecord]) -> Iterator[TaskWarning]:
-    messages = get_model("Message").objects.using(using)
+    messages = get_model("Message").unscoped.using(using)
     for worker in (worker for worker in workers if worker.timed_out):
         rows = messages.filter(pk__in=worker.timed_out).order_by("pk")
         for id, queue, task, kind in rows.values_list("pk", "queue", "subject", "content_type"):

@@ -6,15 +6,18 @@ from dataclasses import replace
 from django.db import connections
 
 from ... import timing
+from ...columns import Stored
 from ...exceptions import QueueNotFound
 from ...extensions.app_hooks import celery_hooks
 from ...limits import QueueLimits
-from ...queue.support.base import checked_connection
+from ...queue.support.base import checked_connection, get_model
 from ...queue.workers import live_workers
 from ...store import for_connection
-from ...types import KeyStats, QueueOverview, QueueStats, State, WorkerRecord
+from ...tenants.names import plain_name
+from ...tenants.schemas import current_schema
+from ...types import UNFINISHED, KeyStats, QueueOverview, QueueStats, State, WorkerRecord
 from ...utils.foreign_code import safe_repr
-from ...utils.validation import checked_text
+from ...utils.validation import MAX_INTEGER, checked_text
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from .delivery_stats import counted_deliveries, delivery_times, periods
@@ -34,7 +37,17 @@ def limits_of(using: str, name: str) -> QueueLimits:
 
 def busiest_keys(using: str, name: str, *, limit: int) -> list[KeyStats]:
     keys, store = limits_of(using, name).keys, key_usage_store(connections[using])
-    return store.busiest(name, groups=keys.fair, limit=limit) if keys else []
+    if not keys or current_schema() is None:
+        return store.busiest(name, groups=keys.fair, limit=limit) if keys else []
+    own = get_model("Message").objects.using(using).filter(queue=name, state__in=UNFINISHED)
+    pairs = own.order_by().values_list(Stored("limit_key"), "line").distinct()
+    names = {(line, True) if key is None else (key, False) for key, line in pairs}
+    busiest = store.busiest(name, groups=keys.fair, limit=MAX_INTEGER)
+    return [
+        replace(stats, key=plain_name(stats.key) or "")
+        for stats in busiest
+        if (stats.key, stats.is_group) in names
+    ][:limit]
 
 
 def queue_stats(using: str, queue: str | None = None) -> list[QueueStats]:

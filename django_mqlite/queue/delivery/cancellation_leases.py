@@ -61,7 +61,7 @@ def awaited_cancellations(using: str, ids: Collection[int]) -> dict[int, Cancell
     if not (cancellations := ids and for_connection(connections[using]).cancellations.stored()):
         return {}
     awaited = {}
-    messages = get_model("Message").objects.using(using).filter(HasId(list(ids))).order_by()
+    messages = get_model("Message").unscoped.using(using).filter(HasId(list(ids))).order_by()
     for state, id, *keys, errors, at in messages.values_list("state", *_Candidate._fields):
         row = _Candidate._make([id, *keys, json.dumps(errors), epoch_ms(at) if at else 0])
         for lease in cancellations:

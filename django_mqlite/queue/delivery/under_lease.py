@@ -163,7 +163,7 @@ def may_be_released(message: Message) -> bool:
 
 def confirm_lease(message: Message) -> None:
     """Renew the lease. Raises LockLost, because another worker may have finished the message."""
-    messages = get_model("Message").objects.db_manager(message._state.db)
+    messages = get_model("Message").unscoped.db_manager(message._state.db)
     if retrying(message, partial(messages.renew_many, [message], wait=False)) != [True]:
         raise LockLost(message.queue, message.pk, "renew")
 

@@ -62,7 +62,7 @@ def candidates(words: Words) -> Q:
 
 def mentioning(using: str, ids: Sequence[int], words: Words) -> set[int]:
     """Return those of the messages that mention the words, or need a step that does."""
-    messages: QuerySet[Any] = get_model("Message").objects.using(using)
+    messages: QuerySet[Any] = get_model("Message").unscoped.using(using)
     matches, runs, start = set(), [], 0
     while batch := first_within_bytes(using, ids[start : start + BATCH]):
         start += len(batch)

@@ -18,7 +18,7 @@ def results(messages: QuerySet[Any]) -> Iterator[Any]:
     """Read the ids first: the caller may write, and SQLite refuses that beside an open cursor."""
     ids = list(messages.values_list("pk", flat=True))
     ids = ids if messages.ordered else sorted(ids)
-    tasks = get_model("Message").objects.using(messages.db).filter(content_type=TASK)
+    tasks = get_model("Message").unscoped.using(messages.db).filter(content_type=TASK)
     for start in range(0, len(ids), CHUNK):
         chunk = tasks.in_bulk(ids[start : start + CHUNK])
         for id in ids[start : start + CHUNK]:

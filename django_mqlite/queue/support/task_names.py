@@ -147,7 +147,7 @@ def _refuse_misspelled_path(connection: BaseDatabaseWrapper, path: str) -> None:
     module, _, name = path.rpartition(".")
     siblings = {other.rpartition(".")[2] for other in known if other.startswith(f"{module}.")}
     if path not in known and (similar := suggestion_sentence(name, siblings)):
-        messages = get_model("Message").objects.using(connection.alias)
+        messages = get_model("Message").unscoped.using(connection.alias)
         if not messages.filter(subject=path).exists():
             raise ValueError(f"There is no task {path!r}, and no call of it.{similar}")
 

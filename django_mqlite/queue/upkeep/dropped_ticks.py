@@ -75,7 +75,7 @@ def key_of_queue(queue: str) -> str:
 
 def unstarted(using: str, ids: Sequence[int]) -> tuple[list[Tick], list[Tick]]:
     """Return those of the messages that no worker has tried: the ticks, and the others."""
-    rows = get_model("Message").objects.using(using).filter(pk__in=ids, errors__isnull=True)
+    rows = get_model("Message").unscoped.using(using).filter(pk__in=ids, errors__isnull=True)
     columns = ("pk", "properties", "queue", "content_type", "subject")
     ticks, others = [], []
     for id, properties, queue, content_type, subject in rows.order_by().values_list(*columns):

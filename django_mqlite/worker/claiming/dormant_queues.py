@@ -28,7 +28,7 @@ DISCOVERY_INTERVAL = 2.0
 
 def next_is_task(using: str, queue: str) -> bool | None:
     """Return whether the queue's next message is a task; None if no message is waiting."""
-    for message in Message.objects.db_manager(using).peek(queue, limit=1):
+    for message in Message.unscoped.db_manager(using).peek(queue, limit=1):
         return message.content_type in task_content_types()
     return None
 

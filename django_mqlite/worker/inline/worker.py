@@ -58,7 +58,7 @@ class InlineWorker:
 
     def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
         refuse_copy(using)  # each time, because developers replace the database of a running server
-        self._messages = Message.objects.db_manager(using)
+        self._messages = Message.unscoped.db_manager(using)
         self._name = name
         self.deliveries_left = MAX_DELIVERIES + tasks
         self.completed: dict[tuple[str | None, str], Message] = {}
@@ -184,7 +184,7 @@ def _settle(result: DeliveryResult, using: str) -> None:
         using, message, result.outcome, error=result.error, details=result.details
     ):
         # The lease has ended: the message was discarded or released, for example.
-        states = Message.objects.using(using).filter(pk=message.pk).values_list("state", flat=True)
+        states = Message.unscoped.using(using).filter(pk=message.pk).values_list("state", flat=True)
         message.state = states.first() or message.state
 
 

@@ -86,7 +86,7 @@ def sync_state_from_database(message: Message) -> None:
     """
     if message.state == State.LOCKED:
         return
-    messages = Message.objects.using(message._state.db)
+    messages = Message.unscoped.using(message._state.db)
     with suppress(Exception):  # if the query fails, a lease that is left expires
         # An operator's discard may have waited for the rollback, and then succeeded. The worker has
         # to settle then too, or the messages behind this one would keep waiting for its

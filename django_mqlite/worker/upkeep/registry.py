@@ -153,7 +153,7 @@ def release_dead_workers(using: str) -> int:
         if (identity.is_here or is_file) and identity.is_dead(seen_at=record.seen_at):
             kill(marked_by(record.worker))
             released_count += release_all(using, record.worker, "its worker process is dead")
-            leases = Message.objects.using(using).filter(
+            leases = Message.unscoped.using(using).filter(
                 state=State.LOCKED, locked_by=record.worker
             )
             if not leases.exists():  # the release skips rows in use, so the next check tries again

@@ -70,7 +70,7 @@ def _hint(using: str, now: int) -> str:
 def _dead_letter(
     using: str, message: MessageStatus, usual: Explanation, quote: Quote
 ) -> Explanation:
-    runs = Message.objects.using(using).only("state", "errors", "dead_letter_reason")
+    runs = Message.unscoped.using(using).only("state", "errors", "dead_letter_reason")
     if (run := runs.filter(pk=message.id).first()) is None:
         return usual
     if has_cancel_request(using, run.pk) and not has_ended(using, run.pk):

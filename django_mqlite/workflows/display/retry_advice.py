@@ -75,7 +75,7 @@ class Adviser:
                     yield owner
 
     def _failures(self, ids: Sequence[int]) -> list[Message]:
-        letters = Message.objects.using(self._using).filter(
+        letters = Message.unscoped.using(self._using).filter(
             Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES), pk__in=ids
         )
         letters = letters.only("content_type", "properties", "dead_letter_reason", "reply_to")
@@ -89,7 +89,7 @@ class Adviser:
     def advice(self, id: int, name: str | None) -> str:
         """Return the advice for an owner, followed by that for the runs above it."""
         using = self._using
-        if (run := Message.objects.using(using).defer("body").filter(pk=id).first()) is None:
+        if (run := Message.unscoped.using(using).defer("body").filter(pk=id).first()) is None:
             text = _(
                 "The run or batch #%(id)d was deleted, so a retry skips its calls. If it has "
                 "undone nothing, `manage.py mqlite retry --parent %(id)d --force` runs only the "
@@ -133,7 +133,7 @@ def _moved_on(run: Message, name: str | None) -> str:
 def _for_members(batch: Message) -> str:
     """Return how to finish a batch. A new one would repeat the members that have succeeded."""
     members = Step.objects.using(batch._state.db).filter(run=batch.pk, name=BATCH, state="failed")
-    letters = Message.objects.filter(pk=OuterRef("child"), finished_at__isnull=False)
+    letters = Message.unscoped.filter(pk=OuterRef("child"), finished_at__isnull=False)
     if not members.filter(Exists(letters.exclude(state=State.COMPLETED))).exists():
         return ""
     text = _(
@@ -201,7 +201,7 @@ def discard_warnings(using: str, ids: Sequence[int]) -> list[str]:
             run__in=ids[start : start + QUERY_SIZE], name=STATE, position=0
         )
         runs = states.exclude(HasField("compensates", "false")).values_list("run", flat=True)
-        if among(Message.objects.using(using).filter(finished_at=None), list(runs)).exists():
+        if among(Message.unscoped.using(using).filter(finished_at=None), list(runs)).exists():
             warning = _(
                 "A run that is stopped in this way skips its compensation, such as a refund. To "
                 "let it undo its steps, use “Cancel run” or `manage.py mqlite cancel-run` instead."

@@ -90,7 +90,7 @@ def unused_events(using: str, id: int | None = None) -> Iterator[TaskWarning]:
     for run, event in _rows(using, read):
         unread.setdefault(run, set()).add(event)
     steps = _open_steps(using, unread)
-    runs = Message.objects.using(using).filter(pk__in=steps).order_by("pk")
+    runs = Message.unscoped.using(using).filter(pk__in=steps).order_by("pk")
     text = _("has received the event “%(unused)s”, but waits for “%(events)s”")
     for run, queue, task in runs.values_list("pk", "queue", "subject"):
         awaited = awaited_events(steps[run])

@@ -36,7 +36,7 @@ def store_cancel(using: str, run: int) -> bool:
         if is_too_late(using, run):
             return False
         steps, runs, requested = steps_of(connection), [run], []
-        unique = Message.objects.using(using).filter(pk=run, unique_key__isnull=False)
+        unique = Message.unscoped.using(using).filter(pk=run, unique_key__isnull=False)
         for queue, key in unique.values_list("queue", "unique_key"):
             # An enqueue also locks the key before the message that holds it.
             for_connection(connection).duplicates.holders(queue, [str(key)])
@@ -88,7 +88,7 @@ def cancel_failed_runs(using: str, run: int, children: Sequence[int]) -> None:
     steps = steps_of(connections[using])
 
     def resume(connection: object, ids: Sequence[int], now: int) -> int:
-        letters = among(DeadLetter.objects.using(using), ids)
+        letters = among(DeadLetter.unscoped.using(using), ids)
         failed = letters.filter(dead_letter_reason="StepFailed").values_list("pk", flat=True)
         runs = [id for id in failed if reopened_steps(using, id) and not steps.find(id, CANCEL)]
         resumed = sorted({*runs} - {*interrupted_runs(using, runs)})
@@ -96,7 +96,7 @@ def cancel_failed_runs(using: str, run: int, children: Sequence[int]) -> None:
             steps.lock_messages([run, id])
             steps.request_cancel(id, now=now)
             with without_failed_work(using, id) as compensates:
-                DeadLetter.objects.db_manager(using).redrive([id])
+                DeadLetter.unscoped.db_manager(using).redrive([id])
                 Step.objects.using(using).filter(run=id, redriven=True).update(redriven=compensates)
         return len(resumed)
 

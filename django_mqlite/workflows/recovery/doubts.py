@@ -64,7 +64,7 @@ def doubts_of(run: Message) -> list[Doubt]:
     gathers = rows.filter(kind="gather", state="open").exclude(name=BATCH).values("name")
     failed = rows.filter(name__in=gathers, state="failed").order_by("child")
     # Only a delivery marks children. It may have crashed first, or a child may have failed since.
-    unstarted = Message.objects.filter(pk=OuterRef("child"), errors__isnull=True)
+    unstarted = Message.unscoped.filter(pk=OuterRef("child"), errors__isnull=True)
     current = failed.filter(name__in=reopened_steps(using, run.pk))  # a deployment may remove one
     unmarked = current.exclude(IS_IN_DOUBT | IS_DECIDED).exclude(Exists(unstarted))
     errors = dict(unmarked.values_list("child", "value")[:QUERY_SIZE])
@@ -87,7 +87,7 @@ def has_parent_moved_on(using: str, run: int) -> bool:
 def halfway_runs(using: str, children: Sequence[int]) -> QuerySet[Message]:
     """Return those of a batch of children in doubt that are workflows, and can be resumed."""
     rows = Step.objects.using(using).filter(HasField(HALFWAY, "true"), child__in=children)
-    return Message.objects.using(using).filter(pk__in=rows.values("child"))
+    return Message.unscoped.using(using).filter(pk__in=rows.values("child"))
 
 
 def interrupted_steps(state: RunState, run: Message, begun: Collection[str]) -> tuple[str, ...]:
@@ -166,7 +166,9 @@ def _error_of(value: str | None) -> Mapping[str, Any]:
 def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iterator[int]:
     """Yield the tasks that were interrupted, and the workflows that were discarded at work."""
     states = Step.objects.using(using).filter(run__in=list(errors), name=STATE, position=0)
-    roles = Message.objects.using(using).filter(pk__in=list(errors)).values_list("pk", "properties")
+    roles = (
+        Message.unscoped.using(using).filter(pk__in=list(errors)).values_list("pk", "properties")
+    )
     runs = {id: RunState() for id, properties in roles if workflow_role(properties) == "run"}
     runs |= {id: RunState.from_json(value) for id, value in states.values_list("run", "value")}
     earlier = Step.objects.using(using).filter(
@@ -189,7 +191,7 @@ def _interrupted(using: str, run: int, errors: Mapping[Any, str | None]) -> Iter
 def _last_timeouts(using: str, errors: Mapping[Any, str | None]) -> dict[int, Mapping[str, Any]]:
     """Query the last error of each child with a TimeoutError. The trigger copies only its text."""
     ids = [id for id, value in errors.items() if _error_of(value).get("class") == "TimeoutError"]
-    rows = Message.objects.using(using).filter(pk__in=ids).values_list("pk", "errors")
+    rows = Message.unscoped.using(using).filter(pk__in=ids).values_list("pk", "errors")
     return {id: last_failure(stored) for id, stored in rows if stored}
 
 

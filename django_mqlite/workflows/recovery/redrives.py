@@ -62,7 +62,7 @@ def without_due_time(using: str, due: Mapping[int, int]) -> set[int]:
 
 def has_ended(using: str, run: int) -> bool:
     """Return whether the run is a dead letter that a redrive would lead to the same end."""
-    reasons = Message.objects.using(using).filter(pk=run).values_list("dead_letter_reason")
+    reasons = Message.unscoped.using(using).filter(pk=run).values_list("dead_letter_reason")
     (reason,) = reasons.first() or (None,)
     return reason is not None and reason not in FAILURES and not reopened_steps(using, run)
 
@@ -77,7 +77,7 @@ def deleted_child(using: str, run: int, names: Sequence[str] | None = None) -> i
     names = reopened_steps(using, run) if names is None else names
     ended = list(steps.filter(name__in=names, position=0).values_list("name", flat=True))
     children = steps.filter(name__in=ended, position__gt=0).values_list("child", flat=True)
-    if id := children.exclude(Exists(Message.objects.filter(pk=OuterRef("child")))).first():
+    if id := children.exclude(Exists(Message.unscoped.filter(pk=OuterRef("child")))).first():
         return id
     runs = children.filter(HasField("reason", "StepFailed"))[:MAX_FOLLOWED]
     return next(filter(None, (deleted_child(using, id) for id in runs if id)), None)
@@ -154,7 +154,7 @@ def reopen_members(using: str, children: Mapping[int, int]) -> None:
 def _dead_letters(using: str, ids: Sequence[int]) -> QuerySet[Message]:
     """Select by id. With `state = …`, PostgreSQL might read the index of all dead letters."""
     others = [state for state in State if state != State.DEAD_LETTERED]
-    return Message.objects.using(using).filter(HasId(ids)).exclude(state__in=others)
+    return Message.unscoped.using(using).filter(HasId(ids)).exclude(state__in=others)
 
 
 def _await_again(
@@ -180,7 +180,7 @@ class Family:
         self._decisions: dict[Any, str | None] = {}
         self._parent, self._find = cache(self._steps.parent), cache(self._steps.find)
         self._reopened = cache(lambda run: reopened_steps(using, run))
-        runs = Message.objects.using(using).only(
+        runs = Message.unscoped.using(using).only(
             "state", "subject", "reply_to", "dead_letter_reason"
         )
         self._run = cache(lambda run: runs.filter(pk=run).first())

@@ -82,7 +82,7 @@ async def aresume(
 
 
 def _chosen(using: str, run: int, step: str | None, children: set[int] | None) -> list[Doubt]:
-    letter = Message.objects.using(using).filter(pk=run).first()
+    letter = Message.unscoped.using(using).filter(pk=run).first()
     doubts = [
         doubt
         for doubt in (doubts_of(letter) if letter else ())
@@ -123,11 +123,11 @@ def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | Non
     """Lock the run, its ancestors and these children; return the run if it is a dead letter."""
     steps = steps_of(connections[using])
     ids = [run, *steps.ancestors(run)]
-    unique = Message.objects.using(using).filter(pk__in=ids, unique_key__isnull=False)
+    unique = Message.unscoped.using(using).filter(pk__in=ids, unique_key__isnull=False)
     for queue, key in unique.values_list("queue", "unique_key"):  # first, as in a redrive
         for_connection(steps.connection).duplicates.holders(queue, [str(key)])
     steps.lock_messages(sorted([*ids, *children]))
-    return Message.objects.using(using).filter(pk=run, state=State.DEAD_LETTERED).first()
+    return Message.unscoped.using(using).filter(pk=run, state=State.DEAD_LETTERED).first()
 
 
 def _check_stopped(using: str, ids: Collection[int]) -> None:
@@ -168,7 +168,7 @@ def _decide_children(
 
 
 def _redrive(using: str, ids: Sequence[int]) -> None:
-    if DeadLetter.objects.db_manager(using).redrive(ids, force=True) < len(ids):
+    if DeadLetter.unscoped.db_manager(using).redrive(ids, force=True) < len(ids):
         name = f"#{ids[0]}" if len(ids) == 1 else "One of the children"
         raise ValueError(
             f"{name} cannot run again: it has been deleted, or a newer call has its unique key."
@@ -181,7 +181,7 @@ def _go_on(using: str, run: int, *, retries_children: bool) -> None:
     if not retries_children:
         Step.objects.using(using).filter(run=run, redriven=True).update(redriven=False)
     if (parent := steps_of(connections[using]).parent(run)) and parent[2] == "open":
-        letters = DeadLetter.objects.using(using).filter(pk=parent[0])
+        letters = DeadLetter.unscoped.using(using).filter(pk=parent[0])
         letter = letters.filter(dead_letter_reason__in=("StepFailed", "InDoubt")).first()
         if letter and not doubts_of(letter):
             _go_on(using, letter.pk, retries_children=False)
@@ -218,7 +218,7 @@ def cancel_and_resume(using: str, run: int) -> bool:
     with write_transaction(using):
         is_requested = store_cancel(using, run)
         # A running run is not locked: its worker may hold that lock, and wait for the request.
-        is_dead = DeadLetter.objects.using(using).filter(pk=run).exists()
+        is_dead = DeadLetter.unscoped.using(using).filter(pk=run).exists()
         letter = _locked(using, run) if is_dead else None
         if letter is None or not can_cancel(letter):
             return is_requested

@@ -47,7 +47,7 @@ class Failures:
             return EXPECTED in error
         if error.get("reason") not in FAULTS:
             return True
-        child = Message.objects.using(self._journal.using).filter(pk=row.child)
+        child = Message.unscoped.using(self._journal.using).filter(pk=row.child)
         errors = self._journal.retrying(child.values_list("errors", flat=True).first)
         return EXPECTED in last_failure(errors)
 

@@ -122,7 +122,7 @@ def _complete_with(message: Message, completion: Completion, siblings: list[Chil
                 "enqueue it in a new batch()."
             )
         run, name, _ = parent
-        batch = Message.objects.using(using).only("limit_key", "correlation_id").filter(pk=run)
+        batch = Message.unscoped.using(using).only("limit_key", "correlation_id").filter(pk=run)
         inherited = batch.first() or Message(pk=run)  # another transaction may have deleted it
         for children in siblings:
             with as_misuse(name):

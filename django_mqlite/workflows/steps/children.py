@@ -98,7 +98,7 @@ class Children:
         pairs = zip(self._drafts, rows, strict=True)
         children = {(draft.queue, row.line): draft for draft, row in pairs if row.line is not None}
         for ancestor in (run, *steps_of(connections[using]).ancestors(run)) if children else ():
-            row = Message.objects.using(using).filter(pk=ancestor).values_list("queue", "line")
+            row = Message.unscoped.using(using).filter(pk=ancestor).values_list("queue", "line")
             if child := children.get(row.first()):  # type: ignore[arg-type]
                 raise ValueError(
                     f"{self._caller} would never end, because {child.subject} would wait behind "

@@ -99,7 +99,7 @@ def _redrive_children(journal: Journal, step: Row) -> None:
 
     def redrive(connection: object, ids: Sequence[int], now: int) -> int:
         steps.lock_messages([journal.run, *ids])
-        DeadLetter.objects.db_manager(using).redrive(ids, force=True)
+        DeadLetter.unscoped.db_manager(using).redrive(ids, force=True)
         steps.sync_redriven(ids)
         stop_children(using, journal.run)
         journal.lock_and_reset(now)

@@ -11,6 +11,7 @@ from ....limits import Bucket, KeyLimits
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
+from ....tenants.names import plain_name
 from ....timing import iso
 from ....utils.formatting import first_names, format_rate, printable
 from ...store.key_usage import key_usage_store
@@ -60,6 +61,7 @@ def key_reason(
             "; %(before)s others of the key come first",
             len(ahead),
         )
+    key = plain_name(key) or ""
     shown = f"“{printable(key)}”" if quote_key else hidden()
     before = f"{len(ahead)}{'+' if len(ahead) >= COUNT_KEY_AHEAD_TO else ''}"
     words = {"key": shown, "before": before}

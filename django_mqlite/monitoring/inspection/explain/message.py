@@ -20,6 +20,8 @@ from ....queue.workers import registered_workers
 from ....store import for_connection
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import RECEIPT_LIFE_MS
+from ....tenants.names import plain_name
+from ....tenants.schemas import current_schema
 from ....timing import iso
 from ....types import Explanation, State
 from ....utils.formatting import TASK_TYPES, format_duration, format_time
@@ -62,6 +64,7 @@ def _explain_stored(
             dead_letter_reason=reason and if_fixed(reason, message.content_type, name),
             group_id=message.group_id and hidden(),
         )
+    message = message._replace(group_id=plain_name(message.group_id))
     using, context = connection.alias, _read_context(connection, message, quote_errors)
     result = _with_error(using, explain_status(message, context))
     if message.has_workflow_role:
@@ -97,7 +100,10 @@ def _read_context(
     context = ExplainContext(now=timing.now_ms(), workers=workers)
     if message.blocked:
         id = explain_store(connection).head_of_group(message.queue, message.line or "")
-        head = None if id is None else explain(connection, id, quote_errors=quote_errors)
+        if id is None:
+            return context
+        quotes = quote_errors and not _is_of_other_tenant(connection.alias, id)
+        head = explain(connection, id, quote_errors=quotes)
         return replace(context, head=head)
     waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
     store = for_connection(connection)
@@ -123,6 +129,12 @@ def _read_context(
             context, has_handler=has_handler(connection.alias, message.queue, message.id)
         )
     return replace(context, held=tuple(leases_in_slots(connection.alias, message.queue, serving)))
+
+
+def _is_of_other_tenant(using: str, id: int) -> bool:
+    """Return whether the active tenant must not see a message, as in a strict_fifo queue."""
+    own = get_model("Message").objects.using(using)
+    return current_schema() is not None and not own.filter(pk=id).exists()
 
 
 def _cancellation_in_slot(
@@ -151,7 +163,7 @@ def has_handler(using: str, queue: str, id: int | None = None) -> bool:
             return True
     except Exception:  # noqa: BLE001 - the project's modules may raise anything
         return True
-    tasks = get_model("Message").objects.using(using).filter(content_type__in=task_content_types())
+    tasks = get_model("Message").unscoped.using(using).filter(content_type__in=task_content_types())
     is_open = queue in open_queues() or queue in celery_hooks().created_queues(using)
     chosen = {"queue": queue, "state": State.ACTIVE} if id is None else {"pk": id}
     return is_open and tasks.filter(**chosen).exists()

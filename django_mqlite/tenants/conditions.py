@@ -1,0 +1,69 @@
+"""The conditions that select a tenant's rows."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from django.core.exceptions import FullResultSet
+from django.db.models import F, Lookup, QuerySet, Value
+from django.db.models.fields.json import KeyTextTransform
+from django.db.models.functions import Coalesce
+from django.db.models.lookups import Exact
+from django.db.models.sql.where import WhereNode
+
+from .schemas import SCHEMA, current_schema, has_schemas
+
+
+def has_properties(document: Any, values: Mapping[str, str]) -> list[Any]:
+    """Return the conditions that a column of properties has these values. None is ever NULL."""
+    texts = ((KeyTextTransform(name, document), value) for name, value in values.items())
+    return [Coalesce(Exact(text, value), Value(False)) for text, value in texts]
+
+
+class OfTenant(Lookup):
+    """The condition that a message belongs to the tenant of django-tenants that runs the query.
+
+    A view's class-level query set serves every tenant, so the SQL is chosen late. In the public
+    schema, the tenant that has built the query set applies: it may have passed it to a thread.
+    """
+
+    column = "properties"
+    prepare_rhs = False
+
+    @classmethod
+    def restrict[Rows: QuerySet[Any]](cls, rows: Rows) -> Rows:
+        """Add the condition to a manager's query set, if the project uses django-tenants."""
+        return rows.filter(cls(F(cls.column), current_schema())) if has_schemas() else rows
+
+    @property
+    def schema(self) -> str | None:
+        return current_schema() or self.rhs
+
+    def as_sql(self, compiler: Any, connection: Any) -> Any:
+        if self.schema is None:
+            raise FullResultSet
+        return compiler.compile(self.condition(self.schema))
+
+    def condition(self, schema: str) -> Any:
+        return WhereNode(has_properties(self.lhs, {SCHEMA: schema}))
+
+
+def rebind[Rows: QuerySet[Any]](rows: Rows) -> Rows:
+    """Make a new copy of a query set forget the tenant that has built the original.
+
+    The URLconf, and so a class-level query set, is often imported during a tenant's request.
+    """
+    conditions = rows.query.where.children
+    for index, condition in enumerate(conditions):
+        if isinstance(condition, OfTenant):
+            conditions[index] = type(condition)(condition.lhs, current_schema())
+    return rows
+
+
+def schema_of(rows: QuerySet[Any]) -> str | None:
+    """Return the schema to which the query set is restricted now, or None."""
+    return next((c.schema for c in rows.query.where.children if isinstance(c, OfTenant)), None)
+
+
+def has_own_filters(rows: QuerySet[Any]) -> bool:
+    """Return whether the query set has a condition other than that of the tenant."""
+    return not all(isinstance(condition, OfTenant) for condition in rows.query.where.children)
