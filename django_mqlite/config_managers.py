@@ -296,7 +296,7 @@ class ScheduleManager[M: models.Model](DatabaseManager[M]):
         Raises HandlersNotImported, and ImproperlyConfigured for an invalid declared schedule.
         """
         return schedules.statuses(
-            self.using(self.database), self._names, search=search, after=after, limit=limit
+            self.database, self._names, search=search, after=after, limit=limit
         )
 
     astatuses = async_twin(statuses)

@@ -75,6 +75,7 @@ ON_BOTH_DATABASES = (
     "integration/monitoring/test_bad_input", "integration/monitoring/test_causes",
     "integration/testing/test_drain", "concurrency/test_changes", "plans/test_selections",
     "integration/operations/", "integration/test_patches", "integration/test_start",
+    "integration/tenants/",
     "integration/worker/claiming/test_consumer", "integration/worker/claiming/test_endings",
     "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",

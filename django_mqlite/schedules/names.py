@@ -1,7 +1,8 @@
 """The names of schedules inside a tenant.
 
-A tenant's schedule is stored under its name, a dot and the tenant's digest. That is a valid name,
-so workers need not know of tenants. Up to 0.9.0, only the schedule's context named its tenant.
+A schedule belongs to the tenant in its context. It is stored under its name, or if that is taken,
+under its name, a dot and the tenant's digest. Both are valid names, so workers need not know of
+tenants, and a project whose names are unique stores what 0.9.0 did.
 """
 
 import json
@@ -13,28 +14,34 @@ from typing import Any
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Q, QuerySet
 
+from ..handlers.middleware import SavedContext
 from ..handlers.periodic import all_schedules
 from ..recurrence import Schedule
 from ..store.base.rules import RUNTIME_PREFIX
-from ..tenants.names import DIGITS, Tenant
+from ..tenants.names import DIGITS, Tenant, digest_of, separates_names
 from ..tenants.schemas import current_schema
 from ..types import ScheduleStatus
-from ..utils.validation import NAME, checked_name, checked_text
-from .runtime import read_entry
+from ..utils.validation import checked_text
+from .runtime import Entry, read_entry, store_entry
 from .statuses import schedule_names
 from .store import schedules_store
 
+SUFFIX = re.compile(rf"\.[0-9a-f]{{{DIGITS}}}\Z")
+
+MAX_STEM = 127 - DIGITS
+"""The most characters of a name that a suffix can follow."""
+
 
 class Names:
-    """The names of code without a tenant, and of operators: the stored ones."""
+    """The stored names, which the admin and a project without tenants use."""
 
     @property
     def declared(self) -> Mapping[str, Schedule]:
         return all_schedules()
 
-    def checked(self, name: str) -> str:
-        """Return the name of a new schedule. Raises ValueError."""
-        return checked_name(name, "schedule")
+    def reserve(self, connection: BaseDatabaseWrapper, new: Entry, *, now: int) -> str | None:
+        """Reserve a stored name for a new schedule; return None if the caller has one already."""
+        return new.name if schedules_store(connection).reserve_name(new.name, now=now) else None
 
     def stored(self, connection: BaseDatabaseWrapper, name: str) -> str:
         """Return the stored name of a schedule created at run time, whether or not it exists."""
@@ -53,6 +60,21 @@ class Names:
         return replace(status, name=name, explanation=why)
 
 
+class OutsideTenants(Names):
+    """The names of code without a tenant. It has no suffix, so a tenant's schedule gives way."""
+
+    def reserve(self, connection: BaseDatabaseWrapper, new: Entry, *, now: int) -> str | None:
+        store, own = schedules_store(connection), _scope_of(new)
+        taken = read_entry(new.name, store.lock_runtime_entry(new.name) or "")
+        if taken and (scope := _scope_of(taken)) not in ("", own) and not SUFFIX.search(new.name):
+            moved = replace(taken, name=_with_suffix(new.name, digest_of(scope)))
+            if store.reserve_name(moved.name, now=now):
+                store.delete_index_rows(taken.name, due=taken.due)
+                store_entry(connection, moved, due=taken.due or None, now=now)
+                return new.name
+        return super().reserve(connection, new, now=now)
+
+
 @dataclass(frozen=True)
 class TenantNames(Names):
     """The names of a tenant. With django-tenants, `is_confined` hides all other schedules."""
@@ -68,19 +90,25 @@ class TenantNames(Names):
     def declared(self) -> Mapping[str, Schedule]:
         return {} if self.is_confined else all_schedules()
 
-    def checked(self, name: str) -> str:
-        if not NAME.fullmatch((name := super().checked(name)) + self.suffix):
-            raise ValueError(
-                f"Invalid schedule name {name!r}: inside a tenant, use at most "
-                f"{128 - len(self.suffix)} characters"
-            )
-        return name
+    def reserve(self, connection: BaseDatabaseWrapper, new: Entry, *, now: int) -> str | None:
+        store, name = schedules_store(connection), new.name
+        may_be_plain = self._is_own(new.context) and not (
+            name in all_schedules()
+            or SUFFIX.search(name)
+            or store.runtime_entry(name + self.suffix)
+        )
+        if may_be_plain and store.reserve_name(name, now=now):
+            return name
+        if self.stored(connection, name) == name:
+            return None
+        suffixed = replace(new, name=_with_suffix(name, self.tenant.digest))
+        return super().reserve(connection, suffixed, now=now)
 
     def stored(self, connection: BaseDatabaseWrapper, name: str) -> str:
-        is_stored_name = not self.is_confined and re.search(rf"\.[0-9a-f]{{{DIGITS}}}\Z", name)
         store = schedules_store(connection)
-        if store.runtime_entry(name + self.suffix) is None and (text := store.runtime_entry(name)):
-            return name if is_stored_name or self._owns(name, text) else name + self.suffix
+        text = None if store.runtime_entry(name + self.suffix) else store.runtime_entry(name)
+        if text and (self._owns(name, text) or (SUFFIX.search(name) and not self.is_confined)):
+            return name
         return name + self.suffix
 
     def listed(self, rows: QuerySet[Any], *, search: str = "", after: str = "") -> Iterator[str]:
@@ -100,16 +128,30 @@ class TenantNames(Names):
         return stored.removesuffix(self.suffix)
 
     def _owns(self, name: str, text: str) -> bool:
-        """Compare only the shared properties: the project may have added a middleware since."""
-        if name.endswith(self.suffix):
-            return True
         entry = read_entry(name, text)
-        saved = entry.context.properties if entry and entry.context else {}
-        own = self.tenant.properties
+        return name.endswith(self.suffix) or self._is_own(entry.context if entry else None)
+
+    def _is_own(self, context: SavedContext | None) -> bool:
+        """Compare only the shared properties: the project may have added a middleware since."""
+        own, saved = self.tenant.properties, context.properties if context else {}
         return {saved[key] == own[key] for key in own.keys() & saved.keys()} == {True}
+
+
+def _scope_of(entry: Entry) -> str:
+    return entry.context.key_suffix if entry.context else ""
+
+
+def _with_suffix(name: str, digest: str) -> str:
+    if len(name) > MAX_STEM:
+        raise ValueError(
+            f"Schedule {name!r} is a name that several tenants use, so it must have at most "
+            f"{MAX_STEM} characters."
+        )
+    return f"{name}.{digest}"
 
 
 def current_names() -> Names:
     """Return the caller's names. This runs the middleware, so call it outside a transaction."""
-    tenant = Tenant.current()
-    return Names() if tenant is None else TenantNames(tenant, current_schema() is not None)
+    if tenant := Tenant.current():
+        return TenantNames(tenant, is_confined=current_schema() is not None)
+    return OutsideTenants() if separates_names() else Names()

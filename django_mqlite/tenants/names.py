@@ -37,12 +37,17 @@ class Tenant(NamedTuple):
             scope = scope_of(properties := {SCHEMA: str(given[SCHEMA])})
         if not scope or (has_schemas() and properties == {SCHEMA: public_schema()}):
             return None
-        return cls(properties, sha256(scope.encode()).hexdigest()[:DIGITS])
+        return cls(properties, digest_of(scope))
 
     @classmethod
     def current(cls) -> Self | None:
         """Return the tenant of the code that names a group, a limit key or a schedule."""
         return cls.of(current_tenant("default", None, None)) if separates_names() else None
+
+
+def digest_of(scope: str) -> str:
+    """Return digits of a fixed length for a scope, which has a part for each middleware."""
+    return sha256(scope.encode()).hexdigest()[:DIGITS]
 
 
 def separates_names() -> bool:

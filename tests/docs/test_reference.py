@@ -22,7 +22,7 @@ NAMES = write_api.public_names()
 NOT_IN_STAR = {"task"}
 """The public names that `import *` leaves out, because they would replace Django's."""
 WITHOUT_PROMISE = {
-    "Message": "claimed_at claimed_token delete delivery run_wait save stopping_call",
+    "Message": "claimed_at claimed_token delete delivery run_wait save stopping_call unscoped",
     "Queue": "save",
     **dict.fromkeys(managers.__all__, "connection database get_queryset"),
 }

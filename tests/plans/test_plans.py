@@ -196,6 +196,7 @@ EXPECTED = {
     "sweeps.ACTIVATE_DUE": {BY_ID, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
     "sweeps.DEAD_LETTER_TTL_EXPIRED": {BY_ID},
     "sweeps.DELETE_TTL_EXPIRED": {BY_ID},
+    "groups.UNFINISHED_GROUPS": {"INDEX mqlite_messages_head (queue=? AND line=?)"},
     "groups.PROMOTE_FIRST": {
         BY_ID,
         "INDEX mqlite_messages_head (queue=? AND line=?)",

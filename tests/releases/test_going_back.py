@@ -58,3 +58,36 @@ def test_upgrade_repeats_and_loses_nothing(run, previous):
     output += run(ROOT, MIGRATE, "repeat_and_finish()", EXPECT)
 
     assert_each_ran_once(output)
+
+
+TENANT_FORMS = "from tests.releases.project.tenant_forms import *"
+UNIQUE_NAMES = "create_missing_schedules('{}-report')"
+
+
+def runs_of(tenant, output):
+    records = map(json.loads, re.findall("^ran (.*)", output, re.MULTILINE))
+    return [text for name, text in records if name == tenant]
+
+
+@pytest.mark.rule("31.4")
+def test_upgrade_keeps_the_order_and_the_schedules_of_tenants(run, previous):
+    run(previous, TENANT_FORMS, MIGRATE, "enqueue('old')", UNIQUE_NAMES)
+
+    output = run(
+        *(ROOT, TENANT_FORMS, MIGRATE, "enqueue('new')", UNIQUE_NAMES),
+        *("assert_one_call_of_the_group_is_ready()", "finish()"),
+    )
+
+    for tenant in ("acme", "globex"):
+        assert runs_of(tenant, output) == ["old", "old bill", "new", "new bill", "{}-report"]
+
+
+@pytest.mark.rule("31.4")
+def test_going_back_runs_the_calls_and_the_schedules_of_tenants_once(run, previous):
+    shared_name = "create_missing_schedules('report')"
+    run(ROOT, TENANT_FORMS, MIGRATE, "enqueue('new')", UNIQUE_NAMES, shared_name)
+
+    output = run(previous, TENANT_FORMS, UNIQUE_NAMES, shared_name, "finish()")
+
+    for tenant in ("acme", "globex"):
+        assert sorted(runs_of(tenant, output)) == ["new", "new bill", "report", "{}-report"]

@@ -516,12 +516,12 @@ def test_schedule_keeps_the_context_of_its_creator(tenants, clock):
     for _ in range(2):
         clock.advance(60)
         drain(schedules=True)
-        Schedule.objects.change_schedule("de", overlap="skip")
-        Schedule.objects.pause("es")
-        Schedule.objects.resume("es")
+        Schedule.unscoped.change_schedule("de", overlap="skip")
+        Schedule.unscoped.pause("es")
+        Schedule.unscoped.resume("es")
 
     assert sorted(calls.seen) == ["de", "de", "es", "es"]
-    assert Schedule.objects.status("es").options == {"every": 60, "task": report.module_path}
+    assert Schedule.unscoped.status("es").options == {"every": 60, "task": report.module_path}
 
 
 def test_schedule_shares_the_unique_keys_of_its_creator(tenants):
@@ -529,14 +529,14 @@ def test_schedule_shares_the_unique_keys_of_its_creator(tenants):
         Schedule.objects.create_schedule("s", every=60, task=report)
         report.enqueue()
 
-    assert Schedule.objects.run_now("s") is None
+    assert Schedule.unscoped.run_now("s") is None
 
 
 def test_properties_of_a_schedule_override_its_context(tenants):
     with translation.override("de"):
         Schedule.objects.create_schedule("s", every=60, queue="default")
-    Schedule.objects.change_schedule("s", properties={"time_zone": "Asia/Tokyo"})
+    Schedule.unscoped.change_schedule("s", properties={"time_zone": "Asia/Tokyo"})
 
-    properties = Schedule.objects.run_now("s").properties
+    properties = Schedule.unscoped.run_now("s").properties
 
     assert (properties["language"], properties["time_zone"]) == ("de", "Asia/Tokyo")

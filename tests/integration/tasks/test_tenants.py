@@ -21,6 +21,8 @@ from tests.support.middleware import middleware, path_to
 
 from . import calls
 
+SEPARATES = {"separates_unique_keys": True}
+
 
 @pytest.fixture
 def as_tenant(settings, tasks_queue, monkeypatch):
@@ -174,12 +176,14 @@ def test_message_with_foreign_properties_belongs_to_no_tenant(as_tenant):
         assert not Message.objects.discard("m")
 
 
-def test_id_of_a_tenants_result_is_valid_for_other_tenants(as_tenant):
-    with as_tenant("acme"):
-        results = [welcome(), calls.note.enqueue(8)]
+def test_id_of_a_result_is_valid_for_other_users_of_an_own_middleware(as_tenant, settings):
+    user = {"user": "ann"}
+    settings.MQLITE = {"MIDDLEWARE": [middleware(on_enqueue=lambda _: user, **SEPARATES)]}
+    results = [welcome(), calls.note.enqueue(8)]
 
-    with as_tenant("globex"):
-        assert all(Message.objects.discard(result.id) for result in results)
+    user["user"] = "bob"
+
+    assert all(Message.objects.discard(result.id) for result in results)
 
 
 def test_generated_id_is_read_with_one_query(as_tenant, django_assert_num_queries):
@@ -326,7 +330,7 @@ def tenant_connection(settings, monkeypatch, db):
     settings.TENANT_MODEL = "customers.Customer"
     monkeypatch.setitem(sys.modules, "django_tenants.utils", utils)
     monkeypatch.setattr("django_mqlite.middleware.apps", SimpleNamespace(get_model=lambda _: model))
-    monkeypatch.setattr("django_mqlite.middleware.connections", {"default": connection})
+    monkeypatch.setattr("django_mqlite.tenants.schemas.connections", {"default": connection})
     return connection
 
 

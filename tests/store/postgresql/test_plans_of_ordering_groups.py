@@ -7,6 +7,7 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement
+from django_mqlite.store import for_connection
 from django_mqlite.types import Completion
 from tests.support.engines import execute
 from tests.support.reads import reads
@@ -39,5 +40,17 @@ def test_long_group_advances_without_reading_retained_results(strict_queue):
             enqueue("strict", None)
             Message.objects.claim("strict")[0].abandon(delay=0)
             complete(*Message.objects.claim("strict"))
+
+    assert [read for read in statements if read.rows > 100] == []
+
+
+def test_unfinished_groups_are_found_without_reading_their_rows(strict_queue):
+    execute(connection, RETAINED_RESULTS)
+    enqueue_many("strict", range(1_000))
+    execute(connection, "UPDATE mqlite_messages SET blocked = true WHERE state = 'active'")
+    execute(connection, "ANALYZE mqlite_messages")
+
+    with reads() as statements:
+        assert for_connection(connection).groups.unfinished("strict", ["", "other"]) == {""}
 
     assert [read for read in statements if read.rows > 100] == []

@@ -1,0 +1,1 @@
+"""The separation of tenants, in process. tests/neighbors has the real django-tenants."""
