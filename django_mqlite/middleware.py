@@ -22,6 +22,7 @@ from django.utils.module_loading import import_string
 
 from .exceptions import Reject
 from .message.mail import MAIL
+from .tenants.content_types import own_content_types
 from .tenants.schemas import SCHEMA, public_schema, tenants_connection
 from .transactions.django_internals import on_commit_first
 from .utils.foreign_code import own_wrapper
@@ -120,21 +121,26 @@ class TenantMiddleware:
         with ExitStack() as stack:
             before = connection.tenant, connection.include_public_schema
             stack.callback(connection.set_tenant, *before)
-            connection.set_schema_to_public()
-            schema = (message.properties or {}).get(SCHEMA, public_schema())
-            if schema == public_schema():
-                return stack.pop_all()
-            # Without its schema, a tenant's queries would silently use the public tables.
-            if import_string("django_tenants.utils.schema_exists")(schema, connection.alias):
-                # Not only the name: tenant-schemas-celery loads no tenant if the name is right.
-                tenants = apps.get_model(settings.TENANT_MODEL).objects  # type: ignore[misc]
-                if tenant := tenants.using(connection.alias).filter(schema_name=schema).first():
-                    connection.set_tenant(tenant)
-                else:
-                    connection.set_schema(schema)
-            elif message.content_type != MAIL:  # a mail may confirm that the tenant was deleted
-                raise Reject("UnknownTenant", schema)
+            stack.enter_context(own_content_types(connection.alias))
+            _select_tenant(connection, message)
             return stack.pop_all()
+
+
+def _select_tenant(connection: Any, message: Message) -> None:
+    connection.set_schema_to_public()
+    schema = (message.properties or {}).get(SCHEMA, public_schema())
+    if schema == public_schema():
+        return
+    # Without its schema, a tenant's queries would silently use the public tables.
+    if import_string("django_tenants.utils.schema_exists")(schema, connection.alias):
+        # Not only the name: tenant-schemas-celery loads no tenant if the name is right.
+        tenants = apps.get_model(settings.TENANT_MODEL).objects  # type: ignore[misc]
+        if tenant := tenants.using(connection.alias).filter(schema_name=schema).first():
+            connection.set_tenant(tenant)
+        else:
+            connection.set_schema(schema)
+    elif message.content_type != MAIL:  # a mail may confirm that the tenant was deleted
+        raise Reject("UnknownTenant", schema)
 
 
 class DeferredReadsMiddleware:
