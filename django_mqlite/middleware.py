@@ -23,6 +23,7 @@ from django.utils.module_loading import import_string
 from .exceptions import Reject
 from .message.mail import MAIL
 from .tenants.content_types import own_content_types
+from .tenants.event_loops import tenant_in_event_loops
 from .tenants.schemas import SCHEMA, public_schema, tenants_connection
 from .transactions.django_internals import on_commit_first
 from .utils.foreign_code import own_wrapper
@@ -123,6 +124,7 @@ class TenantMiddleware:
             stack.callback(connection.set_tenant, *before)
             stack.enter_context(own_content_types(connection.alias))
             _select_tenant(connection, message)
+            stack.enter_context(tenant_in_event_loops(connection))
             return stack.pop_all()
 
 

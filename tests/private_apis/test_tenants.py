@@ -1,8 +1,11 @@
 """The private APIs that tenants/ uses. tests/neighbors has those of django-tenants."""
 
+import asyncio
 from copy import copy
+from types import SimpleNamespace
 
 from django.contrib.contenttypes.models import ContentType
+from django.db.utils import ConnectionHandler
 
 # tenants/content_types.py
 
@@ -29,3 +32,23 @@ def test_content_type_manager_needs_only_three_methods_of_its_cache(db, django_a
     assert list(entries) == ["default"]
     manager.clear_cache()
     assert not entries
+
+
+# tenants/event_loops.py
+
+
+def test_connections_keeps_its_wrappers_as_attributes_of_connections():
+    connections = ConnectionHandler({})
+    assert "_connections" in vars(connections)
+    connections._connections = storage = SimpleNamespace()
+
+    assert connections["default"] is storage.default is connections["default"]
+
+
+def test_event_loop_has_another_wrapper_than_its_thread():
+    connections = ConnectionHandler({})
+
+    async def wrapper():
+        return connections["default"]
+
+    assert asyncio.run(wrapper()) is not connections["default"]
