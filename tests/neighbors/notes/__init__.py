@@ -1,0 +1,1 @@
+"""An app with generic relations, whose tasks report the tenant that they see."""
