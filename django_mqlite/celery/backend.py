@@ -121,6 +121,8 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     supports_autoexpire = supports_native_join = True
 
     def __init__(self, app: Any, **options: Any) -> None:
+        if get_settings().has_schemas:  # the key of Celery's cache is only the id
+            options["max_cached_results"] = -1
         super().__init__(app, expires_type=float, **options)  # as with Redis, it may be text
         self.compression = None
 
@@ -153,7 +155,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
             if state == states.SUCCESS and run.is_collecting and fits_message:
                 run.outcome = Completion(result=value, retain_ms=self._keep_ms)
                 if run.has_state:
-                    write_records(lambda rows: rows.delete("result", task_id))
+                    write_records(lambda rows: rows.delete("result", task_id), owner=run.owner)
                 return
             run.has_state = True
         action = partial(put_row, "result", task_id, value, self._keep_ms, state)

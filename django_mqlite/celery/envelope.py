@@ -1,7 +1,8 @@
 """The message that stores a call of a Celery task.
 
 Its body is a JSON object with `args`, `kwargs` and the other parts of Celery's protocol 2. The
-subject is the task's name. The correlation id is the task's id, which its retries share.
+subject is the task's name. The correlation id is the task's id, which its retries share. With
+django-tenants, `schema` repeats the task's owner, because an end record keeps only the body.
 
 An *opaque* envelope has an opaque value and its `outline` in place of `args`, `kwargs` and `embed`.
 """
@@ -21,10 +22,12 @@ from kombu.utils.json import dumps, loads
 from ..exceptions import MessageTooLarge
 from ..message import CELERY, MessageOptions
 from ..message.opaque import OPAQUE, is_opaque
+from ..tenants.schemas import SCHEMA
 from ..timing import MAX_DURATION_MS
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import MAX_INTEGER
 from .exceptions import NotSupported
+from .owners import stored_id
 from .priorities import priority_sign
 from .project import stored_name
 from .serializers import outlines, policy, values
@@ -116,7 +119,7 @@ def options_of(envelope: dict[str, Any], app: Any) -> MessageOptions:
     options: MessageOptions = {
         "content_type": CELERY,
         "subject": headers["task"],
-        "correlation_id": str(headers["id"]),
+        "correlation_id": stored_id(str(headers["id"]), envelope.get(SCHEMA)),
         "priority": priority and priority * priority_sign(app),
     }
     delay = max(0.0, seconds_until(headers.get("eta"), app) or 0)
@@ -201,6 +204,13 @@ def sender_in(body: bytes) -> str | None:
     return None
 
 
+def owner_in_body(body: bytes) -> str | None:
+    """Return the schema that the task belongs to, if it is known."""
+    with suppress(Exception):
+        return str(json.loads(body)[SCHEMA])
+    return None
+
+
 def custom_headers(body: bytes) -> dict[str, Any]:
     """Return the headers that the project and its packages have added, such as a tenant."""
     headers = json.loads(body)["headers"]
@@ -265,7 +275,9 @@ def accepted_call(body: bytes, app: Any) -> dict[str, Any]:
     return {}
 
 
-def of_join(request: Context, inherited: dict[str, Any], serializer: str | None, app: Any) -> bytes:
+def of_join(
+    request: Context, inherited: dict[str, Any], serializer: str | None, app: Any, owner: str | None
+) -> bytes:
     """Return the body of the message that ends the chord of this member.
 
     The chord's body is its next link, so it fails if this message is discarded, for example.
@@ -286,4 +298,4 @@ def of_join(request: Context, inherited: dict[str, Any], serializer: str | None,
     else:
         call = {"args": [], "kwargs": {}, "embed": {"chain": [request.chord]}, "content_type": JSON}
     rest = {"headers": headers, "properties": {"priority": priority}, "app": app.main}
-    return encode(call | rest)
+    return encode(call | rest | ({SCHEMA: owner} if owner else {}))

@@ -17,12 +17,14 @@ from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..queue.selection.mentions import may_mention
 from ..recurrence import Schedule
+from ..tenants.schemas import current_schema
 from ..types import NewMessage
 from ..utils.words import Words
 from .beat import beat_schedules
 from .catalog import check_envelope, declared_limit_ms, function_named, known_tasks
-from .envelope import accepted_call, request_of, sender_in
+from .envelope import accepted_call, owner_in_body, request_of, sender_in
 from .models import Record
+from .owners import active_owner
 from .project import app_of_task, celery_apps, import_tasks, routed_queues
 from .results.progress import progress_bar, read_report
 from .sending.queues import created_queues
@@ -31,6 +33,7 @@ from .store import ANY_DUE, RETRIES, Records
 lazy from . import transport  # noqa: F401 - for preload(); Kombu imports it for the first call
 lazy from .results import sweep
 lazy from .running import handler, worker_signals
+lazy from .tenant_records import TenantRecords
 
 
 class CeleryExtension(CeleryHooks):
@@ -69,6 +72,9 @@ class CeleryExtension(CeleryHooks):
 
     def messages_of_ids(self, using: str, ids: Collection[str]) -> list[Any]:
         """Sort in Python, so that only the index of correlation ids fits the query."""
+        if owner := active_owner():
+            calls = TenantRecords(connections[using], timing.now_ms(), owner=owner).calls(ids)
+            return sorted((c.pk, id, c.state, c.queue) for id in calls for c in calls[id])
         tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
 
@@ -93,29 +99,40 @@ class CeleryExtension(CeleryHooks):
         messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
 
     def erase(self, using: str, words: Words, ids: Collection[int] | None) -> None:
-        """Delete results. The sweep still needs an end record, and a chord needs its parts."""
-        if ids is not None:  # a record does not name its message
+        """Delete results. The sweep still needs an end record, and a chord needs its parts.
+
+        A record does not name its message, so a tenant erases all of its own, whatever the ids.
+        """
+        if (schema := current_schema()) is None and ids is not None:
             return
         records = Record.objects.using(using)
         states = records.filter(may_mention("value", words), kind__in=("result", "group", "value"))
+        if schema is not None:
+            states = states.filter(body=schema.encode())
         for pk, value in states.values_list("pk", "value"):
             if words.are_in_stored(value):
                 records.filter(pk=pk).delete()
         may_have = may_mention("value", words) | may_mention("body", words)
         for record in records.filter(may_have, kind="ended"):
-            facts, body = json.loads(record.value or "{}"), bytes(record.body or b"")
-            if words.are_in_stored(body):
-                body = _without(words, body)
-            elif not words.are_in_stored(record.value):
-                continue
-            value = json.dumps(facts | {"description": None})
-            records.filter(pk=record.pk).update(value=value, body=body)
+            is_own = schema in (None, owner_in_body(bytes(record.body or b"")))
+            if (is_own or int(record.name) in (ids or ())) and (rest := _erased(record, words)):
+                records.filter(pk=record.pk).update(**rest)
 
     def sweep(self, using: str, *, limit: int) -> int:
         return sweep.sweep(using, limit=limit)
 
     def serving(self, worker: str, shutdown: ShutdownEvents) -> AbstractContextManager[None]:
         return worker_signals.serving(worker, shutdown)
+
+
+def _erased(record: Record, words: Words) -> dict[str, Any] | None:
+    """Return the columns of an end record without the words, or None if it does not have them."""
+    facts, body = json.loads(record.value or "{}"), bytes(record.body or b"")
+    if words.are_in_stored(body):
+        body = _without(words, body)
+    elif not words.are_in_stored(record.value):
+        return None
+    return {"value": json.dumps(facts | {"description": None}), "body": body}
 
 
 def _without(words: Words, body: bytes) -> bytes:

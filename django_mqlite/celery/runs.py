@@ -44,10 +44,12 @@ from ..types import Completion, HandlerResult, Outcome
 from ..utils.foreign_code import get_logger
 from .callers import as_broker, reconnecting, replace_dropped_connection
 from .envelope import without_canvas
+from .owners import active_owner, owner_of_message
 from .project import celery_app, sends_on_rollback
 from .sending.groups import collecting_group
 from .sending.writes import Send, Write, as_continuation, is_making_writes, make_writes
 from .store import Records
+lazy from .tenant_records import TenantRecords
 
 logger = get_logger("django_mqlite.worker")
 
@@ -145,6 +147,7 @@ class TaskRun:
     writes: list[Write] = field(default_factory=list)
     has_state: bool = False
     """True if the table may have an earlier state of the task, such as STARTED."""
+    has_known_owner: bool = True
     live_states: LiveStates | None = None
     pid: int = field(default_factory=os.getpid)
     outcome: Outcome = field(default_factory=Completion)
@@ -155,6 +158,11 @@ class TaskRun:
     @property
     def using(self) -> str:
         return str(self.message._state.db)
+
+    @property
+    def owner(self) -> str | None:
+        """The schema of the task, even while its code selects another."""
+        return owner_of_message(self.message) if self.has_known_owner else None
 
     @property
     def is_in_task(self) -> bool:
@@ -216,12 +224,14 @@ class TaskRun:
         The state of a task that the transaction has sent must be rolled back with it.
         """
 
+        owner = owner_of(task_id)  # the second connection is in the public schema
+
         def write_if_committed() -> bool:
             with write_transaction(self.using):
                 is_own = task_id == self.request["id"]
-                is_stored = holds_lease(self.message) if is_own else _is_known(task_id)
+                is_stored = holds_lease(self.message) if is_own else _is_known(task_id, owner)
                 if is_stored:
-                    action(records())
+                    action(records(owner))
             return is_stored
 
         if not would_hold_rows(self.using):
@@ -239,10 +249,10 @@ class TaskRun:
         def write_if_held() -> None:
             with write_transaction(self.using):
                 if holds_lease(self.message):
-                    action(records())
+                    action(records(self.owner))
 
         if self.is_collecting or self.message.delivery.is_settled:
-            write_records(action)
+            write_records(action, owner=self.owner)
         else:
             # The Ignore that often follows rolls back the task's atomic().
             # Under REPEATABLE READ, a write in it would conflict with the earlier ones beside it.
@@ -251,8 +261,8 @@ class TaskRun:
             write_despite_rollback(self.using, write, self, only_at_end=is_later)
 
 
-def _is_known(task_id: str) -> bool:
-    return bool(records().messages(task_id) or records().results([task_id]))
+def _is_known(task_id: str, owner: str | None) -> bool:
+    return bool(records(owner).messages(task_id) or records(owner).results([task_id]))
 
 
 def _write_end(settlement: Settlement, writes: list[Write], now: int) -> None:
@@ -277,6 +287,12 @@ def _is_open(connection: BaseDatabaseWrapper, using: str) -> bool:
 
 
 current_run: ContextVar[TaskRun | None] = ContextVar("mqlite_celery_run", default=None)
+
+
+def owner_of(id: str) -> str | None:
+    """Return the schema that an id belongs to here. The run of a sweep has no id of its own."""
+    run = current_run.get()
+    return run.owner if run is not None and run.request["id"] in (id, None) else active_owner()
 
 
 @contextmanager
@@ -323,20 +339,27 @@ def _outlasts_rollback(app: Any, option: bool | None) -> bool:
     return sends_on_rollback(app or celery_app()) if option is None else option
 
 
-def write_records(action: Callable[[Records], object], app: Any = None) -> None:
+def write_records(
+    action: Callable[[Records], object], app: Any = None, *, owner: str | None = None
+) -> None:
     """Change the app's table in one transaction, at the time that write() chooses."""
 
     def change() -> None:
         replace_dropped_connection(connections[Message.objects.database])
         with transaction() as records:
-            action(records)
+            action(as_owner(records, owner))
 
     write(partial(write_when_unlocked, Message.objects.database, change, "Celery"), app)
 
 
-def records() -> Records:
+def records(owner: str | None = None) -> Records:
     """Return the app's table, to read it."""
-    return Records(connections[Message.objects.database], timing.now_ms())
+    return as_owner(Records(connections[Message.objects.database], timing.now_ms()), owner)
+
+
+def as_owner(rows: Records, owner: str | None) -> Records:
+    """Return the table as a schema of django-tenants sees it."""
+    return rows if owner is None else TenantRecords(rows.connection, rows.now, owner=owner)
 
 
 @contextmanager

@@ -23,9 +23,10 @@ GET = Statement(f"""
 
 # As in Celery's other backends, nothing replaces a success.
 PUT = Statement(f"""
-    {INSERT} AS old (kind, name, state, value, expires_at)
-    VALUES (%(kind)s, %(name)s, %(state)s, %(value)s, %(expires_at)s)
-    {UPSERT} state = excluded.state, value = excluded.value, expires_at = excluded.expires_at
+    {INSERT} AS old (kind, name, state, value, expires_at, body)
+    VALUES (%(kind)s, %(name)s, %(state)s, %(value)s, %(expires_at)s, %(owner)s)
+    {UPSERT} state = excluded.state, value = excluded.value, expires_at = excluded.expires_at,
+             body = excluded.body
      WHERE coalesce(old.state, '') <> 'SUCCESS' OR old.expires_at <= %(now)s
 """)
 
@@ -52,14 +53,15 @@ MAX_SEARCHED = 300
 """The unfinished messages that are searched for a task that will follow them."""
 
 FIRST = f"ORDER BY queue LIMIT {MAX_SEARCHED}"
+BODIES = "SELECT body, properties FROM mqlite_messages"
 
 # One statement, so that a message cannot escape by changing its state.
 UNFINISHED_BODIES = f"""(
-    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'active' {FIRST}) AS active
+    SELECT * FROM ({BODIES} WHERE state = 'active' {FIRST}) AS active
      UNION ALL
-    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'locked' {FIRST}) AS running
+    SELECT * FROM ({BODIES} WHERE state = 'locked' {FIRST}) AS running
      UNION ALL
-    SELECT body FROM (SELECT body FROM mqlite_messages WHERE state = 'scheduled' {FIRST}) AS later
+    SELECT * FROM ({BODIES} WHERE state = 'scheduled' {FIRST}) AS later
 ) AS unfinished"""
 
 PREDECESSORS_ON_SQLITE = Statement(f"""
@@ -68,6 +70,14 @@ PREDECESSORS_ON_SQLITE = Statement(f"""
 
 PREDECESSORS_ON_POSTGRESQL = Statement(f"""
     SELECT count(*), max(position(%(id)s IN body)) FROM {UNFINISHED_BODIES}
+""")
+
+EACH_PREDECESSOR_ON_SQLITE = Statement(f"""
+    SELECT instr(body, %(id)s), properties FROM {UNFINISHED_BODIES}
+""")
+
+EACH_PREDECESSOR_ON_POSTGRESQL = Statement(f"""
+    SELECT position(%(id)s IN body), CAST(properties AS TEXT) FROM {UNFINISHED_BODIES}
 """)
 
 RESULT = Statement(f"""
@@ -99,11 +109,15 @@ FORGET = Statement(f"""
     UPDATE mqlite_messages SET result = NULL WHERE {IS_OF_TASK} AND result IS NOT NULL
 """)
 
+FORGET_MESSAGE = Statement("""
+    UPDATE mqlite_messages SET result = NULL WHERE id = %(id)s AND result IS NOT NULL
+""")
+
 OPEN_CHORD = Statement(f"""
-    {INSERT} (kind, name, total, value, expires_at)
-    VALUES ('chord', %(name)s, %(total)s, %(value)s, %(expires_at)s)
+    {INSERT} (kind, name, total, value, expires_at, body)
+    VALUES ('chord', %(name)s, %(total)s, %(value)s, %(expires_at)s, %(owner)s)
     {UPSERT} number = 0, total = excluded.total, value = excluded.value,
-             expires_at = excluded.expires_at
+             expires_at = excluded.expires_at, body = excluded.body
 """)
 
 # A chord whose size is known does not expire, because a member may wait for any time.
@@ -223,6 +237,10 @@ def with_allowed_priority(connection: Connection, internal: NewMessage) -> NewMe
     return internal
 
 
+def _as_in_signature(task_id: str) -> bytes:
+    return f'"task_id":{json.dumps(task_id, ensure_ascii=False)}'.encode()
+
+
 class Records(NamedTuple):
     """The table on one connection at one time."""
 
@@ -230,6 +248,8 @@ class Records(NamedTuple):
     now: int
     postpones: bool = True
     """On libSQL, put() shares the next statement's request, so its error ends the transaction."""
+    owner: str | None = None
+    """The schema that new rows belong to. Only TenantRecords has one."""
 
     def get(self, kind: str, name: str) -> str | None:
         """Return the value of a row that has not expired."""
@@ -238,8 +258,9 @@ class Records(NamedTuple):
     def put(self, kind: str, name: str, value: str, keep_ms: int, state: str | None = None) -> None:
         """Store a row, unless it would replace a success."""
         row = {"kind": kind, "name": name, "value": value, "state": state}
+        owner = self.owner and self.owner.encode()
         write = PUT.submit if self.postpones else PUT.run
-        write(self.connection, now=self.now, expires_at=self.now + keep_ms, **row)
+        write(self.connection, now=self.now, expires_at=self.now + keep_ms, owner=owner, **row)
 
     def delete(self, kind: str, name: str) -> None:
         """Delete a row, and with a chord its parts."""
@@ -270,9 +291,14 @@ class Records(NamedTuple):
         """Return whether an unfinished message names the task; None if there are too many."""
         is_postgresql = self.connection.vendor == "postgresql"
         search = PREDECESSORS_ON_POSTGRESQL if is_postgresql else PREDECESSORS_ON_SQLITE
-        option = f'"task_id":{json.dumps(task_id, ensure_ascii=False)}'  # that of a signature
-        ((count, position),) = search.all(self.connection, id=option.encode())
+        ((count, position),) = search.all(self.connection, id=_as_in_signature(task_id))
         return None if count >= MAX_SEARCHED and not position else bool(position)
+
+    def search_predecessors(self, task_id: str) -> list[tuple[Any, ...]]:
+        """Return the position of the task's id in each searched message, and its properties."""
+        is_postgresql = self.connection.vendor == "postgresql"
+        search = EACH_PREDECESSOR_ON_POSTGRESQL if is_postgresql else EACH_PREDECESSOR_ON_SQLITE
+        return search.all(self.connection, id=_as_in_signature(task_id))
 
     def forget(self, task_id: str) -> None:
         FORGET.run(self.connection, name=task_id, type=CELERY)
@@ -283,8 +309,13 @@ class Records(NamedTuple):
     ) -> None:
         """Begin a chord, which expires unless size_chord() follows."""
         row = {"name": name, "value": shape, "total": total}
-        OPEN_CHORD.run(self.connection, expires_at=self.now + keep_ms, **row)
+        owner = self.owner and self.owner.encode()
+        OPEN_CHORD.run(self.connection, expires_at=self.now + keep_ms, owner=owner, **row)
         self.delete("part", name)
+
+    def chord_name(self, group_id: str) -> str:
+        """Return the name under which a chord was opened."""
+        return group_id
 
     def size_chord(self, name: str, total: int) -> None:
         SIZE_CHORD.run(self.connection, name=name, total=total)

@@ -10,6 +10,7 @@ from django.db import connection, connections
 from django_mqlite.celery import store
 from django_mqlite.celery.extension import CeleryExtension
 from django_mqlite.celery.results.sweep import sweep
+from django_mqlite.celery.tenant_records import TenantRecords
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.testing import drain
 from tests.support.engines import execute
@@ -55,7 +56,9 @@ EXPECTED = {
     "BODY": {BY_MEMBER},
     "DELETE": {BY_NAME},
     "DUE": {"INDEX mqlite_celery_due (expires_at<?)"},
+    "EACH_PREDECESSOR_ON_SQLITE": {"SCAN"},
     "FORGET": {BY_TASK},
+    "FORGET_MESSAGE": {"INTEGER PRIMARY KEY (rowid=?)"},
     "FORGET_POSTPONEMENTS": {"INTEGER PRIMARY KEY (rowid=?)"},
     "MESSAGES": {BY_TASK},
     "PARTS": {BY_NAME, BY_MEMBER},
@@ -69,8 +72,8 @@ EXPECTED = {
 
 @pytest.mark.sqlite_only("reads the plans of SQLite")
 def test_statements_use_their_indexes_on_sqlite():
-    statements = {name: sql for name, sql in STATEMENTS.items() if "SKIP LOCKED" not in sql}
-    del statements["ADD_PARTS_ON_POSTGRESQL"], statements["PREDECESSORS_ON_POSTGRESQL"]
+    statements = {name: sql for name, sql in STATEMENTS.items() if "POSTGRESQL" not in name}
+    del statements["TAKE_UNLOCKED"]
 
     def ways(database):
         return {
@@ -145,6 +148,9 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
         drain()
         add.apply_async((1, 1), countdown=600)
         store.Records(connections["default"], 0).has_predecessor("id")
+        of_tenant = TenantRecords(connections["default"], 0, owner="public")
+        of_tenant.search_predecessors("id")
+        of_tenant.forget(result.id)
         CeleryExtension().count_retries("default", "celery")
         group(add.s("large" * 2**18, "")).delay().revoke()
 
@@ -166,4 +172,4 @@ def test_statements_read_few_rows_on_postgresql(task, add, total, analyzed):
     checked = [read for read in statements if read.sql in own or "dead_lettered" in read.sql]
     assert {own.get(read.sql, read.sql) for read in checked if read.rows > 300} == set()
     unused = set(STATEMENTS) - {own.get(read.sql) for read in statements}
-    assert unused == {"ADD_PARTS_ON_SQLITE", "EXPIRE", "PREDECESSORS_ON_SQLITE", "TAKE"}
+    assert unused == {"EXPIRE", "TAKE", *(name for name in STATEMENTS if "SQLITE" in name)}

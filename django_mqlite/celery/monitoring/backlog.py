@@ -22,9 +22,9 @@ from ..serializers.values import wrap
 from .nodes import live_nodes, queues_of
 
 
-def tasks() -> Any:
+def tasks(manager: Any = Message.objects) -> Any:
     """Return the messages that call a Celery task, in the order in which they would start."""
-    messages = Message.objects.using(Message.objects.database).filter(content_type=CELERY)
+    messages = manager.using(Message.objects.database).filter(content_type=CELERY)
     return messages.exclude(reply_to__in=CELERY_OWN).order_by("-priority", "pk")
 
 
@@ -45,14 +45,14 @@ def _has_tables() -> bool:
     )
 
 
-def _waiting(queue: str) -> Any:
+def _waiting(queue: str, manager: Any = Message.objects) -> Any:
     """Return the waiting tasks. As on Redis, a delayed one belongs to a worker if there is any."""
     name = stored_name(queue)
     if not _has_tables():
         return tasks().none()  # a system check may count before the first `migrate`
     is_served = any(name in queues_of(node) for node in live_nodes().values())
     waiting = waiting_in([name])
-    return tasks().filter(waiting if is_served else waiting | delayed_in([name]))
+    return tasks(manager).filter(waiting if is_served else waiting | delayed_in([name]))
 
 
 class Backlog:
@@ -63,7 +63,8 @@ class Backlog:
         return True
 
     def llen(self, name: str) -> int:
-        return int(read(lambda: _waiting(name).count()))
+        """Count the tasks of all tenants, because they share the queue."""
+        return int(read(lambda: _waiting(name, Message.objects).count()))
 
     def lindex(self, name: str, index: int) -> bytes | None:
         return next(iter(self.lrange(name, index, index)), None)

@@ -27,13 +27,13 @@ from ...transactions.lock_waits import write_when_unlocked
 from ...types import UNFINISHED, State, WorkerRecord
 from ...utils.foreign_code import get_logger
 from ...utils.validation import checked_text
-from .. import store
 from ..callers import as_broker, replace_dropped_connection
 from ..exceptions import NotSupported
+from ..owners import active_owner, owner_of_message, with_suffix
 from ..project import celery_app, import_tasks, stored_name
-from ..results.storage import is_storable
+from ..results.storage import is_of_tasks, is_storable
 from ..results.sweep import sweep
-from ..runs import read, write, write_records
+from ..runs import as_owner, read, write, write_records
 from ..sending.refusals import logging_refusal
 from ..store import Records
 from .backlog import delayed_in, tasks, waiting_in
@@ -144,11 +144,11 @@ class Inspection:
         ]
 
     def query_task(self, ids: Any = (), **_: Any) -> Any:
-        ids = list(filter(is_storable, map(str, maybe_list(ids))))
+        is_listed = is_of_tasks(list(filter(is_storable, map(str, maybe_list(ids)))))
         return {
-            message.correlation_id: [word, self._info(message)]
+            _task_id(message): [word, self._info(message)]
             for state, word in reversed(STATES.items())  # in the order in which a task moves
-            for message in self._tasks(state).filter(correlation_id__in=ids)
+            for message in self._tasks(state).filter(is_listed)
         }
 
     def registered(self, taskinfoitems: Any = (), *, builtins: bool = False, **_: Any) -> Any:
@@ -206,7 +206,7 @@ class Inspection:
         }
         worker = self._workers.get(message.locked_by) if message.state == State.LOCKED else None
         return {
-            "id": message.correlation_id,
+            "id": _task_id(message),
             "name": stored.get("headers", {}).get("shadow") or message.subject,
             **call,
             "type": message.subject,
@@ -251,6 +251,11 @@ def _stored(message: Message) -> dict[str, Any]:
     return {}
 
 
+def _task_id(message: Message) -> str | None:
+    id, owner = message.correlation_id, owner_of_message(message)
+    return id.removesuffix(with_suffix("", owner)) if id and owner else id
+
+
 def _eta(message: Message) -> str:
     return str(_stored(message).get("headers", {}).get("eta") or message.visible_at.isoformat())
 
@@ -263,11 +268,11 @@ def request_revocation(arguments: dict[str, Any]) -> list[str]:
     and the sweep then deletes the mark.
     """
     ids = [checked_text(str(id), "task_id") for id in maybe_list(arguments["task_id"]) or ()]
-    using, subject = Message.objects.database, "a revocation"
+    using, subject, owner = Message.objects.database, "a revocation", active_owner()
 
     def discard() -> None:
         replace_dropped_connection(connections[using])
-        revoke(using, ids, terminate=arguments.get("terminate"))
+        revoke(using, ids, terminate=arguments.get("terminate"), owner=owner)
 
     with logging_refusal(subject):
         write(partial(write_when_unlocked, using, discard, subject))
@@ -275,19 +280,22 @@ def request_revocation(arguments: dict[str, Any]) -> list[str]:
 
 
 @operation(retries=True)
-def revoke(using: str, task_ids: list[str], *, terminate: bool | None) -> None:
+def revoke(
+    using: str, task_ids: list[str], *, terminate: bool | None, owner: str | None = None
+) -> None:
     """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
     stoppable = [state for state in UNFINISHED if terminate or state != State.LOCKED]
     discarded = 0
     with write_transaction(using) as (connection, now):
+        records = as_owner(Records(connection, now), owner)
         for task_id in task_ids:
-            rows = store.Records(connection, now).messages(task_id)
+            rows = records.messages(task_id)
             if ids := [id for id, state in rows if state in UNFINISHED]:
                 discarded += (count := changes.discard(connection, ids, now, stoppable))
                 if count == len(ids):
                     continue
             elif rows and max(rows)[1] == State.DEAD_LETTERED:  # a mark would hit its redrive
                 continue
-            store.Records(connection, now).put("revoked", task_id, str(now), REVOCATION_MS)
+            records.put("revoked", task_id, str(now), REVOCATION_MS)
         if discarded:
             after_commit(using, partial(as_broker(sweep), using, limit=discarded))

@@ -4,6 +4,7 @@ Each *member* of the header stores its outcome, a *part*, in the transaction tha
 last member also enqueues the *join*, a message that sends the body or calls its errbacks.
 """
 
+import json
 import pickle
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,12 +22,13 @@ from django.db import Error
 from ...exceptions import MessageTooLarge, Reject
 from ...message import CELERY
 from ...queue.sending.enqueue import new_messages_of
+from ...tenants.schemas import SCHEMA
 from ...types import NewMessage
 from ...utils.foreign_code import get_logger
 from .. import envelope
 from ..project import stored_name
 from ..running.context import context_of, inherited_properties
-from ..runs import TaskRun, current_run, read, records, write, write_records
+from ..runs import TaskRun, current_run, owner_of, read, records, write, write_records
 from ..sending.refusals import logging_refusal
 from ..sending.writes import CountMember
 from ..serializers.outlines import CANVASES
@@ -56,7 +58,9 @@ def apply_chord(backend: BaseBackend, header_result_args: Any, body: Any, **_: A
     if not isinstance(results, _regen) and any(isinstance(r, GroupResult) for r in results):
         shape, size = as_text(backend, _shape_of(results)), _member_count(results)
     write_records(
-        lambda rows: rows.open_chord(str(group_id), shape, UNSENT_CHORD_MS, size), backend.app
+        lambda rows: rows.open_chord(str(group_id), shape, UNSENT_CHORD_MS, size),
+        backend.app,
+        owner=owner_of(group_id),
     )
 
 
@@ -70,12 +74,20 @@ def _member_count(results: Any) -> int:
 
 def set_chord_size(backend: BaseBackend, group_id: str, chord_size: int) -> None:
     """Store the number of members. Celery does this before it sends the last one."""
-    write_records(lambda rows: rows.size_chord(str(group_id), chord_size), backend.app)
+    write_records(
+        lambda rows: rows.size_chord(rows.chord_name(str(group_id)), chord_size),
+        backend.app,
+        owner=owner_of(group_id),
+    )
 
 
 def add_to_chord(backend: BaseBackend, group_id: str, result: Any) -> None:
     """Make the chord wait for one more member, by decrementing its finished count."""
-    write_records(lambda rows: rows.count_members(str(group_id), -1), backend.app)
+    write_records(
+        lambda rows: rows.count_members(rows.chord_name(str(group_id)), -1),
+        backend.app,
+        owner=owner_of(group_id),
+    )
 
 
 def on_chord_part_return(
@@ -90,15 +102,20 @@ def on_chord_part_return(
     serializer = _opaque_serializer(run := current_run.get(), backend.app)
     # The serializer of results may not take the arguments of the errbacks.
     errbacks = serialize(errbacks, serializer) if errbacks and serializer else list(errbacks)
+    owner = run.owner if run else owner_of(request.id)
     part = ChordPart(
-        chord_id=str(request.group),
+        chord_id=_chord_name(str(request.group), owner),
         task_id=str(request.id),
         position=LAST_POSITION if request.group_index is None else request.group_index,
         state=state,
         encoded_outcome=as_text(backend, [backend.encode_result(result, state), errbacks]),
-        join=_join_message(request, run, serializer, backend.app),
+        join=_join_message(request, run, serializer, backend.app, owner),
     )
     write(CountMember(part))
+
+
+def _chord_name(group_id: str, owner: str | None) -> str:
+    return group_id if owner is None else read(lambda: records(owner).chord_name(group_id))
 
 
 def _opaque_serializer(run: TaskRun | None, app: Any) -> str | None:
@@ -161,11 +178,11 @@ def _tasks_in(signatures: Any) -> Iterator[Any]:
 
 
 def _join_message(
-    request: Any, run: TaskRun | None, serializer: str | None, app: Any
+    request: Any, run: TaskRun | None, serializer: str | None, app: Any, owner: str | None
 ) -> NewMessage:
     headers = envelope.custom_headers(bytes(run.message.body)) if run else request.headers
-    body = envelope.of_join(request, headers or {}, serializer, app)
-    properties = inherited_properties(run.message) if run else None
+    body = envelope.of_join(request, headers or {}, serializer, app, owner)
+    properties = inherited_properties(run.message) if run else owner and json.dumps({SCHEMA: owner})
     queue = (request.delivery_info or {}).get("routing_key")
     queue = stored_name(queue or (run.message.queue if run else app.conf.task_default_queue))
     return internal_message(queue, body, envelope.JOIN, properties, id=f"{request.group}:join")
@@ -191,7 +208,10 @@ def internal_message(
 def join(run: TaskRun, app: Any) -> None:
     """Send the body of a chord whose members have all ended, or fail it."""
     request, backend = run.request, app.backend
-    body, chord_id = signature(request["chain"][0], app=app), request["group"]
+    body, chord_id = (
+        signature(request["chain"][0], app=app),
+        _chord_name(request["group"], run.owner),
+    )
     if (chord := read(lambda: records().full_chord(chord_id))) is None:
         return  # a frozen chord was applied again, and its new members will enqueue another join
     run.is_collecting = True

@@ -21,7 +21,7 @@ from ...transactions import after_commit
 from ...utils.foreign_code import get_logger
 from ..backend import ResultBackend
 from ..running.context import context_of
-from ..runs import CommitFailed, TaskRun, current_run, read, records, write, write_records
+from ..runs import CommitFailed, TaskRun, current_run, owner_of, read, records, write, write_records
 
 logger = get_logger("django_mqlite.worker")
 
@@ -81,11 +81,12 @@ def _record_externally(run: TaskRun, call: Callable[[], object]) -> None:
 def _count_once(backend: Any, request: Any, state: str, result: Any, **options: Any) -> None:
     """Count a chord's member, unless it was counted as a failure before it was redriven."""
     name = f"{request.group}:{request.id}"
-    if read(lambda: records().get("counted", name)) is not None:
+    owner = owner_of(request.id)
+    if read(lambda: records(owner).get("counted", name)) is not None:
         return
     type(backend).on_chord_part_return(backend, request, state, result, **options)
     if state in states.PROPAGATE_STATES:
-        write_records(lambda rows: rows.put("counted", name, "", COUNTED_MS))
+        write_records(lambda rows: rows.put("counted", name, "", COUNTED_MS), owner=owner)
 
 
 def _call_errbacks_after_commit(backend: Any, *args: Any) -> None:

@@ -21,9 +21,10 @@ from ...types import UNFINISHED, State
 from ...utils.error_text import storable_within, text_of
 from ...utils.formatting import escape_bidi
 from ...utils.validation import MAX_TEXT
+from ..owners import active_owner, with_suffix
 from ..project import app_of_task
 from ..runs import records
-from .storage import is_storable
+from .storage import is_of_tasks, is_storable
 
 
 def progress_bar(result: Any, token: ProgressToken) -> ProgressToken | Report | None:
@@ -37,8 +38,8 @@ def progress_bar(result: Any, token: ProgressToken) -> ProgressToken | Report | 
     if not (is_result or isinstance(result, str | UUID)) or not is_storable(id := str(result)):
         return None
     message = _newest_message(id)
-    token = token._replace(celery_id=id, number=message.pk if message else 0)
-    if is_result or message or records().has_predecessor(id) or _newest_message(id):
+    token = token._replace(celery_id=id + _token_suffix(), number=message.pk if message else 0)
+    if is_result or message or records(active_owner()).has_predecessor(id) or _newest_message(id):
         return token
     return None if _meta(id, None)["status"] == states.PENDING else token
 
@@ -50,9 +51,9 @@ def read_report(token: ProgressToken) -> Report:
     result. They are read in that order, so that a task that moves on meanwhile is still found.
     """
     has_predecessor: bool | None = False
-    message = _newest_message(id := token.celery_id)
+    message = _newest_message(id := token.celery_id.removesuffix(_token_suffix()))
     if message is None or message.state not in UNFINISHED:
-        has_predecessor, message = records().has_predecessor(id), _newest_message(id)
+        has_predecessor, message = records(active_owner()).has_predecessor(id), _newest_message(id)
     meta = _meta(id, message)
     state, info = meta["status"], meta.get("result")
     if state in states.READY_STATES:
@@ -67,10 +68,15 @@ def read_report(token: ProgressToken) -> Report:
     return new_report("waiting" if may_follow else "unknown")
 
 
+def _token_suffix() -> str:
+    """Return the active schema's suffix, so that a token shows nothing on another's domain."""
+    return with_suffix("", owner) if (owner := active_owner()) else ""
+
+
 def _newest_message(task_id: str) -> Message | None:
     """Each retry has a message. Sort in Python, so that only one index fits the query."""
     messages = Message.objects.using(Message.objects.database).order_by()
-    calls = messages.filter(correlation_id=task_id, content_type=CELERY).only(
+    calls = messages.filter(is_of_tasks([task_id]), content_type=CELERY).only(
         "state", "subject", "reply_to", "delivery_count", "dead_letter_reason"
     )
     own = (message for message in calls if message.reply_to not in CELERY_OWN)

@@ -1,11 +1,12 @@
 """The results of tasks and groups. In a test without a database, they are kept in memory."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
 from django.db import connections
+from django.db.models import Q
 from kombu.utils.functional import LRUCache
 
 from ...models import Message
@@ -13,7 +14,8 @@ from ...transactions.django_internals import is_test_run
 from ...transactions.outages import allow_time_for
 from ...utils.validation import checked_text
 from ..callers import from_anywhere
-from ..runs import read, records, write_records
+from ..owners import active_owner
+from ..runs import owner_of, read, records, write_records
 from ..store import Records
 
 _in_memory: Any = LRUCache(limit=10_000)
@@ -38,19 +40,28 @@ def is_storable(id: str) -> bool:
     return False
 
 
+def is_of_tasks(task_ids: Collection[str]) -> Q:
+    """Select the messages of the tasks that these ids mean in the active schema."""
+    if (owner := active_owner()) is None:
+        return Q(correlation_id__in=task_ids)
+    return Q(pk__in=[pk for id in task_ids for pk, _ in records(owner).messages(id)])
+
+
 def stored_results(task_ids: Iterable[object]) -> dict[str, str]:
     """Return the latest result of each task that has one, as JSON."""
     ids = list(filter(is_storable, map(str, task_ids)))
     if is_database_forbidden():
         return {id: _in_memory["result", id] for id in ids if ("result", id) in _in_memory}
-    return read(lambda: records().results(ids))
+    owner = owner_of(ids[0]) if len(ids) == 1 else active_owner()
+    return read(lambda: records(owner).results(ids))
 
 
 def stored(kind: str, id: str) -> str | None:
     """Return a "group" or a "value" as JSON, or None."""
     if is_database_forbidden():
         return cast("str | None", _in_memory.get((kind, id)))
-    return read(lambda: records().get(kind, id)) if is_storable(id) else None
+    owner = owner_of(id)
+    return read(lambda: records(owner).get(kind, id)) if is_storable(id) else None
 
 
 def put(kind: str, id: str, value: str, keep_ms: int, state: str | None = None) -> None:
@@ -58,7 +69,7 @@ def put(kind: str, id: str, value: str, keep_ms: int, state: str | None = None) 
     if is_database_forbidden():
         _in_memory[kind, id] = value
     else:
-        write_records(partial(put_row, kind, id, value, keep_ms, state))
+        write_records(partial(put_row, kind, id, value, keep_ms, state), owner=owner_of(id))
 
 
 def put_row(kind: str, id: str, value: str, keep_ms: int, state: str | None, rows: Records) -> None:
@@ -72,4 +83,7 @@ def forget(kind: str, id: str) -> None:
     if is_database_forbidden():
         _in_memory.pop((kind, id), None)
     else:
-        write_records(lambda rows: rows.forget(id) if kind == "result" else rows.delete(kind, id))
+        write_records(
+            lambda rows: rows.forget(id) if kind == "result" else rows.delete(kind, id),
+            owner=owner_of(id),
+        )

@@ -19,11 +19,13 @@ from django.db import Error, connections
 from kombu.exceptions import ContentDisallowed
 
 from ... import timing
+from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
 from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
 from ...queue.support.decorator import operation
+from ...tenants.schemas import SCHEMA
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.notifier import notify_results_after_commit
 from ...types import NewMessage
@@ -32,10 +34,11 @@ from ...utils.error_text import stored_failures
 from ...utils.foreign_code import get_logger
 from .. import envelope
 from ..backend import ResultBackend
+from ..owners import with_suffix
 from ..project import app_of_task, celery_app, is_broker_of, stored_name
 from ..running.context import context_of, inherited_properties
 from ..running.tracer import commit_with_errbacks
-from ..runs import TaskRun, running, write, write_records
+from ..runs import TaskRun, owner_of, running, write, write_records
 from ..sending.writes import Write, make_writes
 from ..serializers.outlines import stand_in_for
 from ..serializers.policy import writes_json
@@ -134,14 +137,18 @@ def _prepare(using: str, id: str, end_record: str, body: bytes) -> list[Write]:
         return []
     app = app_of_task(facts["task"], envelope.sender_in(body))
     letter = Message.objects.using(using).filter(pk=id)
-    properties, errors = letter.values_list("properties", "errors").first() or (None, None)
+    stored = letter.values_list("properties", "errors").first()
+    owner = None if stored else envelope.owner_in_body(body)  # that of a deleted message
+    properties, errors = stored or (owner and {SCHEMA: owner}, None)
     if facts["error_class"] == "TimeoutError" and (failures := stored_failures(errors)):
         facts["traceback"] = failures[-1].get("traceback", "")  # where the blocked code was
     if not Queue.objects.using(using).filter(name=facts["queue"]).exists():
         facts["queue"] = stored_name(app.conf.task_default_queue)
     for readable in (_unchanged, _without_arguments, _only_the_id):
         message = Message(queue=facts["queue"], properties=properties)
-        run = TaskRun(message, {"id": None}, is_collecting=True)
+        run = TaskRun(
+            message, {"id": None}, is_collecting=True, has_known_owner=bool(stored or owner)
+        )
         run.message._state.db = using
         try:
             with running(run):
@@ -165,7 +172,10 @@ def _without_arguments(body: bytes, facts: Facts) -> bytes:
 
 def _only_the_id(body: bytes, facts: Facts) -> bytes:
     parts = {"args": [], "kwargs": {}, "embed": {}, "properties": {}, "content_type": envelope.JSON}
-    return envelope.encode({**parts, "headers": {"id": facts["id"], "task": facts["task"]}})
+    id = (
+        facts["id"].removesuffix(with_suffix("", owner)) if (owner := owner_of("")) else facts["id"]
+    )
+    return envelope.encode({**parts, "headers": {"id": id, "task": facts["task"]}})
 
 
 def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
@@ -176,11 +186,12 @@ def _collect(run: TaskRun, app: Any, facts: Facts, body: bytes) -> None:
     is_left = _is_left_to_report(run, _backend_of(request, app))
     if not is_left:
         _store_end(app, request, facts)
-    write_records(lambda records: records.delete("revoked", request.id))  # so a redrive can run
+    change = partial(write_records, owner=run.owner)
+    change(lambda records: records.delete("revoked", request.id))  # so a redrive can run
     if facts["role"] == envelope.JOIN:
         keep_ms = 0 if facts["reason"] == "Deleted" else BROKEN_CHORD_MS
-        write_records(lambda records: records.expire("chord", request.group, keep_ms))
-        write_records(lambda records: records.delete("result", request.id))
+        change(lambda records: records.expire("chord", records.chord_name(request.group), keep_ms))
+        change(lambda records: records.delete("result", request.id))
     if not _revocation(facts) or is_left or signals.task_revoked.receivers:
         properties = inherited_properties(run.message, **facts)
         new = chords.internal_message(facts["queue"], body, envelope.REPORT, properties)
@@ -195,7 +206,8 @@ def _enqueue_report(report: NewMessage) -> None:
 def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
     """Return whether the sweep must not call the backend.
 
-    To end a chord, django-celery-results decodes its results and needs its errbacks.
+    To end a chord, django-celery-results decodes its results and needs its errbacks. With
+    django-tenants, each schema may have its own table of results.
     """
     if isinstance(backend, ResultBackend | DisabledBackend):
         return False
@@ -203,7 +215,7 @@ def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
     is_plain = writes_json(backend.serializer) and not envelope.opaque_serializer(
         bytes(run.message.body)
     )
-    return is_external(backend) or (has_canvas and not is_plain)
+    return is_external(backend) or get_settings().has_schemas or (has_canvas and not is_plain)
 
 
 def _backend_of(request: Any, app: Any) -> Any:

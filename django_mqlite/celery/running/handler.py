@@ -16,15 +16,17 @@ from ...handlers import Handler
 from ...handlers.retries import NOT_RETRIED, RetryPolicy, postpone
 from ...message import CELERY_RETRY
 from ...models import Message
+from ...timing import epoch_ms
 from ...types import Abandonment, HandlerResult, Outcome, Rejection
 from ...utils.error_text import describe_error, is_interruption, stored_failures
 from ...utils.foreign_code import is_interrupt
 from .. import envelope
 from ..monitoring.nodes import celery_worker, this_node
+from ..owners import stored_id
 from ..project import app_of_task, celery_app, import_tasks, other_apps
 from ..results import chords
 from ..results.sweep import report
-from ..runs import CommitFailed, TaskRun, read, records, running
+from ..runs import CommitFailed, TaskRun, read, records, running, write_records
 from ..serializers.values import rejecting_undecodable
 from .rate_limits import is_postponed
 from .time_limits import hard_limit_ms, prepare_limits
@@ -34,6 +36,9 @@ RETRIES = RetryPolicy(give_up_on=(TimeoutError, TransactionLeftOpen))
 """The worker raises these two after a task has run. Other errors precede its start."""
 
 TIMEOUT = "builtins.TimeoutError"
+
+NEW_CALL_MARK_MS = 3 * 3_600_000
+"""The time for which a mark applies to a new call, as in migration 0003."""
 
 
 def handler_of(message: Message) -> Handler:
@@ -138,11 +143,27 @@ def _refusal(run: TaskRun, app: Any, unfinished: Mapping[str, Any] | None) -> Re
             return _lost(cause)
     if message.expires_at and (envelope.seconds_until(request.get("expires"), app) or 0) < 0:
         return Rejection(reason="TTLExpired", description="its time to live was over")
-    is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
-    may_be_marked = is_later and not message.delivery.claim.is_successor  # see migration 0003
-    if may_be_marked and read(lambda: records().get("revoked", request["id"])) is not None:
+    if _is_revoked(run):
         return Rejection(reason="Discarded", description="the task was revoked")
     return None
+
+
+def _is_revoked(run: TaskRun) -> bool:
+    """Return whether the task has a mark. Usually, the trigger of migration 0003 has looked.
+
+    For an id with a tenant's suffix, it misses the marks of 0.9.0, so its rule is repeated here.
+    """
+    message, id, owner = run.message, run.request["id"], run.owner
+    is_later = message.reply_to in (CELERY_RETRY, envelope.NEXT) or message.errors is not None
+    may_be_marked = is_later and not message.delivery.claim.is_successor
+    if not may_be_marked and stored_id(id, owner) == id:
+        return False
+    if (marked_at := read(lambda: records(owner).get("revoked", id))) is None:
+        return False
+    if is_later or int(marked_at) >= epoch_ms(message.enqueued_at) - NEW_CALL_MARK_MS:
+        return True
+    write_records(lambda rows: rows.delete("revoked", id), owner=owner)
+    return False
 
 
 def _lost(cause: str) -> Rejection:

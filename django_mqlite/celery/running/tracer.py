@@ -279,7 +279,8 @@ def mark_as_failure(
         call()
         return
     run.writes.clear()  # the task's body has returned, but its result could not be sent on
-    write_records(lambda records: records.delete("revoked", task_id))  # so a redrive can run
+    # Without its mark, a redrive can run.
+    write_records(lambda records: records.delete("revoked", task_id), owner=run.owner)
     if _is_in_throws(run.task, exc):
         run.outcome = Completion()  # an expected error needs no operator
         write_records(partial(_note_expected_error, run.message, type(exc).__name__))

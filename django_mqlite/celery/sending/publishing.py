@@ -16,12 +16,14 @@ from ...message.opaque import TrustedBody
 from ...models import Message
 from ...queue.sending.enqueue import new_messages_of
 from ...queue.support.base import require_queue
+from ...tenants.schemas import SCHEMA, public_schema
 from ...transactions.migrate_runs import migrate_phase
 from ...transactions.schema_check import migrating, needs_migration
 from ...utils.validation import checked_text
 from .. import envelope
 from ..exceptions import NotSupported
 from ..models import Record
+from ..owners import SCHEMA_HEADER, active_owner, owner_in
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
 from ..sizes import call_limit
@@ -74,7 +76,11 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     contents = envelope.from_published(published, app, limit)
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
-    options, headers = envelope.options_of(contents, app), contents["headers"]
+    if owner := _owner(headers := contents["headers"]):
+        contents[SCHEMA] = owner
+    options = envelope.options_of(contents, app)
+    if owner and owner != active_owner():
+        options["properties"] = {**(options.get("properties") or {}), SCHEMA: owner}
     body = TrustedBody(envelope.encode(contents))
     create = partial(_create_queue, queue, headers["task"], app)
     if (call := current_call.get()) is not None and call.awaits(headers["task"]):
@@ -96,6 +102,17 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         _after_migration(store)
     else:
         write(store, app, _rollback_option(contents, app))
+
+
+def _owner(headers: dict[str, Any]) -> str | None:
+    """Return the schema that a new task belongs to. A retry stays with its task."""
+    if (owner := active_owner()) is None:
+        return None
+    if (run := current_run.get()) is not None and str(headers["id"]) == run.request["id"]:
+        return run.owner if run.is_in_task else owner
+    if (call := current_call.get()) is not None and call.awaits(headers["task"]):
+        owner = owner_in(dict(call.properties))
+    return str(headers.get(SCHEMA_HEADER) or owner) if owner == public_schema() else owner
 
 
 def _rollback_option(contents: dict[str, Any], app: Any) -> Any:

@@ -1,0 +1,396 @@
+"""The tenants of django-tenants share no Celery work. tests/neighbors has the real package."""
+
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pytest
+from celery import chord
+from django.db import connections
+
+from django_mqlite.celery import owners
+from django_mqlite.celery.extension import CeleryExtension
+from django_mqlite.celery.models import Record
+from django_mqlite.celery.results.sweep import sweep
+from django_mqlite.celery.runs import running
+from django_mqlite.celery.sending.by_name import sender_of
+from django_mqlite.conf import TENANT_MIDDLEWARE
+from django_mqlite.middleware import TenantMiddleware
+from django_mqlite.models import DeadLetter, Message
+from django_mqlite.testing import drain
+from django_mqlite.utils.words import Words
+from tests.integration.tasks.test_progress_bar import poll, url_of
+
+from .test_foreign_backends import InDatabase
+
+pytestmark = pytest.mark.urls("tests.integration.tasks.test_progress_bar")
+
+TENANTS = ("acme", "globex")
+RANDOM = "0b9c1a52-7c0e-4b53-9d0c-5f4f1f1f7a11"
+
+any_id = pytest.mark.parametrize("id", ["report-7", RANDOM], ids=["chosen", "random"])
+
+
+def active():
+    return getattr(connections["default"], "schema_name", "public")
+
+
+@contextmanager
+def tenant(schema):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(connections["default"], "schema_name", schema, raising=False)
+        yield
+
+
+def in_each(function, schemas=TENANTS):
+    results = []
+    for schema in schemas:
+        with tenant(schema):
+            results.append(function())
+    return results
+
+
+@contextmanager
+def release_0_9_0():
+    """Store as that release did: only messages have a schema."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(owners, "get_settings", lambda: SimpleNamespace(has_schemas=False))
+        yield
+
+
+@pytest.fixture(autouse=True)
+def schemas(settings, monkeypatch):
+    settings.MQLITE = {"MIDDLEWARE": [TENANT_MIDDLEWARE]}
+    monkeypatch.setattr(
+        TenantMiddleware,
+        "around_delivery",
+        lambda _, message: tenant((message.properties or {}).get("schema", "public")),
+    )
+
+
+@pytest.fixture
+def where(task):
+    return task(lambda *_: active(), name="where")
+
+
+@pytest.fixture
+def refuse(task):
+    @task
+    def refuse(*_):
+        raise KeyError(active())
+
+    return refuse
+
+
+@pytest.fixture
+def states(app):
+    return lambda id, schemas=TENANTS: in_each(lambda: app.AsyncResult(id).state, schemas)
+
+
+@any_id
+@pytest.mark.parametrize("app_settings", [{}, {"changes": {"result_cache_max": 10}}], ids=str)
+def test_tenants_with_one_id_read_their_own_results(app, where, id):
+    in_each(lambda: where.apply_async(task_id=id))
+    drain()
+
+    assert in_each(lambda: app.AsyncResult(id).get()) == [*TENANTS]
+    assert in_each(lambda: app.AsyncResult(id).result) == [*TENANTS]
+
+
+@any_id
+def test_tenants_with_one_id_read_their_own_failures(app, refuse, id):
+    in_each(lambda: refuse.apply_async(task_id=id))
+    drain()
+
+    assert in_each(lambda: app.AsyncResult(id).result.args[0]) == [*TENANTS]
+
+
+@any_id
+def test_other_tenant_sees_no_progress(app, task, states, id):
+    @task(bind=True)
+    def load(self):
+        self.update_state(state="PROGRESS")
+        with running(None):  # as in another process
+            return states(id, ("globex", "public", "acme"))
+
+    with tenant("acme"):
+        result = load.apply_async(task_id=id)
+    drain()
+
+    assert result.get() == ["PENDING", "PROGRESS", "PROGRESS"]
+    assert not Record.objects.filter(kind="result").exists()
+
+
+@any_id
+@pytest.mark.parametrize(("name", "state"), [("where", "SUCCESS"), ("refuse", "FAILURE")])
+def test_result_is_read_and_forgotten_only_by_its_tenant(request, app, states, id, name, state):
+    with tenant("acme"):
+        request.getfixturevalue(name).apply_async(task_id=id)
+    drain()
+
+    in_each(app.AsyncResult(id).forget, ["globex"])
+    assert states(id) == [state, "PENDING"]
+    in_each(app.AsyncResult(id).forget, ["acme"])
+    assert states(id) == ["PENDING", "PENDING"]
+
+
+@any_id
+def test_public_schema_reads_its_own_result_or_the_only_one(app, where, id):
+    read = []
+    for schema in (*TENANTS, "public"):
+        with tenant(schema):
+            where.apply_async(task_id=id)
+        drain()
+        read.append(app.AsyncResult(id).result)
+
+    assert read == ["acme", None, "public"]
+
+
+@any_id
+def test_public_schema_revokes_and_forgets_the_only_task(app, where, states, id):
+    with tenant("acme"):
+        where.apply_async(task_id=id)
+
+    app.AsyncResult(id).revoke()
+    sweep("default", limit=10)
+    assert states(id) == ["REVOKED", "PENDING"]
+    app.AsyncResult(id).forget()
+    assert states(id) == ["PENDING", "PENDING"]
+
+
+def test_public_schema_ends_a_task_by_its_uuid_and_revokes_a_link(app, where, states):
+    with tenant("acme"):
+        last = (where.s() | where.s()).delay()
+        waiting = where.apply_async(countdown=600)
+
+    last.revoke()
+    app.backend.mark_as_done(waiting.id, 7)
+    drain()
+
+    assert states(last.id) == ["REVOKED", "PENDING"]
+    assert states(waiting.id) == ["SUCCESS", "PENDING"]
+
+
+@any_id
+@pytest.mark.parametrize("is_sent", [True, False], ids=["waiting", "unsent"])
+def test_revoke_leaves_the_task_of_another_tenant(app, where, states, id, is_sent):
+    steps = [
+        lambda: in_each(lambda: where.apply_async(task_id=id)),
+        lambda: in_each(app.AsyncResult(id).revoke, ["acme"]),
+    ]
+
+    for step in steps if is_sent else reversed(steps):
+        step()
+    drain()
+
+    assert states(id) == ["REVOKED", "SUCCESS"]
+
+
+@any_id
+def test_revoke_leaves_the_delay_of_another_tenants_link(app, where, id):
+    with tenant("acme"):
+        (where.s() | where.s().set(task_id=id, countdown=600)).delay()
+
+    in_each(app.AsyncResult(id).revoke, ["globex"])
+    drain()
+
+    link = Message.objects.latest("pk")
+    assert link.state == "scheduled"
+    assert (link.visible_at - link.enqueued_at).total_seconds() > 500
+
+
+def test_redrive_resets_only_its_own_state(refuse, states):
+    in_each(lambda: refuse.apply_async(task_id="report-7"))
+    drain()
+
+    DeadLetter.objects.redrive([DeadLetter.objects.earliest("pk").pk])
+
+    assert states("report-7") == ["PENDING", "FAILURE"]
+
+
+@any_id
+def test_sweep_in_a_tenant_revokes_a_deleted_task_for_its_own(where, states, id):
+    with tenant("acme"):
+        where.apply_async(task_id=id)
+    Message.objects.all().delete()
+
+    in_each(lambda: sweep("default", limit=10), ["globex"])
+
+    assert states(id) == ["REVOKED", "PENDING"]
+
+
+def test_other_backend_stores_a_swept_end_in_its_tenant(app, where, monkeypatch):
+    where.backend, schemas = InDatabase(app), []
+    monkeypatch.setattr(InDatabase, "set", lambda *_: schemas.append(active()))
+    with tenant("acme"):
+        where.delay()
+    Message.objects.all().discard()
+
+    in_each(lambda: sweep("default", limit=10), ["globex"])
+    drain()
+
+    assert schemas == ["acme"]
+
+
+@any_id
+def test_tenants_with_one_id_have_their_own_saved_groups(app, where, id):
+    saved = in_each(lambda: app.GroupResult(id, [where.delay()]).save())
+
+    assert in_each(lambda: app.GroupResult.restore(id)) == saved
+    assert app.GroupResult.restore(id) is None
+    in_each(saved[0].delete, ["acme"])
+    assert in_each(lambda: app.GroupResult.restore(id)) == [None, saved[1]]
+    assert app.GroupResult.restore(id) == saved[1]
+
+
+def test_values_of_the_backend_belong_to_their_schema(app):
+    in_each(lambda: app.backend.set("key", active()))
+    in_each(lambda: app.backend.delete("key"), ["acme"])
+
+    assert in_each(lambda: app.backend.get("key"), [*TENANTS, "public"]) == [None, "globex", None]
+
+
+def chord_with(id, member, body):
+    header = [member.s().set(task_id=f"part-{n}") for n in (1, 2)]
+    return chord(header, body.s(), task_id=id).apply_async(task_id="sum-7")
+
+
+@any_id
+def test_tenants_with_one_id_have_their_own_chords(app, where, echo, id):
+    schemas = (*TENANTS, "public")
+    results = in_each(lambda: chord_with(id, where, echo), schemas)
+    assert {result.parent.id for result in results} == {id}
+
+    drain()
+
+    assert in_each(lambda: app.AsyncResult("sum-7").result, schemas) == [[s, s] for s in schemas]
+    assert not Record.objects.filter(kind__in=("chord", "part")).exists()
+
+
+def test_deleted_member_fails_only_its_own_chord(where, echo, states):
+    in_each(lambda: chord_with("parts-7", where, echo))
+
+    Message.objects.filter(pk=Message.objects.earliest("pk").pk).delete()
+    drain()
+
+    assert states("sum-7") == ["FAILURE", "SUCCESS"]
+
+
+def test_retry_stays_with_its_task_although_that_selects_a_tenant(task, states):
+    @task(bind=True)
+    def visit(self):
+        if self.request.retries:
+            raise KeyError(active())
+        with tenant("acme"):
+            raise self.retry(countdown=0)
+
+    result = visit.delay()
+    drain()
+
+    assert states(result.id, ["public", "acme"]) == ["FAILURE", "PENDING"]
+
+
+@pytest.mark.parametrize("by", ["header", "schedule"])
+def test_task_that_is_sent_for_a_tenant_belongs_to_that(app, where, states, by):
+    if by == "header":
+        where.apply_async(task_id="report-7", headers={"_schema_name": "acme"})
+    else:
+        sender_of(app, "where", (), {}, {"task_id": "report-7"})("default", {"schema": "acme"})
+    drain()
+
+    assert states("report-7") == ["SUCCESS", "PENDING"]
+
+
+@any_id
+def test_bar_shows_only_the_task_of_its_tenant(app, where, id):
+    with tenant("acme"):
+        (where.s() | where.s().set(task_id=id)).delay()
+    urls = in_each(lambda: url_of(app.AsyncResult(id)))
+
+    def statuses():
+        return [
+            in_each(lambda url=url: poll(url), [schema])[0]
+            for url, schema in [*zip(urls, TENANTS, strict=True), (urls[1], "acme")]
+        ]
+
+    assert statuses() == ["waiting", "unknown", "unknown"]
+    drain()
+    assert statuses() == ["successful", "unknown", "unknown"]
+    assert poll(url_of(id)) == "successful"
+
+
+@any_id
+def test_commands_find_only_the_tenants_message_by_its_id(where, id):
+    def find():
+        return [row[:2] for row in CeleryExtension().messages_of_ids("default", [id])]
+
+    in_each(lambda: where.apply_async(task_id=id), ["acme"])
+    own = [(Message.objects.get().pk, id)]
+    assert in_each(find, [*TENANTS, "public"]) == [own, [], own]
+    in_each(lambda: where.apply_async(task_id=id), ["globex"])
+    assert in_each(find, ["acme", "public"]) == [own, []]
+
+
+def test_tenant_erases_only_its_own_records(app, echo):
+    def mentions():
+        records = Record.objects.order_by("kind", "name").values_list("kind", "value", "body")
+        return [kind for kind, *parts in records if "ann@" in f"{parts[0]}{bytes(parts[1])}"]
+
+    in_each(lambda: app.backend.mark_as_done("report-7", "ann@example.com"))
+    in_each(lambda: echo.delay("ann@example.com"))
+    Message.objects.all().delete()
+
+    with tenant("acme"):
+        CeleryExtension().erase("default", Words("ann@example.com"), set())
+    assert mentions() == ["ended", "result"]
+    assert in_each(lambda: app.AsyncResult("report-7").result) == [None, "ann@example.com"]
+    Message.objects.erase("ann@example.com")
+    assert mentions() == []
+
+
+@any_id
+@pytest.mark.parametrize(("name", "state"), [("where", "SUCCESS"), ("refuse", "FAILURE")])
+def test_result_of_0_9_0_belongs_to_its_tenant(request, app, states, id, name, state):
+    with release_0_9_0():
+        in_each(lambda: request.getfixturevalue(name).apply_async(task_id=id), ["acme"])
+        drain()
+
+    in_each(app.AsyncResult(id).forget, ["globex"])
+
+    assert states(id, [*TENANTS, "public"]) == [state, "PENDING", state]
+
+
+def test_group_and_chord_of_0_9_0_are_finished(app, where, echo):
+    with release_0_9_0(), tenant("acme"):
+        saved = chord_with("parts-7", where, echo).parent.save()
+    in_each(lambda: chord_with("parts-7", where, echo), ["globex"])
+
+    drain()
+
+    assert in_each(lambda: app.AsyncResult("sum-7").result) == [[s, s] for s in TENANTS]
+    with tenant("acme"):
+        assert app.GroupResult.restore(saved.id).get() == ["acme", "acme"]
+
+
+@any_id
+@pytest.mark.parametrize(("hours", "state"), [(2, "REVOKED"), (4, "SUCCESS")])
+def test_mark_of_0_9_0_revokes_a_new_call_for_three_hours(
+    app, where, states, clock, id, hours, state
+):
+    with release_0_9_0(), tenant("acme"):
+        app.AsyncResult(id).revoke()
+    clock.advance(hours * 3600)
+
+    in_each(lambda: where.apply_async(task_id=id), ["acme"])
+    drain()
+
+    assert states(id) == [state, "PENDING"]
+    assert not Record.objects.filter(kind="revoked").exists()
+
+
+def test_release_0_9_0_reads_the_results_of_generated_ids(where, refuse, states):
+    with tenant("acme"):
+        ids = [where.delay().id, refuse.delay().id]
+    drain()
+
+    with release_0_9_0():
+        assert [states(id, ["acme"]) for id in ids] == [["SUCCESS"], ["FAILURE"]]
