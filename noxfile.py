@@ -70,6 +70,7 @@ AGENTS = (
 CELERY_NEIGHBORS = (
     *("django-post-office~=3.13.0", "aiosmtpd~=1.4"),
     *("django-celery-results~=2.6.0", "django-celery-beat~=2.9.0", "redis~=8.2"),
+    "tenant-schemas-celery~=5.0.0",
 )
 DIFFERENTIAL = (
     *("redis~=8.2", "tenant-schemas-celery~=5.0.0", "django-tenants~=4.1", "sentry-sdk~=3.1"),

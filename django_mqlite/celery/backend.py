@@ -24,6 +24,7 @@ from ..conf import get_settings
 from ..exceptions import MessageTooLarge, TransactionRefused
 from ..models import Message
 from ..queue.waiting import next_notification, poll_pause
+from ..tenants.schemas import has_schemas
 from ..transactions import in_callers_transaction
 from ..transactions.django_internals import is_in_test_case
 from ..transactions.notifier import database_path
@@ -121,7 +122,7 @@ class ResultBackend(BaseBackend):  # type: ignore[misc]
     supports_autoexpire = supports_native_join = True
 
     def __init__(self, app: Any, **options: Any) -> None:
-        if get_settings().has_schemas:  # the key of Celery's cache is only the id
+        if has_schemas():  # the key of Celery's cache is only the id
             options["max_cached_results"] = -1
         super().__init__(app, expires_type=float, **options)  # as with Redis, it may be text
         self.compression = None

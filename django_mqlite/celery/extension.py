@@ -9,7 +9,7 @@ from django.db import connections
 
 from .. import timing
 from ..extensions.app_hooks import CeleryHooks
-from ..extensions.base import FailedTask, ShutdownEvents
+from ..extensions.base import ErasureScope, FailedTask, ShutdownEvents
 from ..handlers import Handler
 from ..message import CELERY
 from ..message.opaque import is_opaque
@@ -17,7 +17,6 @@ from ..message.task_properties import CELERY_OWN
 from ..models import Message
 from ..queue.selection.mentions import may_mention
 from ..recurrence import Schedule
-from ..tenants.schemas import current_schema
 from ..types import NewMessage
 from ..utils.words import Words
 from .beat import beat_schedules
@@ -75,7 +74,7 @@ class CeleryExtension(CeleryHooks):
         if owner := active_owner():
             calls = TenantRecords(connections[using], timing.now_ms(), owner=owner).calls(ids)
             return sorted((c.pk, id, c.state, c.queue) for id in calls for c in calls[id])
-        tasks = Message.objects.using(using).filter(correlation_id__in=ids, content_type=CELERY)
+        tasks = Message.unscoped.using(using).filter(correlation_id__in=ids, content_type=CELERY)
         return sorted(tasks.order_by().values_list("pk", "correlation_id", "state", "queue"))
 
     def expected_error(self, using: str, id: int) -> str | None:
@@ -95,15 +94,13 @@ class CeleryExtension(CeleryHooks):
 
     def before_deleting_queue(self, using: str, queue: str) -> None:
         """Discard running tasks: the deletion of a locked message would count as its completion."""
-        messages = Message.objects.using(using)
+        messages = Message.unscoped.using(using)
         messages.filter(queue=queue, state="locked", content_type=CELERY).discard()
 
-    def erase(self, using: str, words: Words, ids: Collection[int] | None) -> None:
-        """Delete results. The sweep still needs an end record, and a chord needs its parts.
-
-        A record does not name its message, so a tenant erases all of its own, whatever the ids.
-        """
-        if (schema := current_schema()) is None and ids is not None:
+    def erase(self, using: str, words: Words, ids: Collection[int], scope: ErasureScope) -> None:
+        """Delete results. The sweep still needs an end record, and a chord needs its parts."""
+        schema = scope.schema
+        if scope.is_filtered:  # a record does not name its message
             return
         records = Record.objects.using(using)
         states = records.filter(may_mention("value", words), kind__in=("result", "group", "value"))
@@ -115,7 +112,7 @@ class CeleryExtension(CeleryHooks):
         may_have = may_mention("value", words) | may_mention("body", words)
         for record in records.filter(may_have, kind="ended"):
             is_own = schema in (None, owner_in_body(bytes(record.body or b"")))
-            if (is_own or int(record.name) in (ids or ())) and (rest := _erased(record, words)):
+            if (is_own or int(record.name) in ids) and (rest := _erased(record, words)):
                 records.filter(pk=record.pk).update(**rest)
 
     def sweep(self, using: str, *, limit: int) -> int:

@@ -6,9 +6,8 @@ of its message, so an id that may repeat in another schema is stored with a suff
 
 import re
 
-from ..conf import get_settings
 from ..models import Message
-from ..tenants.schemas import SCHEMA, current_schema, public_schema
+from ..tenants.schemas import SCHEMA, current_schema, has_schemas, public_schema
 from .callers import from_anywhere
 
 RANDOM_UUID = r"[0-9a-f]{8}-?[0-9a-f]{4}-?[47][0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}"
@@ -19,7 +18,7 @@ SCHEMA_HEADER = "_schema_name"
 
 def active_owner() -> str | None:
     """Return the active schema. In a coroutine, it is that of the thread that would send a task."""
-    if not get_settings().has_schemas:
+    if not has_schemas():
         return None
     return current_schema() or from_anywhere(current_schema)() or public_schema()
 
@@ -31,7 +30,7 @@ def owner_in(properties: object) -> str:
 
 
 def owner_of_message(message: Message) -> str | None:
-    return owner_in(message.properties) if get_settings().has_schemas else None
+    return owner_in(message.properties) if has_schemas() else None
 
 
 def is_random(id: str) -> bool:

@@ -224,7 +224,7 @@ class TaskRun:
         The state of a task that the transaction has sent must be rolled back with it.
         """
 
-        owner = owner_of(task_id)  # the second connection is in the public schema
+        owner = owner_of(task_id)
 
         def write_if_committed() -> bool:
             with write_transaction(self.using):

@@ -209,7 +209,7 @@ class TenantRecords(Records):
         return [Uses(id, _with_id(id, rows), _with_id(id, calls)) for id in ids]
 
     def _calls(self, is_named: Q, with_results: bool) -> list[Call]:
-        messages = Message.objects.using(self._using).order_by()
+        messages = Message.unscoped.using(self._using).order_by()
         result = Cast("result", TextField()) if with_results else Value(None, TextField())
         stored = messages.filter(is_named, content_type=CELERY).values_list(
             "pk", "correlation_id", "properties", "state", "queue", result, "kept_until"

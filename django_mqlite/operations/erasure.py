@@ -13,6 +13,7 @@ from django.apps import apps
 from django.db.models import Exists, OuterRef, Q, QuerySet
 
 from ..extensions import extensions
+from ..extensions.base import ErasureScope
 from ..handlers.middleware import scope_of
 from ..queue.selection.mentions import candidates, may_mention, mentioning
 from ..queue.selection.texts import checked_search
@@ -31,10 +32,10 @@ from .changes import DISCARD, deleting
 def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     """Erase the text. Without a filter, that includes what is left of messages deleted earlier.
 
-    Of those leftovers, only deduplication keys name their tenant, so a tenant erases no others.
+    Receipts and the copies of claim_and_delete() name no tenant, so a tenant leaves them to expire.
     """
     words, using = Words(checked_search(text)), messages.db
-    is_filtered, schema = has_own_filters(messages) or messages.query.is_sliced, schema_of(messages)
+    scope = ErasureScope(has_own_filters(messages) or messages.query.is_sliced, schema_of(messages))
     delete = deleting(messages.model)
     if messages.query.is_sliced:
         messages = messages.model.unscoped.using(using).filter(HasId(m.pk for m in messages))
@@ -50,22 +51,20 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     count = Selection(using, delete, deque(left), test=test).apply()
     count = count.plus(BulkCount(first, changed=sorted({*first.changed} - {*left})))
     erased = set(ids) - {*count.kept, *count.changed}
-    deleted = erased if is_filtered or schema else None
-    others = None if is_filtered else scope_of({SCHEMA: schema}) if schema else ""
-    _erase_records(using, words, erased, others)
+    _erase_records(using, words, erased, scope)
     for extension in extensions.values():
-        extension.erase(using, words, deleted)
-    if deleted is None:
+        extension.erase(using, words, erased, scope)
+    if not (scope.is_filtered or scope.schema):
         _erase_attempts(using, words)
     return count
 
 
-def _erase_records(using: str, words: Words, erased: Collection[int], others: str | None) -> None:
+def _erase_records(using: str, words: Words, erased: Collection[int], scope: ErasureScope) -> None:
     """Delete the deduplication keys and the receipts of rejections whose messages are gone.
 
     In those of an erased message, the words need not stand alone: `welcome-ann@example.com`.
-    The records of other messages are deleted too if they contain the scope `others`.
     """
+    digest = scope_of({SCHEMA: scope.schema}) if scope.schema else ""
     is_gone = ~Exists(get_model("Message").unscoped.filter(pk=OuterRef("message")))
     for name, kind, column in (
         ("Dedup", Q(key__regex=r"^(in(@[0-9a-f]+)*:)?id:"), "key"),
@@ -74,7 +73,7 @@ def _erase_records(using: str, words: Words, erased: Collection[int], others: st
         records = apps.get_model("django_mqlite", name).objects.using(using).filter(kind, is_gone)
         read = records.filter(may_mention(column, words)).values_list("message", "pk", column)
         for id, pk, text in read:
-            is_own = id in erased or (others is not None and others in text)
+            is_own = id in erased or (not scope.is_filtered and digest in text)
             if (id in erased and words.are_part_of(text)) or (is_own and words.are_in_stored(text)):
                 records.filter(pk=pk).delete()
 

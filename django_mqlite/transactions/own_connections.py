@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from django.conf import settings
 from django.db import Error, connections
@@ -107,6 +107,8 @@ def second_connection(using: str) -> Iterator[None]:
     """Replace this thread's connection with a new one inside the block."""
     first = connections[using]
     connections[using] = second = connections.create_connection(using)
+    if hasattr(first, "set_tenant"):  # django-tenants would start in the public schema
+        cast("Any", second).set_tenant(cast("Any", first).tenant)
     try:
         yield
     finally:

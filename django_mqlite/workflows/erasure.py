@@ -11,6 +11,7 @@ from typing import Any
 from django.db import connections
 from django.db.models import Case, Exists, OuterRef, Q, Value, When
 
+from ..extensions.base import ErasureScope
 from ..message.task_properties import REPLY_TO
 from ..message.typed_json import document_of
 from ..models import Message
@@ -18,6 +19,8 @@ from ..queue.selection.mentions import may_mention
 from ..queue.selection.texts import has_text
 from ..queue.support.batches import BATCH as CHUNK
 from ..queue.support.conditions import among
+from ..tenants.conditions import has_properties
+from ..tenants.schemas import SCHEMA
 from ..transactions import write_transaction
 from ..types import State
 from ..utils.words import Words
@@ -51,12 +54,15 @@ def _is_needed() -> Q:
     return ~Q(kind="gather") & (Q(child=None) | ~_of_completed_run())
 
 
-def erase(using: str, words: Words, ids: Collection[int] | None) -> None:
+def erase(using: str, words: Words, ids: Collection[int], scope: ErasureScope) -> None:
     """Remove the outcomes with these words from all batches and from completed workflows."""
     rows = Step.objects.using(using).filter(may_mention("value", words), child__isnull=False)
+    if scope.schema is not None and not scope.is_filtered:
+        own = has_properties("properties", {SCHEMA: scope.schema})
+        rows = rows.filter(Exists(Message.unscoped.filter(*own, pk=OuterRef("run"))))
     spare = rows.filter(Q(name=BATCH) | _of_completed_run()).values_list("child", "value")
     children = [child for child, value in spare if words.are_in_stored(value)]
-    _remove_outcomes(using, [child for child in children if ids is None or child in ids])
+    _remove_outcomes(using, [child for child in children if not scope.is_filtered or child in ids])
 
 
 def on_purge(using: str, ids: Sequence[int]) -> None:

@@ -1,7 +1,6 @@
 """The tenants of django-tenants share no Celery work. tests/neighbors has the real package."""
 
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 import pytest
 from celery import chord
@@ -17,7 +16,6 @@ from django_mqlite.conf import TENANT_MIDDLEWARE
 from django_mqlite.middleware import TenantMiddleware
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
-from django_mqlite.utils.words import Words
 from tests.integration.tasks.test_progress_bar import poll, url_of
 
 from .test_foreign_backends import InDatabase
@@ -53,7 +51,7 @@ def in_each(function, schemas=TENANTS):
 def release_0_9_0():
     """Store as that release did: only messages have a schema."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(owners, "get_settings", lambda: SimpleNamespace(has_schemas=False))
+        patch.setattr(owners, "has_schemas", lambda: False)
         yield
 
 
@@ -340,7 +338,9 @@ def test_tenant_erases_only_its_own_records(app, echo):
     Message.objects.all().delete()
 
     with tenant("acme"):
-        CeleryExtension().erase("default", Words("ann@example.com"), set())
+        Message.objects.filter(queue="celery").erase("ann@example.com")
+        assert mentions() == ["ended", "ended", "result", "result"]
+        Message.objects.erase("ann@example.com")
     assert mentions() == ["ended", "result"]
     assert in_each(lambda: app.AsyncResult("report-7").result) == [None, "ann@example.com"]
     Message.objects.erase("ann@example.com")
@@ -394,3 +394,14 @@ def test_release_0_9_0_reads_the_results_of_generated_ids(where, refuse, states)
 
     with release_0_9_0():
         assert [states(id, ["acme"]) for id in ids] == [["SUCCESS"], ["FAILURE"]]
+
+
+def test_tenant_lists_and_purges_its_own_tasks_of_a_shared_queue(app, echo):
+    in_each(lambda: echo.delay(active()))
+
+    with tenant("acme"), app.connection_for_read() as connection:
+        client = connection.default_channel.client
+        assert (client.llen("celery"), len(client.lrange("celery", 0, -1))) == (2, 1)
+        assert app.control.purge() == 1
+
+    assert Message.objects.get(finished_at=None).properties["schema"] == "globex"

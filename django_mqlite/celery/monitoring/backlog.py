@@ -64,7 +64,7 @@ class Backlog:
 
     def llen(self, name: str) -> int:
         """Count the tasks of all tenants, because they share the queue."""
-        return int(read(lambda: _waiting(name, Message.objects).count()))
+        return int(read(lambda: _waiting(name, Message.unscoped).count()))
 
     def lindex(self, name: str, index: int) -> bytes | None:
         return next(iter(self.lrange(name, index, index)), None)

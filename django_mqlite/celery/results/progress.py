@@ -75,7 +75,7 @@ def _token_suffix() -> str:
 
 def _newest_message(task_id: str) -> Message | None:
     """Each retry has a message. Sort in Python, so that only one index fits the query."""
-    messages = Message.objects.using(Message.objects.database).order_by()
+    messages = Message.unscoped.using(Message.objects.database).order_by()
     calls = messages.filter(is_of_tasks([task_id]), content_type=CELERY).only(
         "state", "subject", "reply_to", "delivery_count", "dead_letter_reason"
     )

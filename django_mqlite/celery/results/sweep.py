@@ -19,13 +19,12 @@ from django.db import Error, connections
 from kombu.exceptions import ContentDisallowed
 
 from ... import timing
-from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers.middleware import without_middleware
 from ...libsql.errors import TransactionTooLarge
 from ...models import Message, Queue
 from ...queue.support.decorator import operation
-from ...tenants.schemas import SCHEMA
+from ...tenants.schemas import SCHEMA, has_schemas
 from ...transactions import can_commit, short_lock_waits, write_transaction
 from ...transactions.notifier import notify_results_after_commit
 from ...types import NewMessage
@@ -136,7 +135,7 @@ def _prepare(using: str, id: str, end_record: str, body: bytes) -> list[Write]:
     if facts["role"] == envelope.REPORT:
         return []
     app = app_of_task(facts["task"], envelope.sender_in(body))
-    letter = Message.objects.using(using).filter(pk=id)
+    letter = Message.unscoped.using(using).filter(pk=id)
     stored = letter.values_list("properties", "errors").first()
     owner = None if stored else envelope.owner_in_body(body)  # that of a deleted message
     properties, errors = stored or (owner and {SCHEMA: owner}, None)
@@ -215,7 +214,7 @@ def _is_left_to_report(run: TaskRun, backend: Any) -> bool:
     is_plain = writes_json(backend.serializer) and not envelope.opaque_serializer(
         bytes(run.message.body)
     )
-    return is_external(backend) or get_settings().has_schemas or (has_canvas and not is_plain)
+    return is_external(backend) or has_schemas() or (has_canvas and not is_plain)
 
 
 def _backend_of(request: Any, app: Any) -> Any:

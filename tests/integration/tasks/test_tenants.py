@@ -311,6 +311,7 @@ def test_django_tenants_adds_the_middleware_once(settings, monkeypatch, listed, 
 
 class TenantConnection:
     alias, tenant, include_public_schema = "default", "before", True
+    schema_name = None
 
     def set_tenant(self, tenant, include_public=True):
         self.tenant = tenant

@@ -3,6 +3,7 @@
 import pickle
 
 import pytest
+from django.db import connections
 from django.db.models import Count, Exists, OuterRef, Q
 from django.tasks.exceptions import TaskResultDoesNotExist
 
@@ -13,7 +14,8 @@ from django_mqlite.progress.reports import follow, read_report
 from django_mqlite.progress.tokens import ProgressToken
 from django_mqlite.task_backend import Call
 from django_mqlite.testing import assert_enqueued, drain
-from tests.support.operations import claim_one, dead_letter, deferred, row_of
+from django_mqlite.transactions.own_connections import second_connection
+from tests.support.operations import claim_one, dead_letter, deferred, delete_row, row_of
 
 from .calls import approve, charge, remind
 
@@ -280,15 +282,30 @@ def test_erase_removes_only_the_tenants_leftover_keys(in_schema):
     assert not Dedup.objects.exists()
 
 
-def test_erase_leaves_the_outcomes_in_another_tenants_batch(in_schema):
-    with in_schema("globex"):
-        result = workflows.batch([Call(remind, 7, "ann@example.com")])
-    drain()
+def test_erase_removes_the_outcomes_only_in_the_tenants_batches(in_schema):
+    batches = []
+    for schema in ("acme", "globex"):
+        with in_schema(schema):
+            batches.append(workflows.batch([Call(remind, 7, "ann@example.com")]).batch)
+    for member in drain():
+        if member.reply_to:
+            delete_row(member)
 
     with in_schema("acme"):
         Message.objects.erase("ann@example.com")
 
-    assert [outcome.value for outcome in result.batch.outcomes()] == ["ann@example.com"]
+    with pytest.raises(workflows.StepFailed, match="Deleted"):
+        _ = batches[0].outcomes()[0].value
+    assert batches[1].outcomes()[0].value == "ann@example.com"
+
+
+def test_second_connection_has_the_tenant_of_the_first(db, monkeypatch):
+    select = lambda self, tenant: vars(self).update(tenant=tenant)  # noqa: E731
+    monkeypatch.setattr(type(connections["default"]), "set_tenant", select, raising=False)
+    monkeypatch.setattr(connections["default"], "tenant", "acme", raising=False)
+
+    with second_connection("default"):
+        assert connections["default"].tenant == "acme"
 
 
 def test_drain_and_health_see_all_tenants_from_inside_one(reminders, in_schema, clock):
