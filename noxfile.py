@@ -41,7 +41,7 @@ IN_OWN_SESSIONS = [
 
 # The tests assert the behavior of these releases; raise a cap to test a newer one.
 NEIGHBORS = (
-    *("wagtail~=8.1", "django-tenants~=4.1", "django-debug-toolbar~=9.0"),
+    *("wagtail~=8.1", "django-debug-toolbar~=9.0"),
     *("django-test-migrations~=1.7", "django-post-office~=3.13.0"),
     *("django-import-export~=4.4", "django-filter~=26.2", "djangorestframework~=3.18"),
 )

@@ -17,7 +17,12 @@ from tests.support.waiting import PATIENCE
 from tests.support.workers import IS_POSTGRESQL, Worker
 
 # Not collected without the variable: other environments lack the packages, and some forbid skips.
-collect_ignore_glob = [] if os.environ.get("MQLITE_TEST_NEIGHBORS") else ["test_*.py"]
+# Every environment has django-tenants.
+collect_ignore = [
+    path.name
+    for path in Path(__file__).parent.glob("test_*.py")
+    if not (os.environ.get("MQLITE_TEST_NEIGHBORS") or path.match("test_tenant*"))
+]
 
 QUEUE_SETTINGS = """
 DATABASES = {{"default": {database!r}}}
@@ -62,7 +67,7 @@ class Project:
     database: dict[str, str]
     variables: dict[str, str] = field(default_factory=dict)
 
-    def start(self, *arguments: str) -> Worker:
+    def start(self, *arguments: str, stdin: int = subprocess.DEVNULL) -> Worker:
         """Start Python with these arguments in the project's directory."""
         log = self.directory.parent / f"{len(list(self.directory.parent.glob('*.log')))}.log"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -73,7 +78,7 @@ class Project:
                 [sys.executable, *arguments],
                 cwd=self.directory,
                 env=environment,
-                stdin=subprocess.DEVNULL,
+                stdin=stdin,
                 stdout=output,
                 stderr=subprocess.STDOUT,
             )
@@ -152,14 +157,22 @@ class Project:
         return worker.output
 
 
-@pytest.fixture
-def project(subprocesses, tmp_path):
-    directory = tmp_path / "project"
+@contextmanager
+def empty_project(parent: Path) -> Iterator[Project]:
+    directory = parent / "project"
     directory.mkdir()
     if not IS_POSTGRESQL:
-        yield Project(directory, {"ENGINE": "django_mqlite.sqlite3", "NAME": str(tmp_path / "db")})
+        yield Project(directory, {"ENGINE": "django_mqlite.sqlite3", "NAME": str(parent / "db")})
         return
     name = postgresql.create_database()
     server = postgresql.database_settings(postgresql.socket_directory())
-    yield Project(directory, {**server, "NAME": name})
-    postgresql.drop_database(name)
+    try:
+        yield Project(directory, {**server, "NAME": name})
+    finally:
+        postgresql.drop_database(name)
+
+
+@pytest.fixture
+def project(subprocesses, tmp_path):
+    with empty_project(tmp_path) as project:
+        yield project

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.postgresql_only("tenants are schemas")]
+pytestmark = pytest.mark.postgresql_only("tenants are schemas")
 
 SETTINGS = """
 DATABASES["default"]["ENGINE"] = "django_tenants.postgresql_backend"
@@ -48,7 +48,13 @@ class TenantMiddleware:
 
 @pytest.mark.parametrize(
     "more",
-    ["", "TENANT_LIMIT_SET_CALLS = True", 'MQLITE["MIDDLEWARE"] = ["mysite.own.TenantMiddleware"]'],
+    [
+        "",
+        pytest.param("TENANT_LIMIT_SET_CALLS = True", marks=pytest.mark.exhaustive),
+        pytest.param(
+            'MQLITE["MIDDLEWARE"] = ["mysite.own.TenantMiddleware"]', marks=pytest.mark.exhaustive
+        ),
+    ],
     ids=["default", "TENANT_LIMIT_SET_CALLS", "own copy"],
 )
 def test_task_runs_in_the_schema_of_its_request(project, more):
