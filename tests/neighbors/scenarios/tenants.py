@@ -41,9 +41,7 @@ def run():
     check_mail()
     check_schedule()
     check_schedule_of_tenant()
-    client = logged_in("north.localhost")
-    for url in admin_pages():
-        assert client.get(url, follow=True).status_code == 200, url
+    check_admin()
     check_receiver()
     delete_tenant()
 
@@ -54,6 +52,7 @@ def place_orders():
         client.post("/order/ship/", {"name": name, "cancel": "1"})
         for task in tasks:
             assert client.post(f"/order/{task}/", {"name": name}).status_code == 200
+    connection.set_schema_to_public()  # a request leaves its tenant active
     wait_for_worker()
     for name, tasks in ORDERS.items():
         with schema_context(name):
@@ -102,7 +101,6 @@ def check_duplicates():
 def check_failed_calls():
     """An operator in the public schema exports, imports, retries and edits the tenants' calls."""
     results = {}
-    connection.set_schema_to_public()
     for name in ORDERS:
         with schema_context(name):
             results[name] = require_order.using(message_id="check").enqueue("unknown")
@@ -166,6 +164,15 @@ def check_schedule_of_tenant():
     assert current_schema.get_result(tick.message_id).return_value == "north"
 
 
+def check_admin():
+    """Only the public schema's admin has the package's pages."""
+    urls = admin_pages()
+    for name, status in {"north": 404, "public": 200}.items():
+        client = logged_in(f"{name}.localhost")
+        for url in urls:
+            assert client.get(url, follow=True).status_code == status, (name, url)
+
+
 def check_receiver():
     """The follow-up of a failure changes the order of the call's own tenant."""
     for name in ORDERS:
@@ -180,7 +187,6 @@ def check_receiver():
 
 
 def delete_tenant():
-    connection.set_schema_to_public()
     queue = Queue.objects.get(name="default")
     queue.pause()
     with schema_context("gone"):
