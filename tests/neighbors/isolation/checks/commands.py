@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from django_mqlite.models import DeadLetter, Message
+from django_mqlite.models import DeadLetter, Message, Queue
 from tests.neighbors.isolation.steps import (
     assert_equal,
     assert_in,
@@ -169,3 +169,11 @@ def check_empty():
     with only_in_acme():
         output = mqlite("empty", "default", "--yes")
         assert_equal([*Message.objects.values_list("state")], [("completed",)], output.text)
+
+
+def check_deletion_of_a_queue():
+    Queue.objects.create_queue("old")
+    in_each_tenant(lambda name: Message.objects.enqueue("old", name))
+
+    with only_in_acme():
+        mqlite("queues", "old", "--delete", "--yes")
