@@ -40,7 +40,7 @@ HOOKS = ("on_enqueue", "around_delivery")
 
 RESERVED_PROPERTIES = frozenset((
     ORIGIN, "backend", "options", "run_after", "timeout_ms", "schedule", "scheduled_for",
-    "imported_from", "redriven_from", WORKFLOW_ROLE,
+    "schedule_suffix", "imported_from", "redriven_from", WORKFLOW_ROLE,
 ))  # fmt: skip
 """The properties that the tasks backend, the broker, schedules, redrives and so on write."""
 

@@ -17,13 +17,15 @@ from ..extensions.tasks import queue_settings, required_queues
 from ..limits import Rate
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
+from ..tenants.conditions import has_properties
+from ..tenants.schemas import SCHEMA, current_schema
 from ..transactions import write_transaction
 from ..transactions.notifier import notify_after_commit
-from ..types import OrderingMode, QueueConfig
+from ..types import OrderingMode, QueueConfig, State
 from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
 from ..utils.validation import checked_choice, checked_name, checked_text
-from .support.base import checked_connection, require_queue
+from .support.base import checked_connection, get_model, require_queue
 from .support.batches import repeat_step, within_bytes
 
 if TYPE_CHECKING:
@@ -87,7 +89,18 @@ def check_deletable(using: str, name: str, *, everything: bool) -> None:
     connection = checked_connection(using)
     if for_connection(connection).queues.name_owner(name) == "a subscription":
         raise QueueNotDeletable(name, "it belongs to a subscription; unsubscribe it instead")
+    check_only_own_messages(using, name)
     _check_without_work(connection, name, everything)
+
+
+def check_only_own_messages(using: str, name: str) -> None:
+    """Raise QueueNotDeletable inside a tenant of django-tenants if others have messages there."""
+    if (schema := current_schema()) is None:
+        return
+    messages = get_model("Message").unscoped.using(using).filter(queue=name)
+    others = messages.exclude(*has_properties("properties", {SCHEMA: schema}))
+    if any(others.filter(state=state).exists() for state in State):  # each state has its index
+        raise QueueNotDeletable(name, "it has work of other tenants; use the public schema")
 
 
 def sync(using: str) -> list[str]:

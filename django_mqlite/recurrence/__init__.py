@@ -204,14 +204,17 @@ def _check_queue(name: object, where: str) -> None:
 
 
 def schedule_of(properties: object) -> str:
-    """Return the name of the schedule that has enqueued a message with these properties, or ""."""
+    """Return the stored name of the schedule whose tick has these properties, or ""."""
     match properties:
+        case {"schedule": str(name), "scheduled_for": str(), "schedule_suffix": str(suffix)}:
+            return name + suffix
         case {"schedule": str(name), "scheduled_for": str()}:
             return name
     return ""
 
 
-def properties_of(name: str, tick: int) -> dict[str, str]:
-    """Return the properties of a message that a schedule enqueues: its name, and the tick."""
-    at = moment(tick)
-    return {"schedule": name, "scheduled_for": at.isoformat() if at else ""}
+def properties_of(name: str, tick: int, suffix: str = "") -> dict[str, str]:
+    """Return the properties of a tick: its time, and the name without its tenant's `suffix`."""
+    at, plain = moment(tick), name.removesuffix(suffix)
+    properties = {"schedule": plain, "scheduled_for": at.isoformat() if at else ""}
+    return properties if plain == name else properties | {"schedule_suffix": suffix}

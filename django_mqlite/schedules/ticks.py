@@ -18,6 +18,7 @@ from ..queue.sending.enqueue import new_messages_of
 from ..queue.support.base import get_model
 from ..recurrence import Schedule, properties_of
 from ..store import for_connection
+from ..tenants.names import digest_of
 from ..types import ScheduleRecord, State
 from ..utils.engines import engine_of
 from ..utils.foreign_code import call_guarded, get_logger
@@ -152,8 +153,8 @@ def _enqueue_tick(
 
 
 def _enqueue(using: str, schedule: Schedule, tick: int, *, id_suffix: str = "") -> Message:
-    properties = properties_of(schedule.name, tick)
     inherited, key_suffix = schedule.context or ({}, "")
+    properties = properties_of(schedule.name, tick, key_suffix and f".{digest_of(key_suffix)}")
     if schedule.task is not None:
         enqueue_call: Enqueue = schedule.enqueue_call or prepare_task(schedule)
         with own_sentry_trace():  # a Celery task continues the trace of its sender

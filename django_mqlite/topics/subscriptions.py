@@ -6,7 +6,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import queue_config
 from ..exceptions import NameConflict
-from ..queue.queues import delete_messages, delete_without_scan, lock_queue
+from ..queue.queues import check_only_own_messages, delete_messages, delete_without_scan, lock_queue
 from ..store import for_connection
 from ..transactions import write_transaction
 from ..utils.validation import checked_text
@@ -37,6 +37,7 @@ def subscribe(
 
 
 def unsubscribe(using: str, subscription: str) -> bool:
+    check_only_own_messages(using, subscription)
     with write_transaction(using) as (connection, _):
         existed = topics_store(connection).unsubscribe(subscription)
     delete_messages(using, subscription, kind="subscription")

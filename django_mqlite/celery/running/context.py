@@ -22,7 +22,14 @@ from ...utils.foreign_code import run_guarded
 from .. import envelope
 from ..runs import TaskRun
 
-OF_ONE_CALL = (ORIGIN, envelope.TASK_LIMITS, "schedule", "scheduled_for", "timeout_ms")
+OF_ONE_CALL = (
+    ORIGIN,
+    envelope.TASK_LIMITS,
+    "schedule",
+    "schedule_suffix",
+    "scheduled_for",
+    "timeout_ms",
+)
 
 
 def inherited_properties(message: Message, **more: str) -> str | None:

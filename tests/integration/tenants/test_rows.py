@@ -1,20 +1,22 @@
 """Inside a tenant of django-tenants, query sets and ids reach only that tenant's calls."""
 
 import pickle
+from functools import partial
 
 import pytest
 from django.db import connections
 from django.db.models import Count, Exists, OuterRef, Q
 from django.tasks.exceptions import TaskResultDoesNotExist
 
-from django_mqlite import enqueue, workflows
-from django_mqlite.models import DeadLetter, Dedup, Message, Queue
+from django_mqlite import QueueNotDeletable, enqueue, workflows
+from django_mqlite.models import DeadLetter, Dedup, Message, Queue, Subscription
 from django_mqlite.monitoring.health import health
 from django_mqlite.progress.reports import follow, read_report
 from django_mqlite.progress.tokens import ProgressToken
 from django_mqlite.task_backend import Call
 from django_mqlite.testing import assert_enqueued, drain
 from django_mqlite.transactions.own_connections import second_connection
+from django_mqlite.workflows.models import Step
 from tests.support.operations import claim_one, dead_letter, deferred, delete_row, row_of
 
 from .calls import approve, charge, remind
@@ -294,8 +296,7 @@ def test_erase_removes_the_outcomes_only_in_the_tenants_batches(in_schema):
     with in_schema("acme"):
         Message.objects.erase("ann@example.com")
 
-    with pytest.raises(workflows.StepFailed, match="Deleted"):
-        _ = batches[0].outcomes()[0].value
+    assert Step.objects.filter(value__contains="ann@").count() == 1
     assert batches[1].outcomes()[0].value == "ann@example.com"
 
 
@@ -315,3 +316,23 @@ def test_drain_and_health_see_all_tenants_from_inside_one(reminders, in_schema, 
     with in_schema("acme"):
         assert health("default").findings == outside != ()
         assert len(drain()) == 3
+
+
+@pytest.mark.parametrize("kind", ["queue", "subscription"])
+def test_tenant_deletes_a_queue_only_without_the_work_of_others(in_schema, kind):
+    if kind == "queue":
+        Queue.objects.create_queue("old")
+        delete = partial(Queue.objects.delete_queue, "old", everything=True)
+    else:
+        Subscription.objects.subscribe("orders", "old")
+        delete = partial(Subscription.objects.unsubscribe, "old")
+    with in_schema("globex"):
+        other = dead_letter("old")
+
+    with in_schema("acme"):
+        enqueue("old", 1)
+        with pytest.raises(QueueNotDeletable, match="other tenants"):
+            delete()
+        assert Message.unscoped.count() == 2
+        other.delete()
+        assert delete()

@@ -5,6 +5,7 @@ import pytest
 from django_mqlite import ScheduleExists, ScheduleNotFound
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health import find_problems
+from django_mqlite.recurrence import schedule_of
 from tests.support.middleware import middleware
 from tests.support.schedulable import dispatch, overwrite, runtime_keys
 
@@ -246,3 +247,12 @@ def test_health_reports_the_schedule_of_another_tenant(in_schema, clock):
         inside = find_problems("default")
 
     assert inside == find_problems("default") != []
+
+
+def test_tick_has_the_plain_name_and_health_finds_its_schedule(as_tenant, of_acme):
+    (status,) = schedules.statuses()
+
+    with as_tenant("acme"):
+        properties = schedules.run_now("report-7").properties
+
+    assert (properties["schedule"], schedule_of(properties)) == ("report-7", status.name)

@@ -176,4 +176,4 @@ def check_deletion_of_a_queue():
     in_each_tenant(lambda name: Message.objects.enqueue("old", name))
 
     with only_in_acme():
-        mqlite("queues", "old", "--delete", "--yes")
+        assert_in("other tenants", mqlite("queues", "old", "--delete", "--yes").text)
