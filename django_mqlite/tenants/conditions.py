@@ -1,22 +1,30 @@
 """The conditions that select a tenant's rows."""
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
 from django.core.exceptions import FullResultSet
-from django.db.models import F, Lookup, QuerySet, Value
+from django.db.models import F, Lookup, QuerySet, TextField, Value
 from django.db.models.fields.json import KeyTextTransform
-from django.db.models.functions import Coalesce
-from django.db.models.lookups import Exact
+from django.db.models.functions import Cast, Coalesce
+from django.db.models.lookups import Contains, Exact
 from django.db.models.sql.where import WhereNode
 
+from ..columns import Stored, stored
 from .schemas import SCHEMA, current_schema, has_schemas
 
 
 def has_properties(document: Any, values: Mapping[str, str]) -> list[Any]:
-    """Return the conditions that a column of properties has these values. None is ever NULL."""
-    texts = ((KeyTextTransform(name, document), value) for name, value in values.items())
-    return [Coalesce(Exact(text, value), Value(False)) for text, value in texts]
+    """Return the conditions that a column of properties has these values; together never NULL.
+
+    Searching the text first is several times as fast as parsing every row. Encoders differ in how
+    they spell other characters than ASCII.
+    """
+    text = Cast(Stored(document) if isinstance(document, str) else stored(document), TextField())
+    searches = [Contains(text, json.dumps(value)) for value in values.values() if value.isascii()]
+    parsed = (Exact(KeyTextTransform(name, document), value) for name, value in values.items())
+    return [*searches, *(Coalesce(condition, Value(False)) for condition in parsed)]
 
 
 class OfTenant(Lookup):

@@ -65,6 +65,17 @@ def test_tenant_selects_its_own_calls_and_the_public_schema_all(reminders, in_sc
     assert texts(select()) == ["acme", "globex", "public"]
 
 
+@pytest.mark.parametrize("schema", ["größe", "123", "null", "a_%", "A"])
+def test_schema_is_compared_as_an_exact_text(in_schema, schema):
+    for name in (schema, "a", "abc"):
+        with in_schema(name):
+            enqueue("default", name, properties={"note": schema, "other": "\0"})
+    enqueue("default", "public")
+
+    with in_schema(schema):
+        assert [message.data for message in Message.objects.all()] == [schema]
+
+
 def test_aggregates_and_results_have_only_the_tenants_calls(reminders, in_schema):
     with in_schema("acme"):
         assert remind.calls.aggregate(n=Count("pk")) == {"n": 1}
