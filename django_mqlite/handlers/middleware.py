@@ -22,6 +22,7 @@ from contextlib import suppress
 from copy import copy
 from functools import cache
 from hashlib import sha256
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
@@ -192,9 +193,20 @@ def current_context(message: NewMessage) -> SavedContext | None:
 
 def in_context(message: NewMessage, properties: Mapping[str, str], key_suffix: str) -> NewMessage:
     """Return a tick with the scope of its schedule, given the properties that it has inherited."""
+    if not key_suffix:
+        return message
     key = message.unique_key and _with_suffix(message.unique_key, key_suffix)
-    tenant = json.dumps({k: v for k, v in properties.items() if k not in RESERVED_PROPERTIES})
-    return message._replace(unique_key=key, scope=key_suffix or None, tenant=tenant)
+    tenant = json.dumps(_separating(properties, key_suffix) if message.group_id else {})
+    return message._replace(unique_key=key, scope=key_suffix, tenant=tenant)
+
+
+def _separating(properties: Mapping[str, str], scope: str) -> dict[str, str]:
+    """Return the properties that the scope stands for, as opposed to a request id or a language.
+
+    A schedule does not store which they are. One middleware rarely adds more than two.
+    """
+    subsets = (dict(items) for size in (1, 2) for items in combinations(properties.items(), size))
+    return {k: v for subset in subsets if scope_of(subset) in scope for k, v in subset.items()}
 
 
 def separated_like(key: str, separated: str | None) -> str | None:

@@ -25,6 +25,7 @@ from ..queue.support.batches import BATCH, batch_sizes, within_bytes
 from ..queue.support.conditions import HasId, among
 from ..queue.support.decorator import operation as as_operation
 from ..store import for_connection
+from ..tenants.conditions import pin
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
 from ..utils.validation import checked_integer, clamped
@@ -156,7 +157,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
         raise TypeError("Messages cannot be changed after values() or distinct(*fields).")
     limit = None if limit is None else checked_integer(limit, "limit")
     using = checked_connection(messages.db).alias
-    messages = messages.using(using)  # a copy; all() would forget the tenant that has built it
+    messages = pin(messages.using(using))
     messages.query.select_for_update = False  # each batch takes its own locks
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
     ids, skipped = _candidates(messages, operation, None if operation.fills_limit else limit)
@@ -256,7 +257,7 @@ def _for_batches(messages: QuerySet[Any]) -> QuerySet[Any]:
 
     An earlier batch can change what a slice, a window or a subquery selects. A list of ids is slow.
     """
-    matching = messages.using(messages.db)
+    matching = messages.using(messages.db)  # all() would forget the tenant
     matching.query.clear_limits()
     where = matching.query.where
     conditions = where.children if where.connector == "AND" else [where]

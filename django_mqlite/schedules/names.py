@@ -16,17 +16,21 @@ from django.db.models import Q, QuerySet
 
 from ..handlers.middleware import SavedContext
 from ..handlers.periodic import all_schedules
+from ..queue.support.base import get_model
 from ..recurrence import Schedule
 from ..store.base.rules import RUNTIME_PREFIX
 from ..tenants.names import DIGITS, Tenant, digest_of, separates_names
 from ..tenants.schemas import current_schema
 from ..types import ScheduleStatus
+from ..utils.formatting import first_names
 from ..utils.validation import checked_text
 from .runtime import Entry, read_entry, store_entry
 from .statuses import schedule_names
 from .store import schedules_store
 
 SUFFIX = re.compile(rf"\.[0-9a-f]{{{DIGITS}}}\Z")
+
+MAX_LISTED = 10
 
 MAX_STEM = 127 - DIGITS
 """The most characters of a name that a suffix can follow."""
@@ -61,18 +65,44 @@ class Names:
 
 
 class OutsideTenants(Names):
-    """The names of code without a tenant. It has no suffix, so a tenant's schedule gives way."""
+    """The names of code without a tenant: its own, or else that of the only tenant with one."""
 
     def reserve(self, connection: BaseDatabaseWrapper, new: Entry, *, now: int) -> str | None:
-        store, own = schedules_store(connection), _scope_of(new)
+        """Make a tenant's schedule give way, because this code has no suffix."""
+        store = schedules_store(connection)
         taken = read_entry(new.name, store.lock_runtime_entry(new.name) or "")
-        if taken and (scope := _scope_of(taken)) not in ("", own) and not SUFFIX.search(new.name):
-            moved = replace(taken, name=_with_suffix(new.name, digest_of(scope)))
+        if taken and _scope_of(taken) and not (_scope_of(new) or SUFFIX.search(new.name)):
+            moved = replace(taken, name=_with_suffix(new.name, digest_of(_scope_of(taken))))
             if store.reserve_name(moved.name, now=now):
                 store.delete_index_rows(taken.name, due=taken.due)
                 store_entry(connection, moved, due=taken.due or None, now=now)
                 return new.name
         return super().reserve(connection, new, now=now)
+
+    def stored(self, connection: BaseDatabaseWrapper, name: str) -> str:
+        stem = SUFFIX.sub("", name)
+        by_full_name = _of_tenants(connection, stem)
+        if name != stem or name in self.declared:
+            return by_full_name.get(name, name)
+        if name not in by_full_name.values() and schedules_store(connection).runtime_entry(name):
+            return name
+        if len(by_full_name) > 1:
+            raise ValueError(
+                f"Several tenants have a schedule {name!r}. Select the tenant, or pass one of "
+                f"these names: {first_names(sorted(by_full_name), MAX_LISTED)}."
+            )
+        return next(iter(by_full_name.values()), name)
+
+
+def _of_tenants(connection: BaseDatabaseWrapper, name: str) -> dict[str, str]:
+    """Return the stored names of the tenants' schedules with this name, by name and suffix."""
+    key, rows = RUNTIME_PREFIX + name, get_model("Schedule").unscoped.using(connection.alias)
+    keys = rows.filter(key__range=(f"{key}.0", f"{key}.g")).values_list("key", flat=True)
+    names = {name + k[len(key) :]: name + k[len(key) :] for k in keys if SUFFIX.match(k, len(key))}
+    plain = read_entry(name, schedules_store(connection).runtime_entry(name) or "")
+    if plain and (scope := _scope_of(plain)):
+        names[f"{name}.{digest_of(scope)}"] = name
+    return names
 
 
 @dataclass(frozen=True)

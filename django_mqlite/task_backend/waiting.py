@@ -13,6 +13,7 @@ from django.tasks import TaskResultStatus
 from django.utils.asyncio import async_unsafe
 
 from .. import timing
+from ..columns import Stored
 from ..exceptions import TransactionRefused
 from ..models import Message
 from ..queue.delivery.claim import claimable_limits
@@ -156,7 +157,9 @@ def _due_in(message: Message, *, since: int) -> float | None:
         messages = Message.unscoped.db_manager(message._state.db)
         limit = claimable_limits(messages.database).get(message.queue)
         due = limit.opens_at if limit and limit.free_leases > 0 else 0
-        of_key = messages.filter(AWAITS_TOKEN, queue=message.queue, limit_key=message.limit_key)
+        keyed = messages.annotate(key=Stored("limit_key"))  # with the suffix of its tenant
+        own = keyed.filter(pk=message.pk).values("key")[:1]
+        of_key = keyed.filter(AWAITS_TOKEN, queue=message.queue, key=own)
         due = max([due, *map(epoch_ms, of_key.values_list("visible_at", flat=True))])
     return max(0, due - timing.now_ms()) / 1000 if due > since else None
 

@@ -1,7 +1,7 @@
 """The conditions that select a tenant's rows."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from django.core.exceptions import FullResultSet
@@ -27,12 +27,34 @@ def has_properties(document: Any, values: Mapping[str, str]) -> list[Any]:
     return [*searches, *(Coalesce(condition, Value(False)) for condition in parsed)]
 
 
-class OfTenant(Lookup):
-    """The condition that a message belongs to the tenant of django-tenants that runs the query.
+class TenantLookup(Lookup):
+    """A lookup whose SQL depends on the tenant that runs the query.
 
-    A view's class-level query set serves every tenant, so the SQL is chosen late. In the public
-    schema, the tenant that has built the query set applies: it may have passed it to a thread.
+    A view's class-level query set serves every tenant, and async code builds its query sets where
+    no tenant is active. If none runs it, the builder applies: it may have passed it to a thread.
     """
+
+    is_pinned = False
+
+    def __init__(self, lhs: Any, rhs: Any) -> None:
+        super().__init__(lhs, rhs)
+        self.builder = self.active()
+
+    def active(self) -> Any:
+        """Return the active tenant, or a false value."""
+        raise NotImplementedError
+
+    @property
+    def tenant(self) -> Any:
+        return self.builder if self.is_pinned else self.active() or self.builder
+
+    @property
+    def identity(self) -> Any:
+        return *super().identity, self.builder
+
+
+class OfTenant(TenantLookup):
+    """The condition that a message belongs to the tenant of django-tenants."""
 
     column = "properties"
     prepare_rhs = False
@@ -40,16 +62,15 @@ class OfTenant(Lookup):
     @classmethod
     def restrict[Rows: QuerySet[Any]](cls, rows: Rows) -> Rows:
         """Add the condition to a manager's query set, if the project uses django-tenants."""
-        return rows.filter(cls(F(cls.column), current_schema())) if has_schemas() else rows
+        return rows.filter(cls(F(cls.column), None)) if has_schemas() else rows
 
-    @property
-    def schema(self) -> str | None:
-        return current_schema() or self.rhs
+    def active(self) -> str | None:
+        return current_schema()
 
     def as_sql(self, compiler: Any, connection: Any) -> Any:
-        if self.schema is None:
+        if (schema := self.tenant) is None:
             raise FullResultSet
-        return compiler.compile(self.condition(self.schema))
+        return compiler.compile(self.condition(schema))
 
     def condition(self, schema: str) -> Any:
         return WhereNode(has_properties(self.lhs, {SCHEMA: schema}))
@@ -60,16 +81,31 @@ def rebind[Rows: QuerySet[Any]](rows: Rows) -> Rows:
 
     The URLconf, and so a class-level query set, is often imported during a tenant's request.
     """
-    conditions = rows.query.where.children
-    for index, condition in enumerate(conditions):
-        if isinstance(condition, OfTenant):
-            conditions[index] = type(condition)(condition.lhs, current_schema())
+    for lookup in _copied_lookups(rows.query.where):
+        lookup.builder = lookup.active()
     return rows
+
+
+def pin[Rows: QuerySet[Any]](rows: Rows) -> Rows:
+    """Fix the tenant of a new copy of a query set, so that no middleware runs in a transaction."""
+    for lookup in _copied_lookups(rows.query.where):
+        lookup.builder, lookup.is_pinned = lookup.tenant, True
+    return rows
+
+
+def _copied_lookups(where: Any) -> Iterator[TenantLookup]:
+    """Replace the lookups with copies, because the copies of a query set share them."""
+    for index, child in enumerate(where.children):
+        if isinstance(child, TenantLookup):
+            where.children[index] = child.copy()
+            yield where.children[index]
+        elif isinstance(child, WhereNode):
+            yield from _copied_lookups(child)
 
 
 def schema_of(rows: QuerySet[Any]) -> str | None:
     """Return the schema to which the query set is restricted now, or None."""
-    return next((c.schema for c in rows.query.where.children if isinstance(c, OfTenant)), None)
+    return next((c.tenant for c in rows.query.where.children if isinstance(c, OfTenant)), None)
 
 
 def has_own_filters(rows: QuerySet[Any]) -> bool:

@@ -6,14 +6,14 @@
 from collections.abc import Iterator
 from typing import Any
 
-from django.db.models import F, Lookup, Model, QuerySet
+from django.db.models import F, Model, QuerySet
 from django.db.models.expressions import Col
 from django.db.models.lookups import Exact, In, IsNull, Range
 from django.db.models.sql.where import AND, OR, WhereNode
 
 from ..columns import Stored, built_by, is_null, stored
 from ..fields import NullableTextField
-from .conditions import has_properties
+from .conditions import TenantLookup, has_properties
 from .names import DIGITS, MARK, NAME_COLUMNS, SUFFIX, Tenant, separates_names, suffix_of
 from .schemas import SCHEMA, has_schemas
 
@@ -62,35 +62,33 @@ def as_stored[M: Model](messages: QuerySet[M]) -> Iterator[M]:
         yield message
 
 
-class ByName(Lookup):
+class ByName(TenantLookup):
     """The base of the lookups that take plain names or stored ones, and use the column's index.
 
     Inside a tenant, a plain name means its own group or key. Elsewhere it means every tenant's.
     """
 
-    is_for_all_tenants = False
-
-    def __init__(self, lhs: Any, rhs: Any) -> None:
-        super().__init__(lhs, rhs)
-        tenant = None if self.is_for_all_tenants else Tenant.current()
-        self.own = tenant.properties if tenant else {}
-        if has_schemas():  # the managers add it
-            self.own.pop(SCHEMA, None)
+    def active(self) -> dict[str, str]:
+        """Return the properties of the project's own middleware; the managers add the schema."""
+        own = tenant.properties if (tenant := Tenant.current()) else {}
+        return {name: own[name] for name in own if not (name == SCHEMA and has_schemas())}
 
     def as_sql(self, compiler: Any, connection: Any) -> Any:
-        if not isinstance(self.lhs, NameColumn) or hasattr(self.rhs, "as_sql"):
+        having = getattr(compiler, "having", None)  # it can read only what is grouped by
+        if not isinstance(self.lhs, NameColumn) or (having and self in having.leaves()):
             return super().as_sql(compiler, connection)
-        names = list(self.rhs) if isinstance(self, In) else [self.rhs]
-        if not all(isinstance(name, str | None) for name in names):
-            return super().as_sql(compiler, connection)
-        names = [name for name in names if name is not None]
+        properties: Any = self.lhs.target.model._meta.get_field("properties")
+        own = has_properties(properties.get_col(self.lhs.alias), self.tenant)
+        lookup = In if isinstance(self, In) else Exact
+        conditions = [lookup(self.lhs, self.rhs), *own]
+        is_list = lookup is In and not hasattr(self.rhs, "as_sql")
+        names = [name for name in (self.rhs if is_list else [self.rhs]) if name is not None]
+        if not all(isinstance(name, str) for name in names):
+            return compiler.compile(_joined(AND, *conditions))
+        if len(names) <= MAX_RANGES:
+            conditions.insert(0, _in_index(stored(self.lhs), names))
         exact = In(stored(self.lhs), [name for name in names if suffix_of(name)])
-        return compiler.compile(_joined(OR, exact, self._has_plain_name(names)))
-
-    def _has_plain_name(self, names: list[str]) -> WhereNode:
-        document = self.lhs.target.model._meta.get_field("properties").get_col(self.lhs.alias)
-        ranges = [_in_index(stored(self.lhs), names)] if len(names) <= MAX_RANGES else []
-        return _joined(AND, *ranges, In(self.lhs, names), *has_properties(document, self.own))
+        return compiler.compile(_joined(OR, exact, _joined(AND, *conditions)))
 
 
 def _in_index(column: Col, names: list[str]) -> WhereNode:
@@ -116,7 +114,8 @@ NameField.register_lookup(built_by(is_null, IsNull))
 
 
 class _ForOperator(HasName):
-    is_for_all_tenants = True
+    def active(self) -> dict[str, str]:
+        return {}
 
 
 def in_any_tenant(column: str, name: str) -> HasName:

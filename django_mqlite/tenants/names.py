@@ -42,7 +42,7 @@ class Tenant(NamedTuple):
     @classmethod
     def current(cls) -> Self | None:
         """Return the tenant of the code that names a group, a limit key or a schedule."""
-        return cls.of(current_tenant("default", None, None)) if separates_names() else None
+        return cls.of(current_tenant("default", "", None)) if separates_names() else None
 
 
 def digest_of(scope: str) -> str:

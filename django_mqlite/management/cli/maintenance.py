@@ -108,7 +108,7 @@ def _add_clear_arguments(parser: ArgumentParser) -> None:
 
 def _clear(options: Options, output: Output) -> None:
     using = options["database"] or queue_alias()
-    address, count = location_of(using).address, Message.objects.using(using).count()
+    address, count = location_of(using).address, Message.unscoped.using(using).count()
     has_rows = count or AccessKey.objects.using(using).exists()
     if not (options["force"] or has_rows) and is_idle_original(using):  # as after an earlier call
         text = f"{cell(address)} does not count as a copy, and has nothing to delete."

@@ -173,13 +173,13 @@ def find(  # noqa: PLR0913 - criteria, and a page
     connection = checked_connection(messages.db)
     _check_queue(connection, queue)
     first, end = ids_enqueued(messages.db, since, until)
+    is_by_tenant = schema_of(messages) is not None or (group is not None and separates_names())
     if group is not None and separates_names():  # each tenant stores it under another name
         of_group = Q(group_id=group) if is_scoped else in_any_tenant("group_id", group)
         among, group = (messages if among is None else among).filter(of_group), None
-        if not (text or containing):
-            rows = _filtered(among, queue, state, task_path(connection, task))
-            rows = rows.filter(pk__gte=first, pk__lt=end).order_by("-pk")
-            return page_of([rows], limit=limit, after=after)
+    if is_by_tenant and among is not None and not (text or containing):
+        rows = _filtered(among, queue, state, task_path(connection, task))
+        return page_of([rows.filter(pk__gte=first, pk__lt=end)], limit=limit, after=after)
     if state in (WAITING, NOT_DUE):
         rows = messages if among is None else among
         if state == WAITING and not (group or task or text or containing or since or until):
@@ -227,7 +227,8 @@ def _filtered(
     messages: models.QuerySet[Any], queue: str | None, state: str | None, path: str | None
 ) -> models.QuerySet[Any]:
     given = {name: value for name, value in [("queue", queue), ("state", state)] if value}
-    return messages.filter(of_task(path) if path else Q(), **given)
+    order = ["-finished_at"] * (state == State.DEAD_LETTERED)
+    return messages.filter(of_task(path) if path else Q(), **given).order_by(*order, "-pk")
 
 
 def ids_enqueued(using: str, since: datetime | None, until: datetime | None) -> tuple[int, int]:

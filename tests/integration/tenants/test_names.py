@@ -1,10 +1,12 @@
 """Groups and limit keys belong to their tenant, which writes and reads their plain names."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
 from django.core import serializers
-from django.db.models import Count, F
+from django.db import connection
+from django.db.models import Count, F, Q, Value
 
 from django_mqlite import enqueue, enqueue_many, publish, workflows
 from django_mqlite.columns import Stored
@@ -12,7 +14,9 @@ from django_mqlite.handlers.middleware import without_middleware
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.operations.export_import import Import, export_dead_letters
 from django_mqlite.task_backend import Call, Draft
+from django_mqlite.task_backend.waiting import _due_in
 from django_mqlite.testing import drain
+from tests.support.middleware import middleware
 from tests.support.operations import claim_ids, claim_one
 
 from .calls import charge, remind, send
@@ -118,6 +122,55 @@ def test_filter_inside_a_tenant_means_its_own_group(as_tenant, as_in_0_9_0, look
         assert send.calls.filter(**lookup).discard() == 2
 
     assert [letter.data["args"][1] for letter in DeadLetter.objects.all()] == ["acme", "acme"]
+
+
+@pytest.mark.parametrize(
+    ("builder", "user"), [(None, "acme"), ("globex", "acme"), ("acme", None)], ids=str
+)
+@pytest.mark.parametrize("name", ["endpoint-1", Value("endpoint-1")], ids=["text", "expression"])
+def test_filter_means_the_group_of_the_tenant_that_runs_it(as_tenant, builder, user, name):
+    for tenant in ("acme", "globex"):
+        with as_tenant(tenant):
+            send.enqueue(1, tenant)
+    with as_tenant(builder) if builder else nullcontext():
+        calls = send.calls.filter(group_id=name) | send.calls.filter(pk=0)
+
+    assert calls.all().count() == 2
+    with as_tenant(user) if user else nullcontext():
+        assert calls.delete()[0] == 1
+
+    assert Message.objects.get().data["args"] == [1, "globex"]
+
+
+def test_change_runs_no_middleware_in_its_transaction(use_middleware):
+    depths = []
+    own = lambda _: depths.append(len(connection.atomic_blocks)) or {"tenant": "acme"}  # noqa: E731
+    use_middleware(middleware(on_enqueue=own, separates_unique_keys=True))
+    send.enqueue(1)
+
+    assert send.calls.filter(group_id="endpoint-1").discard() == 1
+    assert set(depths) == {len(connection.atomic_blocks)}
+
+
+def test_name_can_be_compared_beside_an_aggregate(as_tenant):
+    for tenant in ("acme", "globex"):
+        with as_tenant(tenant):
+            send.enqueue(1)
+
+    counts = Message.objects.values_list("group_id").annotate(n=Count("pk"))
+
+    assert [*counts.filter(Q(n__gt=5) | Q(group_id="endpoint-1"))] == [("endpoint-1", 2)]
+
+
+def test_inline_wait_ignores_the_rate_of_another_tenant(as_tenant, clock):
+    Queue.objects.configure("limited", rate_per_key="1/h")
+    for tenant in ("globex", "globex", "acme"):
+        with as_tenant(tenant):
+            charge.enqueue(1)
+        if tenant == "globex":
+            drain(retries=False)
+
+    assert _due_in(Message.objects.latest("pk"), since=clock.ms) is None
 
 
 def test_stored_name_selects_one_tenants_key(as_tenant):

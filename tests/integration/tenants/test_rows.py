@@ -8,7 +8,7 @@ from django.db import connections
 from django.db.models import Count, Exists, OuterRef, Q
 from django.tasks.exceptions import TaskResultDoesNotExist
 
-from django_mqlite import QueueNotDeletable, enqueue, workflows
+from django_mqlite import QueueNotDeletable, enqueue, enqueue_many, workflows
 from django_mqlite.models import DeadLetter, Dedup, Message, Queue, Subscription
 from django_mqlite.monitoring.health import health
 from django_mqlite.progress.reports import follow, read_report
@@ -74,6 +74,22 @@ def test_schema_is_compared_as_an_exact_text(in_schema, schema):
 
     with in_schema(schema):
         assert [message.data for message in Message.objects.all()] == [schema]
+
+
+def test_tenant_finds_its_calls_behind_many_of_others(in_schema, monkeypatch, clock):
+    monkeypatch.setattr("django_mqlite.monitoring.inspection.find.MAX_SEARCHED", 100)
+    with in_schema("acme"):
+        first, second = (enqueue("default", n).pk for n in range(2))
+    with in_schema("globex"):
+        enqueue_many("default", range(150))
+
+    with in_schema("acme"):
+        assert Message.objects.find().ids == (second, first)
+        for id in (second, first):
+            Message.objects.discard(id)
+            clock.advance(1)
+        assert Message.objects.find(state="failed").ids == (first, second)
+        assert Message.objects.find(containing="149").ids == ()
 
 
 def test_aggregates_and_results_have_only_the_tenants_calls(reminders, in_schema):

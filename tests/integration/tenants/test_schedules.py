@@ -1,5 +1,8 @@
 """The name of a schedule that is created at run time belongs to its tenant."""
 
+import re
+from itertools import count
+
 import pytest
 
 from django_mqlite import ScheduleExists, ScheduleNotFound
@@ -103,17 +106,41 @@ def test_paused_schedule_stays_paused_when_it_gives_way(as_tenant, clock):
     assert "runtime-paused:report-7" not in runtime_keys()
 
 
-def test_code_without_a_tenant_uses_the_stored_names(as_tenant, clock):
+def test_code_without_a_tenant_finds_the_only_schedule_of_a_name(of_acme, as_tenant):
+    with as_tenant("globex"):
+        create("globex", "report-7.1")
+
+    assert set(schedules.status("report-7").properties.values()) == {"acme"}
+    assert schedules.delete_schedule("report-7")
+
+
+@pytest.mark.parametrize("index", [0, 1])
+def test_code_without_a_tenant_chooses_among_several_by_the_suffix(as_tenant, clock, index):
     for tenant in ("acme", "globex"):
         with as_tenant(tenant):
             create(tenant)
-    names = {next(iter(s.properties.values())): s.name for s in schedules.statuses()}
+    first, second = schedules.statuses()
+    assert (first.name, [*first.properties.values()]) == ("report-7", ["acme"])  # as in 0.9.0
 
-    assert names["acme"] == "report-7"  # as in 0.9.0
+    with pytest.raises(ValueError, match="Several tenants") as raised:
+        schedules.delete_schedule("report-7")
     with pytest.raises(ScheduleExists):
-        create("public", names["globex"])
-    assert schedules.delete_schedule(names["globex"])
-    assert tick(clock) == ["acme"]
+        create("public", second.name)
+    name = re.findall(r"report-7\.\w+", str(raised.value))[index]
+
+    assert schedules.delete_schedule(name)
+    assert tick(clock) == (["acme"] if name == second.name else ["globex"])
+
+
+def test_name_stays_shared_if_the_middleware_has_a_tenant_only_for_real_calls(use_middleware):
+    tenants = ["acme"]
+    of_calls = lambda m: {"tenant": tenants[-1]} if m.subject else None  # noqa: E731
+    use_middleware(middleware(on_enqueue=of_calls, separates_unique_keys=True))
+    create("acme")
+    tenants.append("globex")
+
+    with pytest.raises(ScheduleExists):
+        create("globex")
 
 
 def test_tenant_cannot_take_the_stored_name_of_another(in_schema, clock):
@@ -163,6 +190,9 @@ def test_tenant_of_a_schema_reaches_no_other_schedule(in_schema, settings):
             with pytest.raises(ScheduleNotFound):
                 schedules.pause(name)
         assert create("acme", "nightly").name == "nightly"
+    with pytest.raises(ValueError, match="declared"):
+        schedules.delete_schedule("nightly")
+    with in_schema("acme"):
         assert [status.name for status in schedules.statuses()] == ["nightly"]
         assert schedules.all().delete()[0] == 1
 
@@ -221,7 +251,10 @@ def test_taken_name_without_room_for_the_suffix_is_refused(as_tenant):
     [{"task": send, "args": [7]}, {"queue": "default", "group_id": "endpoint-7"}],
     ids=["task", "message"],
 )
-def test_tick_joins_the_group_of_its_tenant(as_tenant, as_in_0_9_0, clock, options):
+def test_tick_joins_the_group_of_its_tenant(as_tenant, as_in_0_9_0, clock, options, settings):
+    requests = count()
+    own = middleware(on_enqueue=lambda _: {"request": str(next(requests))})
+    settings.MQLITE = {**settings.MQLITE, "MIDDLEWARE": [*settings.MQLITE["MIDDLEWARE"], own]}
     with as_tenant("acme"):
         send.enqueue(7)
     with as_tenant("globex"), as_in_0_9_0():
