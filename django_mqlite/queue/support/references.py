@@ -15,10 +15,9 @@ def referenced(connection: BaseDatabaseWrapper, ids: Collection[int]) -> set[int
     reject the commit, which may be the caller's, without naming the message.
     """
     store = for_connection(connection)
-    quote = connection.ops.quote_name
     referenced_ids: set[int] = set()
     for table, column in store.references.referring_columns():
-        referenced_ids |= store.references.referenced_by(quote(table), quote(column), ids)
+        referenced_ids |= store.references.referenced_by(table, column, ids)
     return referenced_ids
 
 

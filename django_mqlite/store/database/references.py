@@ -11,16 +11,23 @@ from ..base.statement import Statement
 from ..base.subject import Subject
 
 
+def _quoted(name: str) -> str:
+    return '"' + name.replace('"', '""').replace("%", "%%") + '"'
+
+
 class References(Subject, Protocol):
     REFERRING_COLUMNS: Statement
 
     def referring_columns(self) -> list[tuple[str, str]]:
-        """Return the table and the column of each foreign key that can prevent a deletion."""
+        """Return the table and the column of each foreign key that can prevent a deletion.
+
+        On PostgreSQL, the table is valid SQL, with its schema if the search path lacks that.
+        """
         return [(table, column) for table, column in self.REFERRING_COLUMNS.all(self.connection)]
 
     @abstractmethod
     def referenced_by(self, table: str, column: str, ids: Collection[int]) -> set[int]:
-        """Return the ids that are in the column. The names must be quoted."""
+        """Return the ids that are in a column of referring_columns()."""
 
 
 class SQLiteReferences(SQLite, References):
@@ -36,7 +43,8 @@ class SQLiteReferences(SQLite, References):
     def referenced_by(self, table: str, column: str, ids: Collection[int]) -> set[int]:
         with self.connection.cursor() as cursor:
             cursor.execute(
-                f"SELECT value FROM json_each(%s) WHERE value IN (SELECT {column} FROM {table})",
+                "SELECT value FROM json_each(%s)"
+                f" WHERE value IN (SELECT {_quoted(column)} FROM {_quoted(table)})",
                 [json.dumps(list(ids))],
             )
             return {id for (id,) in cursor.fetchall()}
@@ -46,20 +54,19 @@ class PostgreSQLReferences(PostgreSQL, References):
     # Foreign keys with ON DELETE CASCADE, SET NULL or SET DEFAULT do not prevent a deletion. The
     # keys are read from the schema, because not every table has a model.
     REFERRING_COLUMNS = Statement("""
-        SELECT c.relname, a.attname
+        SELECT f.conrelid::regclass::text, a.attname
           FROM pg_constraint AS f
-          JOIN pg_class AS c ON c.oid = f.conrelid
           JOIN pg_attribute AS a ON a.attrelid = f.conrelid AND a.attnum = f.conkey[1]
          WHERE f.contype = 'f' AND f.confrelid = to_regclass('mqlite_messages')
            AND f.confdeltype IN ('a', 'r')
-         ORDER BY c.relname, a.attname
+         ORDER BY 1, 2
     """)
 
     def referenced_by(self, table: str, column: str, ids: Collection[int]) -> set[int]:
         with self.connection.cursor() as cursor:
             cursor.execute(
                 "SELECT id FROM unnest(%s::bigint[]) AS listed (id)"
-                f" WHERE id IN (SELECT {column} FROM {table})",
+                f" WHERE id IN (SELECT {_quoted(column)} FROM {table.replace('%', '%%')})",
                 [list(ids)],
             )
             return {id for (id,) in cursor.fetchall()}

@@ -97,6 +97,22 @@ def test_redrive_in_place_skips_nothing(letters, refer_to):
     assert (done, done.referenced) == (5, ())
 
 
+@pytest.mark.rule("7.3")
+@pytest.mark.postgresql_only("only it has schemas")
+@pytest.mark.django_db
+def test_reference_from_another_schema_keeps_its_dead_letter(queue):
+    letters = [dead_letter("jobs", n) for n in range(4)]
+    with connection.cursor() as cursor:
+        for schema, letter in zip(("acme", '"Globex 100%"'), letters, strict=False):
+            cursor.execute(f"CREATE SCHEMA {schema}")
+            cursor.execute(f'CREATE TABLE {schema}."order" ("group" INTEGER {KINDS["deferred"]})')
+            cursor.execute(f'INSERT INTO {schema}."order" VALUES ({letter.pk})')
+
+    done = DeadLetter.objects.purge([letter.pk for letter in letters])
+
+    assert (done, done.referenced) == (2, (letters[0].pk, letters[1].pk))
+
+
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 def test_reference_that_the_database_resolves_keeps_no_dead_letter(letters, refer_to, action):
     with connection.cursor() as cursor:
