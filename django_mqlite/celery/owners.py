@@ -12,6 +12,9 @@ from .callers import from_anywhere
 
 RANDOM_UUID = r"[0-9a-f]{8}-?[0-9a-f]{4}-?[47][0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}"
 
+RESULT_SCHEMA = "result_schema"
+"""The property with the owner of a task that runs in another schema."""
+
 SCHEMA_HEADER = "_schema_name"
 """The header by which tenant-schemas-celery selects a task's schema."""
 
@@ -25,8 +28,8 @@ def active_owner() -> str | None:
 
 def owner_in(properties: object) -> str:
     """Return the owner of a message with these properties."""
-    schema = properties.get(SCHEMA) if isinstance(properties, dict) else None
-    return str(schema or public_schema())
+    stored = properties if isinstance(properties, dict) else {}
+    return str(stored.get(RESULT_SCHEMA) or stored.get(SCHEMA) or public_schema())
 
 
 def owner_of_message(message: Message) -> str | None:

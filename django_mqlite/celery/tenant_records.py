@@ -104,8 +104,12 @@ class TenantRecords(Records):
     def results(self, task_ids: Sequence[str]) -> dict[str, str]:
         results = {}
         for owner, uses in self._read("result", task_ids, with_values=True):
-            values = [call.result for call in sorted(uses.calls_of(owner), reverse=True)]
-            if value := next(filter(None, values + [r.value for r in uses.rows_of(owner)]), None):
+            calls = sorted(uses.calls_of(owner), reverse=True)
+            is_new = any(call.name != uses.id for call in calls)  # so no row of 0.9.0 is about it
+            rows = [row for row in uses.rows_of(owner) if row.owner or not is_new]
+            if value := next(
+                filter(None, [c.result for c in calls] + [r.value for r in rows]), None
+            ):
                 results[uses.id] = value
         return results
 
@@ -137,9 +141,11 @@ class TenantRecords(Records):
         if kind not in OWNED_KINDS:
             return id
         name = with_suffix(id, owner := str(self.owner))
-        if stored_id(id, owner) == name:
+        if (has_suffix := stored_id(id, owner) == name) and kind != "result":
             return name
         (uses,) = self._uses(kind, [id])
+        if has_suffix and not any(call.name == id for call in uses.calls_of(owner)):
+            return name  # the triggers look for the row of a message of 0.9.0 under the plain name
         holders = uses.owners(id)
         if kind == "revoked" and not self._is_public:  # a mark makes its task skip its delay
             holders |= self._owners_of_predecessors(id)[0]
@@ -170,10 +176,15 @@ class TenantRecords(Records):
         return self._replace(owner=self._holders(kind, [id])[id])
 
     def _holders(self, kind: str, ids: Sequence[str]) -> dict[str, str]:
-        """Return the owner for whom each id is read: in the public schema, the only one with it."""
+        """Return the owner for whom each id is read. That can differ only in the public schema."""
         holders = dict.fromkeys(ids, str(self.owner))
         for uses in self._uses(kind, ids, of_all=True) if self._is_public else ():
-            if len(owners := uses.owners()) == 1:
+            owners = uses.owners()
+            if is_random(uses.id) and uses.calls and len(owners - {self.owner}) == 1:
+                owners = {max(uses.calls).owner}  # a task that the public schema has passed on
+            if kind in OF_TASKS and not (is_random(uses.id) or self.owner in owners):
+                owners |= self._owners_of_predecessors(uses.id)[0]  # a link has no message yet
+            if len(owners) == 1:
                 holders[uses.id] = owners.pop()
         return holders
 

@@ -20,7 +20,7 @@ from django.views.decorators.csrf import csrf_exempt
 
 from ..queue.waiting import wait_for_task
 from ..routers import workers_alias
-from ..tenants.schemas import in_public_schema
+from ..tenants.schemas import as_tenant
 from ..transactions.pools import release_pooled_connections
 from .broker import Broker, Reply, record_request
 from .dispatch import Dispatch
@@ -45,7 +45,7 @@ def serve(request: HttpRequest, path: str) -> HttpResponse:
     started = time.perf_counter()
     broker = _broker()
     method, path = str(request.method), f"/{path}"
-    with in_public_schema():  # an access key is valid for all tenants, on every domain
+    with as_tenant(None):  # an access key is valid for all tenants, on every domain
         reply = _run_to_end(_WsgiDispatch(broker, request).reply(method, path))
     response = HttpResponse(reply.body, status=reply.status)
     for name, value in broker.headers(method, reply):

@@ -156,8 +156,7 @@ def select(messages: QuerySet[Any], operation: Operation, limit: int | None = No
     if messages._fields is not None or messages.query.distinct_fields:  # type: ignore[attr-defined]
         raise TypeError("Messages cannot be changed after values() or distinct(*fields).")
     limit = None if limit is None else checked_integer(limit, "limit")
-    using = checked_connection(messages.db).alias
-    messages = pin(messages.using(using))
+    using, messages = checked_connection(messages.db).alias, pin(messages.all())
     messages.query.select_for_update = False  # each batch takes its own locks
     until = time_of_selection(using) if tuple(operation.states) == DEAD else 0
     ids, skipped = _candidates(messages, operation, None if operation.fills_limit else limit)
@@ -257,7 +256,7 @@ def _for_batches(messages: QuerySet[Any]) -> QuerySet[Any]:
 
     An earlier batch can change what a slice, a window or a subquery selects. A list of ids is slow.
     """
-    matching = messages.using(messages.db)  # all() would forget the tenant
+    matching = messages.all()
     matching.query.clear_limits()
     where = matching.query.where
     conditions = where.children if where.connector == "AND" else [where]

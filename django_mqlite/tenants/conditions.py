@@ -1,7 +1,7 @@
 """The conditions that select a tenant's rows."""
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from django.core.exceptions import FullResultSet
@@ -76,31 +76,19 @@ class OfTenant(TenantLookup):
         return WhereNode(has_properties(self.lhs, {SCHEMA: schema}))
 
 
-def rebind[Rows: QuerySet[Any]](rows: Rows) -> Rows:
-    """Make a new copy of a query set forget the tenant that has built the original.
-
-    The URLconf, and so a class-level query set, is often imported during a tenant's request.
-    """
-    for lookup in _copied_lookups(rows.query.where):
-        lookup.builder = lookup.active()
-    return rows
-
-
 def pin[Rows: QuerySet[Any]](rows: Rows) -> Rows:
     """Fix the tenant of a new copy of a query set, so that no middleware runs in a transaction."""
-    for lookup in _copied_lookups(rows.query.where):
-        lookup.builder, lookup.is_pinned = lookup.tenant, True
+    _pin(rows.query.where)
     return rows
 
 
-def _copied_lookups(where: Any) -> Iterator[TenantLookup]:
-    """Replace the lookups with copies, because the copies of a query set share them."""
+def _pin(where: Any) -> None:
     for index, child in enumerate(where.children):
         if isinstance(child, TenantLookup):
-            where.children[index] = child.copy()
-            yield where.children[index]
+            where.children[index] = pinned = child.copy()  # the copies of a query set share it
+            pinned.builder, pinned.is_pinned = child.tenant, True
         elif isinstance(child, WhereNode):
-            yield from _copied_lookups(child)
+            _pin(child)
 
 
 def schema_of(rows: QuerySet[Any]) -> str | None:

@@ -32,7 +32,9 @@ def tenant_in_event_loops(connection: Any) -> ExitStack:
     def scope() -> _Scope:
         """Return the earlier scope after a schema_context(), with the state of its connections."""
         key = connection.schema_name, type(connection.tenant)
-        return scopes.setdefault(key, _Scope(connection))
+        if key not in scopes or not scopes[key].has_tenant_of(connection):
+            scopes[key] = _Scope(connection)
+        return scopes[key]
 
     def set_tenant(*args: Any, **kwargs: Any) -> None:
         earlier(*args, **kwargs)
@@ -59,6 +61,9 @@ class _Scope:
         self.by_alias = Local(thread_critical=True)
         self._own = connection
         self._tenant = {name: getattr(connection, name) for name in TENANT_ATTRIBUTES}
+
+    def has_tenant_of(self, connection: Any) -> bool:
+        return self._tenant["tenant"] is connection.tenant
 
     def prepare(self, connection: Any) -> None:
         """Copy the tenant. set_tenant() would call EXTRA_SET_TENANT_METHOD, which may query."""

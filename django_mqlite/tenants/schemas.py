@@ -51,14 +51,17 @@ def is_of_other_tenant(properties: object) -> bool:
 
 
 @contextmanager
-def in_public_schema() -> Iterator[None]:
-    """Leave the active tenant for the block, if there is one."""
-    if current_schema() is None:
+def as_tenant(tenant: Any) -> Iterator[None]:
+    """Select a tenant object for the block, or the public schema for None."""
+    if current_schema() is None and tenant is None:
         yield
         return
     connection = tenants_connection()
     before = connection.tenant, connection.include_public_schema
-    connection.set_schema_to_public()
+    if tenant is None:
+        connection.set_schema_to_public()
+    else:
+        connection.set_tenant(tenant)
     try:
         yield
     finally:

@@ -7,6 +7,7 @@ from celery import chord
 from django.db import connections
 
 from django_mqlite.celery import owners
+from django_mqlite.celery.exceptions import NotSupported
 from django_mqlite.celery.extension import CeleryExtension
 from django_mqlite.celery.models import Record
 from django_mqlite.celery.results.sweep import sweep
@@ -18,6 +19,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
 from tests.integration.tasks.test_progress_bar import poll, url_of
 
+from .test_callers import send_while_the_outer_thread_awaits_the_loop
 from .test_foreign_backends import InDatabase
 
 pytestmark = pytest.mark.urls("tests.integration.tasks.test_progress_bar")
@@ -405,3 +407,93 @@ def test_tenant_lists_and_purges_its_own_tasks_of_a_shared_queue(app, echo):
         assert app.control.purge() == 1
 
     assert Message.objects.get(finished_at=None).properties["schema"] == "globex"
+
+
+@pytest.mark.parametrize("count", [1, 2], ids=["task", "chain"])
+def test_replacement_runs_in_the_active_schema_and_answers_the_sender(task, where, count):
+    @task(bind=True)
+    def route(self):
+        with tenant("acme"):
+            return self.replace(where.si() if count == 1 else where.si() | where.si())
+
+    result = route.delay()
+    drain()
+
+    assert result.result == "acme"
+
+
+@pytest.mark.parametrize("options", [{}, {"task_id": "parts-7"}], ids=str)
+def test_chord_ends_although_a_member_leaves_its_schema(app, task, where, echo, options):
+    @task
+    def leave():
+        connections["default"].schema_name = "public"
+
+    with tenant("acme"):
+        result = chord([leave.si() | where.si(), where.si()], echo.s(), **options).delay()
+    drain()
+
+    with tenant("acme"):
+        assert app.AsyncResult(result.id).state == "SUCCESS"
+
+
+def test_public_id_without_a_message_yet_is_not_taken_for_a_tenants(app, where, states):
+    with tenant("acme"):
+        where.apply_async(task_id="report-7")
+    (where.si() | where.si()).apply_async(task_id="report-7")
+
+    app.control.revoke("report-7")
+    drain()
+
+    assert states("report-7", ["acme", "public"]) == ["SUCCESS", "REVOKED"]
+
+
+def test_public_schema_revokes_the_link_of_the_only_tenant(app, where, states):
+    with tenant("acme"):
+        (where.si() | where.si()).apply_async(task_id="report-7")
+
+    app.control.revoke("report-7")
+    drain()
+
+    assert states("report-7", ["acme"]) == ["REVOKED"]
+
+
+def test_state_of_the_sender_does_not_hide_the_result_of_a_tenant(app, where):
+    app.backend.store_result(RANDOM, None, "SENT")
+
+    where.apply_async(task_id=RANDOM, headers={"_schema_name": "acme"})
+    drain()
+
+    assert app.AsyncResult(RANDOM).result == "acme"
+
+
+def test_retry_of_a_call_of_0_9_0_clears_its_failure(refuse, states):
+    with release_0_9_0(), tenant("acme"):
+        refuse.apply_async(task_id="report-7")
+    drain()
+
+    DeadLetter.objects.all().retry()
+
+    assert states("report-7", ["acme"]) == ["PENDING"]
+
+
+def test_state_of_a_deleted_call_of_0_9_0_is_not_that_of_a_new_one(where, states):
+    with release_0_9_0(), tenant("acme"):
+        where.apply_async(task_id="report-7")
+    Message.objects.all().delete()
+    drain()
+
+    with tenant("globex"):
+        where.apply_async(task_id="report-7")
+
+    assert states("report-7") == ["REVOKED", "PENDING"]
+
+
+@pytest.mark.django_db(transaction=True)
+def test_coroutine_whose_tenant_cannot_be_read_sends_nothing(add, monkeypatch):
+    monkeypatch.setattr("django_mqlite.celery.callers.DEADLOCKED_AFTER", 0.01)
+    monkeypatch.setattr(type(connections["default"]), "tenant", None, raising=False)
+
+    with tenant("acme"), pytest.raises(NotSupported, match="sync_to_async"):
+        send_while_the_outer_thread_awaits_the_loop(add)
+
+    assert not Message.objects.exists()

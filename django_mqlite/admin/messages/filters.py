@@ -23,7 +23,9 @@ from ...monitoring.inspection.privacy import sensitive_tasks
 from ...monitoring.statistics.task_stats import defined_tasks
 from ...queue.selection.arguments import with_argument_texts
 from ...queue.support.task_names import of_task
+from ...tenants.conditions import has_properties
 from ...tenants.name_field import in_any_tenant
+from ...tenants.schemas import SCHEMA
 from ...timing import moment
 from ...types import State
 from ..base import FIELD, BaseAdmin, selects_all
@@ -121,6 +123,15 @@ class CorrelationFilter(TextFilter):
 class LimitKeyFilter(NameFilter):
     title = _("limit key")
     parameter_name = column = "limit_key"
+
+
+class TenantFilter(TextFilter):
+    title, parameter_name = _("tenant"), "tenant"
+    is_prominent = True
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        schema = self.value()
+        return queryset.filter(*has_properties("properties", {SCHEMA: schema} if schema else {}))
 
 
 class ArgumentFilter(TextFilter):

@@ -37,7 +37,7 @@ STATE_LABELS: dict[str, LazyText] = TABS | {
 
 FINISHED = (State.COMPLETED, State.DEAD_LETTERED)
 
-SHARED_FILTERS = (SEARCH_VAR, "queue", "task", "group", "error_class", "contains")
+SHARED_FILTERS = (SEARCH_VAR, "queue", "task", "group", "error_class", "contains", "tenant")
 """The filters that mean the same in the list of dead letters."""
 
 

@@ -23,7 +23,7 @@ from ...utils.validation import checked_text
 from .. import envelope
 from ..exceptions import NotSupported
 from ..models import Record
-from ..owners import SCHEMA_HEADER, active_owner, owner_in
+from ..owners import RESULT_SCHEMA, SCHEMA_HEADER, active_owner, owner_in
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
 from ..sizes import call_limit
@@ -76,11 +76,12 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
     contents = envelope.from_published(published, app, limit)
     if (queue := stored_name(checked_text(celery_queue, "queue"))) != celery_queue:
         contents["queue"] = celery_queue
-    if owner := _owner(headers := contents["headers"]):
+    owner, marks = _owner(headers := contents["headers"])
+    if owner:
         contents[SCHEMA] = owner
     options = envelope.options_of(contents, app)
-    if owner and owner != active_owner():
-        options["properties"] = {**(options.get("properties") or {}), SCHEMA: owner}
+    if marks:
+        options["properties"] = {**(options.get("properties") or {}), **marks}
     body = TrustedBody(envelope.encode(contents))
     create = partial(_create_queue, queue, headers["task"], app)
     if (call := current_call.get()) is not None and call.awaits(headers["task"]):
@@ -104,15 +105,20 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         write(store, app, _rollback_option(contents, app))
 
 
-def _owner(headers: dict[str, Any]) -> str | None:
-    """Return the schema that a new task belongs to. A retry stays with its task."""
-    if (owner := active_owner()) is None:
-        return None
-    if (run := current_run.get()) is not None and str(headers["id"]) == run.request["id"]:
-        return run.owner if run.is_in_task else owner
-    if (call := current_call.get()) is not None and call.awaits(headers["task"]):
-        owner = owner_in(dict(call.properties))
-    return str(headers.get(SCHEMA_HEADER) or owner) if owner == public_schema() else owner
+def _owner(headers: dict[str, Any]) -> tuple[str | None, dict[str, str]]:
+    """Return the schema that a new task's result belongs to, and the properties that say so.
+
+    A retry, a replacement or a link runs in the active schema, but the sender awaits its result.
+    """
+    if (active := active_owner()) is None:
+        return None, {}
+    run, call = current_run.get(), current_call.get()
+    if run and run.owner and (not run.is_in_body or run.is_succeeded_by(headers)):
+        return run.owner, {} if run.owner == active else {RESULT_SCHEMA: run.owner}
+    owner = owner_in(dict(call.properties)) if call and call.awaits(headers["task"]) else active
+    if owner == public_schema():
+        owner = str(headers.get(SCHEMA_HEADER) or owner)
+    return owner, {} if owner == active else {SCHEMA: owner}
 
 
 def _rollback_option(contents: dict[str, Any], app: Any) -> Any:

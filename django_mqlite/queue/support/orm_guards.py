@@ -1,13 +1,12 @@
 """Guards against ORM calls that would bypass the operations. Each error names the one to use."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NoReturn, Self
+from typing import Any, NoReturn
 
 from django.db import OperationalError, connections, models
 
 from ...fields import IndexedQuerySet
 from ...store.base.statement import with_any_text
-from ...tenants.conditions import rebind
 from ...types import QueueConfig
 
 CREATED_BY: Mapping[str, str] = {
@@ -84,9 +83,6 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
 
 class GuardedQuerySet[M: models.Model](IndexedQuerySet[M]):
     """A query set that raises TypeError on creating rows or updating guarded columns."""
-
-    def all(self) -> Self:
-        return rebind(super().all())
 
     def _fetch_all(self) -> None:
         read_any_text(self.db, super()._fetch_all)

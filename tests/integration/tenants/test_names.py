@@ -135,7 +135,6 @@ def test_filter_means_the_group_of_the_tenant_that_runs_it(as_tenant, builder, u
     with as_tenant(builder) if builder else nullcontext():
         calls = send.calls.filter(group_id=name) | send.calls.filter(pk=0)
 
-    assert calls.all().count() == 2
     with as_tenant(user) if user else nullcontext():
         assert calls.delete()[0] == 1
 

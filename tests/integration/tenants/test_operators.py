@@ -8,6 +8,7 @@ from django.core.management.base import CommandError
 from django.urls import NoReverseMatch, reverse
 
 from django_mqlite.management.cli.tail import Arrivals
+from django_mqlite.management.terminal.output import Output
 from django_mqlite.models import DeadLetter, Message, Schedule
 from django_mqlite.monitoring.alerts.failure_mails import take_due_mails
 from django_mqlite.testing import drain
@@ -86,6 +87,16 @@ def test_command_refuses_the_ids_of_another_tenant(of_globex, in_schema, command
             mqlite(command, call.pk)
         with pytest.raises(CommandError, match="Nothing has the id"):
             mqlite(command, call.message_id)
+
+
+def test_clear_copy_counts_all_tenants_calls_in_its_question(of_globex, in_schema, monkeypatch):
+    def refuse_question(self, question, options):
+        raise CommandError(question)
+
+    monkeypatch.setattr(Output, "confirm", refuse_question)
+
+    with in_schema("acme"), pytest.raises(CommandError, match="Delete 8 calls"):
+        mqlite("clear-copy", "--force")
 
 
 def test_why_names_no_call_of_another_tenant(in_schema, clock):
@@ -202,3 +213,11 @@ def test_public_admin_names_the_tenant_of_a_schedule_and_pauses_it(in_schema, ad
     assert "<small>acme: " in response.text
     assert "property schema: acme" in mqlite("schedules", "report-7")
     assert Schedule.objects.status("report-7").paused
+
+
+@pytest.mark.parametrize(("page", "count"), [("message", 4), ("deadletter", 1)])
+def test_public_admin_filters_by_tenant(of_globex, admin_client, page, count):
+    response = admin_client.get(f"/admin/django_mqlite/{page}/?tenant=globex")
+
+    ids = [row.pk for row in response.context["cl"].result_list]
+    assert len(ids) == of_globex.filter(pk__in=ids).count() == count

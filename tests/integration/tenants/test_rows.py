@@ -126,15 +126,13 @@ def test_change_leaves_the_other_tenants_rows(reminders, in_schema, change, buil
     assert list(map(row_of, others.all())) == before
 
 
-def test_class_level_query_set_serves_every_schema(reminders, in_schema):
+def test_copy_of_a_query_set_keeps_the_tenant_that_has_built_it(reminders, in_schema):
     with in_schema("acme"):
-        queryset = pickle.loads(pickle.dumps(Message.objects.filter(queue="default").query))
-        view = Message.objects.filter(queue="default")
+        calls = Message.objects.filter(queue="default")
+    unpickled = Message.objects.all()
+    unpickled.query = pickle.loads(pickle.dumps(calls.query))
 
-    assert "acme" in str(queryset)
-    assert texts(view.all()) == ["acme", "globex", "public"]
-    assert texts(view.none().all()) == []
-    assert texts(view) == ["acme"]
+    assert texts(calls.all()) == texts(unpickled) == ["acme"]
 
 
 def test_own_middleware_does_not_restrict_query_sets(as_own_tenant):

@@ -15,6 +15,7 @@ FILES = [
     ("schedules_shop/tasks.py", "schedules.md", "def report"),
     ("schedules_shop/tasks.py", "schedules.md", "def open_day"),
     ("mysite/settings.py", "schedules.md", '["weekly"]'),
+    ("schedules_shop/tasks.py", "tenants.md", "def nightly"),
 ]
 """The blocks that belong in a file of the project. The checks run all others."""
 
@@ -30,8 +31,9 @@ ADDITIONS = {
 BODIES = {
     "customer_id): ...": "customer_id): pay(order_id)",
     "    create_report(": "    return create_report(",
+    'cron="0 3 * * *")\n@task(atomic': 'cron="@yearly")\n@task(atomic',
 }
-"""Changes that give a task an effect which a check can see."""
+"""Changes that give a task an effect which a check can see, or keep it out of other checks."""
 
 
 def app_of(page):

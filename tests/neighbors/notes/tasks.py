@@ -2,7 +2,9 @@
 
 import asyncio
 import logging
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from copy import copy
 from pathlib import Path
 from threading import Barrier, Event, Lock
 
@@ -15,7 +17,7 @@ from django.db import connection, connections
 from django.dispatch import receiver
 from django.tasks import signals, task
 from django_tenants.log import TenantContextFilter
-from django_tenants.utils import schema_context
+from django_tenants.utils import schema_context, tenant_context
 
 from tests.support.waiting import PATIENCE
 
@@ -201,3 +203,34 @@ def keeps_connection():
     own = connections["default"]
     own.set_schema("other")
     return connections["default"] is own and own.connection is not None
+
+
+@shared_task
+def celery_schema():
+    return connection.schema_name
+
+
+async def delay_beside_busy_thread():
+    """Send a Celery task while the thread for synchronous calls is busy for a moment."""
+    is_sent = threading.Event()
+    busy = asyncio.ensure_future(sync_to_async(is_sent.wait)(0.2))
+    await asyncio.sleep(0)
+    id = celery_schema.delay().id
+    is_sent.set()
+    await busy
+    return id
+
+
+@task
+async def delay_in_coroutine():
+    return await delay_beside_busy_thread()
+
+
+@task
+def sees_fresh_tenant():
+    async def tenant_in_loop():
+        return connection.tenant
+
+    fresh = copy(connection.tenant)
+    with tenant_context(fresh):
+        return async_to_sync(tenant_in_loop)() is fresh

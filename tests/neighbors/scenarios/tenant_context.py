@@ -4,7 +4,8 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from asgiref.sync import sync_to_async
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+from celery.result import AsyncResult
 from django.conf import settings
 from django.contrib.contenttypes.models import ContentType
 from django.db import connection, connections
@@ -36,6 +37,7 @@ EXPECTED = [
     (tasks.types_in_thread, TYPES),
     (tasks.types_in_own_thread, TYPES),
     (tasks.types_in_coroutine, TYPES),
+    (tasks.sees_fresh_tenant, [True, True]),
     (tasks.types_after_clearing, [True, True]),
     (tasks.schemas_in_coroutine, [["Customer", name] for name in TENANTS]),
     (tasks.schemas_in_async_to_sync, [["Customer", name] for name in TENANTS]),
@@ -79,6 +81,24 @@ def beside_worker():
     assert for_both(enqueue_from_coroutine) == TENANTS
     check_receivers()
     assert for_both(lambda: tasks.types_in_celery.delay().get(PATIENCE)) == TYPES
+    for send in (in_async_task, async_to_sync(tasks.delay_beside_busy_thread), in_asgi_view):
+        assert for_both(lambda send=send: AsyncResult(send()).get(PATIENCE)) == TENANTS, send
+
+
+def in_async_task():
+    return value_of(tasks.delay_in_coroutine.enqueue())
+
+
+def in_asgi_view():
+    """As Django's ASGI handler does, give the request a thread, where its tenant is selected."""
+
+    async def request(schema):
+        async with ThreadSensitiveContext():
+            await sync_to_async(lambda: connection.set_schema(schema))()
+            return tasks.celery_schema.delay().id
+
+    with ThreadPoolExecutor(1) as server:
+        return server.submit(asyncio.run, request(connection.schema_name)).result()
 
 
 def enqueue_from_coroutine():

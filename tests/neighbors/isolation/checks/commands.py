@@ -3,11 +3,13 @@
 import json
 from pathlib import Path
 
+from django_mqlite.exceptions import QueueNotDeletable
 from django_mqlite.models import DeadLetter, Message, Queue
 from tests.neighbors.isolation.steps import (
     assert_equal,
     assert_in,
     assert_not_in,
+    assert_raises,
     finished,
     in_each_tenant,
     message_of,
@@ -177,3 +179,5 @@ def check_deletion_of_a_queue():
 
     with only_in_acme():
         assert_in("other tenants", mqlite("queues", "old", "--delete", "--yes").text)
+        assert_raises(QueueNotDeletable, Queue.objects.filter(name="old").delete)
+        assert_raises(QueueNotDeletable, Queue.objects.named("old").delete)

@@ -1,9 +1,9 @@
-"""The package's pages in the admin, which only the public schema has."""
+"""The package's pages in the admin, which only the public schema has, and other views."""
 
 from django.core.mail import send_mail
 from django.urls import reverse
 
-from django_mqlite.models import Message, Schedule
+from django_mqlite.models import AccessKey, Message, Schedule
 from tests.neighbors.isolation.steps import (
     TENANTS,
     Browser,
@@ -14,9 +14,16 @@ from tests.neighbors.isolation.steps import (
     message_of,
     only_in_acme,
     pause,
+    run_process,
 )
 from tests.neighbors.isolation.tasks import echo, fail, report_for
 from tests.neighbors.scenarios.common import admin_pages
+
+FIRST_REQUESTS = """
+from django.test import Client
+for name in ("acme", "globex", "public"):
+    print(name, Client(headers={"host": f"{name}.localhost"}).get("/calls/").text)
+"""
 
 
 def url_of(page, *arguments):
@@ -65,3 +72,27 @@ def check_public_schema_sees_every_tenant():
         assert_in(f"argument of {name}", browser.get(page).text)
         assert_in(f"report-of-{name}", browser.get(url_of("schedule_changelist")).text)
         assert_equal(Message.objects.filter(properties__schema=name).count(), 3)
+
+
+def check_broker_serves_all_tenants_on_a_tenants_domain():
+    pause()
+    in_each_tenant(echo.enqueue)
+    _, secret = AccessKey.objects.create_key("operator", listen=["default"], tasks=["default"])
+
+    response = Browser("acme").post(
+        "/mqlite/mqlite.v1.QueueService/Peek",
+        {"queue": "default"},
+        content_type="application/json",
+        headers={"authorization": f"Bearer {secret}"},
+    )
+
+    assert_equal(len(response.json().get("messages", ())), 2, response.text)
+
+
+def check_class_level_query_set_ignores_the_first_requests_tenant():
+    pause()
+    in_each_tenant(echo.enqueue)
+
+    output = run_process("shell", "--no-imports", "-c", FIRST_REQUESTS)
+
+    assert_equal(output, (0, "acme 1\nglobex 1\npublic 2\n"))

@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 from django.utils import timezone
 from django_tenants.utils import schema_context
+from schedules_shop.tasks import nightly, report
 
 from django_mqlite import ScheduleNotFound
 from django_mqlite.models import Message, Schedule
@@ -18,9 +19,10 @@ from tests.neighbors.isolation.steps import (
     in_each_tenant,
     mqlite,
     only_in_acme,
+    pause,
     recipe,
 )
-from tests.neighbors.isolation.tasks import report_for
+from tests.neighbors.isolation.tasks import echo, fail, report_for
 from tests.support.waiting import wait_until
 
 NEW_YEAR = "0 0 1 1 *"
@@ -127,3 +129,24 @@ def check_tenant_cannot_pause_a_declared_schedule():
         Schedule.objects.pause("weekly")
 
     assert not Schedule.objects.resume("weekly"), "acme has paused the schedule for everyone"
+
+
+def check_recipe_for_every_tenant():
+    assert_equal(finished(nightly.enqueue()).status, "SUCCESSFUL")
+
+    assert_equal(in_each_tenant(lambda _: report.calls.count()), {"globex": 1, "acme": 1})
+    assert_equal(report.calls.count(), 2)
+
+
+def check_recipe_that_removes_a_tenant():
+    in_each_tenant(
+        lambda name: [create(), *(finished(task.enqueue(name)) for task in (echo, fail))]
+    )
+    pause()
+    in_each_tenant(echo.enqueue)
+
+    with only_in_acme():
+        recipe("tenants.md", "Schedule.objects.all().delete()")
+
+    counts = in_each_tenant(lambda _: (Schedule.objects.count(), Message.objects.count()))
+    assert_equal(counts, {"globex": (1, 3), "acme": (0, 0)})
