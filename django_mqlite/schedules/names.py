@@ -65,7 +65,7 @@ class Names:
 
 
 class OutsideTenants(Names):
-    """The names of code without a tenant: its own, or else that of the only tenant with one."""
+    """The names of code without a tenant: the stored ones, unless several tenants share one."""
 
     def reserve(self, connection: BaseDatabaseWrapper, new: Entry, *, now: int) -> str | None:
         """Make a tenant's schedule give way, because this code has no suffix."""
@@ -80,18 +80,21 @@ class OutsideTenants(Names):
         return super().reserve(connection, new, now=now)
 
     def stored(self, connection: BaseDatabaseWrapper, name: str) -> str:
-        stem = SUFFIX.sub("", name)
-        by_full_name = _of_tenants(connection, stem)
-        if name != stem or name in self.declared:
-            return by_full_name.get(name, name)
-        if name not in by_full_name.values() and schedules_store(connection).runtime_entry(name):
-            return name
-        if len(by_full_name) > 1:
+        by_full_name = _of_tenants(connection, SUFFIX.sub("", name))
+        if len(by_full_name) > 1 and name in by_full_name.values() and name not in by_full_name:
+            first = sorted(by_full_name.items())[: MAX_LISTED + 1]
+            choices = [_labeled(connection, *pair) for pair in first]
             raise ValueError(
                 f"Several tenants have a schedule {name!r}. Select the tenant, or pass one of "
-                f"these names: {first_names(sorted(by_full_name), MAX_LISTED)}."
+                f"these names: {first_names(choices, MAX_LISTED)}."
             )
-        return next(iter(by_full_name.values()), name)
+        return by_full_name.get(name, name)
+
+
+def _labeled(connection: BaseDatabaseWrapper, full_name: str, stored: str) -> str:
+    entry = read_entry(stored, schedules_store(connection).runtime_entry(stored) or "")
+    properties = entry.context.properties if entry and entry.context else {}
+    return f"{full_name} of {dict(properties)!r}"
 
 
 def _of_tenants(connection: BaseDatabaseWrapper, name: str) -> dict[str, str]:

@@ -142,7 +142,7 @@ def _schedule(options: Options) -> ScheduleStatus | None:
     messages = Message.objects.db_manager(using)
     if messages.using(messages.database).filter(message_id=name).exists():
         return None
-    with suppress(MqliteError, ImproperlyConfigured, ValueError):
+    with suppress(MqliteError, ImproperlyConfigured):
         return Schedule.objects.db_manager(using).status(name)
     return None
 

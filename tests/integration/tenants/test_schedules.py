@@ -4,11 +4,13 @@ import re
 from itertools import count
 
 import pytest
+from django.core.management.base import CommandError
 
 from django_mqlite import ScheduleExists, ScheduleNotFound
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health import find_problems
 from django_mqlite.recurrence import schedule_of
+from tests.integration.mqlite_command.calls import mqlite
 from tests.support.middleware import middleware
 from tests.support.schedulable import dispatch, overwrite, runtime_keys
 
@@ -89,6 +91,7 @@ def test_schedule_of_a_tenant_gives_way_to_one_without_a_tenant(as_tenant, of_ac
     with as_tenant("globex"):
         assert not schedules.delete_schedule("report-7")
     assert schedules.delete_schedule("report-7")
+    assert not schedules.delete_schedule("report-7")
     assert tick(clock) == ["acme"]
     with as_tenant("acme"):
         assert schedules.delete_schedule("report-7")
@@ -106,12 +109,13 @@ def test_paused_schedule_stays_paused_when_it_gives_way(as_tenant, clock):
     assert "runtime-paused:report-7" not in runtime_keys()
 
 
-def test_code_without_a_tenant_finds_the_only_schedule_of_a_name(of_acme, as_tenant):
+def test_code_without_a_tenant_finds_the_only_schedule_by_its_listed_name(of_acme, as_tenant):
+    (listed,) = schedules.statuses()
     with as_tenant("globex"):
         create("globex", "report-7.1")
 
-    assert set(schedules.status("report-7").properties.values()) == {"acme"}
-    assert schedules.delete_schedule("report-7")
+    assert set(schedules.status(listed.name).properties.values()) == {"acme"}
+    assert schedules.delete_schedule(listed.name)
 
 
 @pytest.mark.parametrize("index", [0, 1])
@@ -126,10 +130,19 @@ def test_code_without_a_tenant_chooses_among_several_by_the_suffix(as_tenant, cl
         schedules.delete_schedule("report-7")
     with pytest.raises(ScheduleExists):
         create("public", second.name)
-    name = re.findall(r"report-7\.\w+", str(raised.value))[index]
+    name, tenant = re.findall(r"(report-7\.\w+) of \{'\w+': '(\w+)'", str(raised.value))[index]
 
     assert schedules.delete_schedule(name)
-    assert tick(clock) == (["acme"] if name == second.name else ["globex"])
+    assert tick(clock) == [*{"acme", "globex"} - {tenant}]
+
+
+def test_why_says_that_several_tenants_have_the_name(as_tenant):
+    for tenant in ("acme", "globex"):
+        with as_tenant(tenant):
+            create(tenant)
+
+    with pytest.raises(CommandError, match="Several tenants"):
+        mqlite("why", "report-7")
 
 
 def test_name_stays_shared_if_the_middleware_has_a_tenant_only_for_real_calls(use_middleware):
