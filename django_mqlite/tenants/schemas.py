@@ -53,7 +53,10 @@ def is_of_other_tenant(properties: object) -> bool:
 @contextmanager
 def as_tenant(tenant: Any) -> Iterator[None]:
     """Select a tenant object for the block, or the public schema for None."""
-    if current_schema() is None and tenant is None:
+    is_active = (
+        current_schema() is None if tenant is None else tenants_connection().tenant is tenant
+    )
+    if is_active:
         yield
         return
     connection = tenants_connection()

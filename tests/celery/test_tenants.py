@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 
 import pytest
-from celery import chord
+from celery import chord, group
 from django.db import connections
 
 from django_mqlite.celery import owners
@@ -434,6 +434,51 @@ def test_chord_ends_although_a_member_leaves_its_schema(app, task, where, echo, 
 
     with tenant("acme"):
         assert app.AsyncResult(result.id).state == "SUCCESS"
+
+
+@pytest.mark.parametrize("shape", ["chain", "group", "chord", "callback", "errback"])
+def test_link_answers_the_sender_although_its_task_leaves_the_schema(task, where, states, shape):
+    @task
+    def leave():
+        connections["default"].schema_name = "public"
+        if shape == "errback":
+            raise KeyError
+
+    link = task(lambda: None, name="link").si().set(task_id="report-7")
+    canvases = {
+        "chain": lambda: leave.si() | link,
+        "group": lambda: leave.si() | group(link, where.si()),
+        "chord": lambda: leave.si() | chord([where.si(), where.si()], link),
+        "callback": lambda: leave.si().set(link=link),
+        "errback": lambda: leave.si().set(link_error=link),
+    }
+    with tenant("acme"):
+        canvases[shape]().delay()
+    drain()
+
+    assert states("report-7") == ["SUCCESS", "PENDING"]
+
+
+@pytest.mark.parametrize("hook", ["before_start", "on_success", "after_return"])
+@pytest.mark.parametrize("sender", ["acme", "public"])
+def test_task_that_a_hook_sends_belongs_to_the_active_schema(task, where, states, hook, sender):
+    def send(*_):
+        with tenant("globex"):
+            where.apply_async(task_id="report-7")
+
+    nightly = task(lambda: None, name="nightly", **{hook: send})
+    with tenant(sender):
+        nightly.delay()
+    drain()
+
+    assert states("report-7") == ["PENDING", "SUCCESS"]
+
+
+def test_link_that_the_public_schema_sends_for_a_tenant_belongs_to_that(where, states):
+    result = (where.si() | where.si().set(headers={"_schema_name": "globex"})).delay()
+    drain()
+
+    assert (result.result, states(result.id)) == ("globex", ["PENDING", "SUCCESS"])
 
 
 def test_public_id_without_a_message_yet_is_not_taken_for_a_tenants(app, where, states):

@@ -113,8 +113,10 @@ def _owner(headers: dict[str, Any]) -> tuple[str | None, dict[str, str]]:
     if (active := active_owner()) is None:
         return None, {}
     run, call = current_run.get(), current_call.get()
-    if run and run.owner and (not run.is_in_body or run.is_succeeded_by(headers)):
-        return run.owner, {} if run.owner == active else {RESULT_SCHEMA: run.owner}
+    if run and (sender := run.owner):
+        is_successor = run.is_in_task and run.is_succeeded_by(headers)
+        if is_successor or (sender != active and run.links_to(str(headers["id"]))):
+            return sender, {} if sender == active else {RESULT_SCHEMA: sender}
     owner = owner_in(dict(call.properties)) if call and call.awaits(headers["task"]) else active
     if owner == public_schema():
         owner = str(headers.get(SCHEMA_HEADER) or owner)

@@ -73,6 +73,12 @@ def _only_ids(tasks: Any) -> Iterator[dict[str, Any]]:
             yield {"task": task["task"], "options": {"task_id": str(id)}}
 
 
+def linked_ids(embed: Mapping[str, Any]) -> set[str]:
+    """Return the ids that are already assigned to the tasks which follow a call."""
+    tasks = (task for name in EMPTY_EMBED for task in _only_ids(embed.get(name)))
+    return {task["options"]["task_id"] for task in tasks}
+
+
 def _listed(tasks: Any) -> Any:
     return [tasks] if isinstance(tasks, dict) else tasks or ()
 

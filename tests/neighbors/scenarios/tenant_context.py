@@ -83,6 +83,17 @@ def beside_worker():
     assert for_both(lambda: tasks.types_in_celery.delay().get(PATIENCE)) == TYPES
     for send in (in_async_task, async_to_sync(tasks.delay_beside_busy_thread), in_asgi_view):
         assert for_both(lambda send=send: AsyncResult(send()).get(PATIENCE)) == TENANTS, send
+    assert for_both(selected_in_coroutine) == ["globex", "globex"]
+
+
+def selected_in_coroutine():
+    async def view():
+        with schema_context("globex"):
+            return tasks.celery_schema.delay().id
+
+    id = async_to_sync(view)()
+    with schema_context("globex"):
+        return AsyncResult(id).get(PATIENCE)
 
 
 def in_async_task():
