@@ -142,12 +142,12 @@ def get_settings() -> Settings:
         values["health_slow_age_ms"] = values["health_max_age_ms"]
     if "max_body_bytes" in values:
         values["max_celery_bytes"] = values["max_body_bytes"]
-    if _has_tenants() and TENANT_MIDDLEWARE not in (listed := values.get("middleware", ())):
+    if has_tenants() and TENANT_MIDDLEWARE not in (listed := values.get("middleware", ())):
         values["middleware"] = (TENANT_MIDDLEWARE, *listed)
     return Settings(**values)
 
 
-def _has_tenants() -> bool:
+def has_tenants() -> bool:
     """Return whether django-tenants is in use. The app reveals a subclass of its engine."""
     names = [database.get("ENGINE", "") for database in settings.DATABASES.values()]
     return any(name.startswith("django_tenants") for name in (*names, *settings.INSTALLED_APPS))

@@ -240,3 +240,15 @@ print((errors, isinstance(site.get_model_admin(Message), MessageAdmin)))
 """)
 
     assert (errors, is_real) == (["admin.E118"], True)
+
+
+def test_setting_is_not_read_before_all_apps_are_ready(run):
+    code = """
+from django.conf import settings
+from django_mqlite.conf import get_settings
+
+settings.MQLITE = {"QUEUES": {"late": {}}}
+print("late" in get_settings().queues)
+"""
+
+    assert run(code) is True
