@@ -281,6 +281,7 @@ def test_blocked_task_is_reported_once_while_its_neighbours_run(scene):
     wait_until(lambda: "finished" in notes(), "task_finished")
     scene.worker.wait_stuck(scene.clock)
     scene.peer.close()
+    scene.run_quick_task()  # the worker would retire if the neighbours ended before the code
     assert scene.finish() == 0
     assert notes().count("finished") == 1
     assert scene.worker.output.count("Traceback") == 1
