@@ -6,7 +6,6 @@ transaction, so that none of that code runs inside it. If no hook waits for that
 makes it together with its next claim.
 """
 
-import json
 import math
 import os
 import time
@@ -44,12 +43,11 @@ from ..transactions.rollbacks import write_despite_rollback
 from ..types import Completion, HandlerResult, Outcome
 from ..utils.foreign_code import get_logger
 from .callers import as_broker, reconnecting, replace_dropped_connection
-from .envelope import embed_of, without_canvas
+from .envelope import without_canvas
 from .owners import active_owner, owner_of_message
 from .project import celery_app, sends_on_rollback
 from .sending.groups import collecting_group
 from .sending.writes import Send, Write, as_continuation, is_making_writes, make_writes
-from .serializers.outlines import linked_ids
 from .store import Records
 lazy from .tenant_records import TenantRecords
 
@@ -182,11 +180,6 @@ class TaskRun:
         nesting = "replaced_task_nesting"
         is_replacement = (headers.get(nesting) or 0) > (self.request.get(nesting) or 0)
         return is_replacement or str(headers.get("id")) == self.request["id"]
-
-    def links_to(self, task_id: str) -> bool:
-        """Return whether the task with this id is a link, as opposed to one that a hook sends."""
-        stored = embed_of(json.loads(bytes(self.message.body)))  # Celery pops the request's chain
-        return task_id in linked_ids(self.request) | linked_ids(stored)
 
     def commit(self) -> None:
         """Make the writes and settle the message, or do neither. Raises CommitFailed."""

@@ -474,6 +474,18 @@ def test_task_that_a_hook_sends_belongs_to_the_active_schema(task, where, states
     assert states("report-7") == ["PENDING", "SUCCESS"]
 
 
+def test_hook_that_sends_its_own_id_in_another_tenant_makes_no_retry(app, task, where):
+    def send(*_):
+        with tenant("globex"):
+            where.apply_async(task_id="report-7")
+
+    with tenant("acme"):
+        task(lambda: "first", name="first", on_success=send).apply_async(task_id="report-7")
+    drain()
+
+    assert in_each(lambda: app.AsyncResult("report-7").result) == ["first", "globex"]
+
+
 def test_link_that_the_public_schema_sends_for_a_tenant_belongs_to_that(where, states):
     result = (where.si() | where.si().set(headers={"_schema_name": "globex"})).delay()
     drain()

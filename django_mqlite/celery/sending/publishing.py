@@ -26,6 +26,7 @@ from ..models import Record
 from ..owners import RESULT_SCHEMA, SCHEMA_HEADER, active_owner, owner_in
 from ..project import celery_apps, stored_name
 from ..runs import current_run, read, write
+from ..serializers.outlines import linked_ids
 from ..sizes import call_limit
 from .by_name import current_call
 from .queues import ensure_queue
@@ -115,7 +116,7 @@ def _owner(headers: dict[str, Any]) -> tuple[str | None, dict[str, str]]:
     run, call = current_run.get(), current_call.get()
     if run and (sender := run.owner):
         is_successor = run.is_in_task and run.is_succeeded_by(headers)
-        if is_successor or (sender != active and run.links_to(str(headers["id"]))):
+        if is_successor or (sender != active and str(headers["id"]) in linked_ids(run.request)):
             return sender, {} if sender == active else {RESULT_SCHEMA: sender}
     owner = owner_in(dict(call.properties)) if call and call.awaits(headers["task"]) else active
     if owner == public_schema():
