@@ -14,7 +14,7 @@ from tests.neighbors.customers.models import Customer, Domain
 from tests.neighbors.shop.models import Order
 
 from .mail import OUTBOX
-from .steps import SCHEDULES, TENANTS, sql
+from .steps import TENANTS, sql
 
 
 def serve():
@@ -40,7 +40,7 @@ def reset():
     Message.objects.all().discard()
     Message.objects.all().delete()
     sql("DELETE FROM mqlite_dedup")
-    sql(f"DELETE FROM {SCHEDULES}")
+    sql("DELETE FROM mqlite_meta WHERE starts_with(key, 'runtime-')")  # with the due rows
     for queue in Queue.objects.all():
         queue.resume()
     OUTBOX.write_text("")

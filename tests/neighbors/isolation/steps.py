@@ -64,9 +64,16 @@ def rows_of_globex():
     }
 
 
+def assign_turns():
+    """Do what the worker would do to new calls at any moment; return whether that is finished."""
+    sql("SELECT public.mqlite_admit(name, 1, 1000) FROM public.mqlite_queues")
+    return not sql("SELECT FROM public.mqlite_dedup WHERE starts_with(key, 'turn:')")
+
+
 @contextmanager
 def only_in_acme():
     """Run the block inside acme, and fail if it changes a row of globex."""
+    wait_until(assign_turns, "the turns of new calls")
     before = rows_of_globex()
     assert any(row.startswith(("messages ", "schedules ")) for row in before), "globex has no work"
     with schema_context("acme"):
