@@ -7,8 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from django_mqlite.queue.delivery.state import Delivery, Summary
-from django_mqlite.queue.delivery.state.timer import SoftLimit
+from django_mqlite.queue.delivery.state import Delivery, SoftLimit, Summary
 from django_mqlite.testing import FakeClock
 from django_mqlite.timing import monotonic_ms
 

@@ -12,7 +12,7 @@ from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from ...exceptions import Reject
 from ...message import timeout_ms_of
 from ...models import Message
-from ...queue.delivery.state.timer import SoftLimit
+from ...queue.delivery.state import SoftLimit
 from ...utils.foreign_code import is_interrupt
 from ...worker.running.interrupts import own_error
 from ...worker.surroundings.activity import Activity, current_activity

@@ -14,8 +14,7 @@ from ...utils.tracebacks import Place
 from ..options import WorkerOptions
 
 if TYPE_CHECKING:
-    from ...queue.delivery.state import Summary
-    from ...queue.delivery.state.claim import ClaimState
+    from ...queue.delivery.state import ClaimState, Summary
 
 Token = str | None
 

@@ -12,7 +12,7 @@ from django_mqlite import enqueue
 from django_mqlite.handlers import Handler
 from django_mqlite.message import timeout_ms_of
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery.state.timer import Timer
+from django_mqlite.queue.delivery.state import Timer
 from django_mqlite.task_backend import task_options
 from django_mqlite.task_backend.runner import handler_of
 from django_mqlite.utils.tracebacks import Place

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from django_mqlite.queue.delivery.state.timer import SoftLimit
+from django_mqlite.queue.delivery.state import SoftLimit
 from django_mqlite.worker.running import watcher as module
 from django_mqlite.worker.running.interrupts import Interruption
 from tests.support.operations import enqueue_and_claim
